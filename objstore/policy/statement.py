@@ -112,6 +112,8 @@ class Policy:
     statements: tuple[Statement, ...]
     is_public: bool = False
     """A policy of a bucket that lets in everybody (s3 rule 6.2.4)."""
+    unsupported: tuple[str, ...] = ()
+    """One sentence for each part that this server cannot evaluate. Only policies stored by older versions have any."""
     _by_action: dict[str, tuple[Statement, ...]] = field(
         default_factory=dict, init=False, repr=False, compare=False
     )

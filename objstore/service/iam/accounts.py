@@ -14,8 +14,9 @@ from objstore.model.names import CanonicalId
 from objstore.model.objects import BucketRecord, Quota
 from objstore.s3.dates import iso_date
 from objstore.service.account_quota import AccountQuotas
-from objstore.service.iam.call import Answer, Handler, IamCall, page_of
+from objstore.service.iam.call import Answer, Handler, IamCall
 from objstore.service.iam.directory import Directory, Held
+from objstore.service.iam.paging import page_of
 from objstore.service.iam.records import AccessKey, Account, Kind, account_id_of, account_named
 from objstore.service.iam.refusals import (
     DeleteConflict,

@@ -12,17 +12,18 @@ from objstore.service.iam.attachments import AttachmentActions
 from objstore.service.iam.call import Handler
 from objstore.service.iam.directory import Directory
 from objstore.service.iam.issuer_keys import IssuerKeys
-from objstore.service.iam.managed import PolicyActions, find_policy
+from objstore.service.iam.lookup import find_policy, find_role, find_user
+from objstore.service.iam.managed import PolicyActions
 from objstore.service.iam.providers import ProviderActions
 from objstore.service.iam.records import Kind
 from objstore.service.iam.refusals import QueryRefusal
-from objstore.service.iam.roles import RoleActions, find_role
+from objstore.service.iam.roles import RoleActions
 from objstore.service.iam.sessions import Sessions
 from objstore.service.iam.simulation import SimulationActions
 from objstore.service.iam.summary import account_summary
 from objstore.service.iam.tagging import TagActions
 from objstore.service.iam.tokens import TokenActions
-from objstore.service.iam.users import UserActions, find_user
+from objstore.service.iam.users import UserActions
 from objstore.service.iam.web_identity import WebIdentities
 
 __all__ = ["UNSIGNED", "UnknownAction", "actions_of_iam", "actions_of_sts"]

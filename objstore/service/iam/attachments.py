@@ -6,29 +6,19 @@ from typing import Final
 
 import msgspec
 
-from objstore.model.errors import MalformedPolicy
-from objstore.policy.document import compile_identity_policy
-from objstore.service.iam.call import Answer, Handler, IamCall, attachable, encoded, page_of
+from objstore.service.iam.call import Answer, Handler, IamCall, attachable, encoded
 from objstore.service.iam.directory import Directory, Held
+from objstore.service.iam.documents import identity_policy_text
+from objstore.service.iam.lookup import load_entity
+from objstore.service.iam.paging import page_of
 from objstore.service.iam.records import Entity, Kind
-from objstore.service.iam.refusals import LimitExceeded, MalformedPolicyDocument, NoSuchEntity
-from objstore.service.iam.users import load_entity
+from objstore.service.iam.refusals import LimitExceeded, NoSuchEntity
 
-__all__ = ["ATTACHED_MAX", "AttachmentActions", "judged_document"]
+__all__ = ["ATTACHED_MAX", "AttachmentActions"]
 
 _INLINE_CHARACTERS_MAX: Final = {Kind.USER: 2048, Kind.GROUP: 5120, Kind.ROLE: 10240}
 """Of all own policies together, white space not counted; as IAM."""
 ATTACHED_MAX: Final = 10
-
-
-def judged_document(call: IamCall) -> str:
-    """Return the policy that a request brings. Raises `MalformedPolicyDocument` with the element that is wrong."""
-    text = call.parameters.text("PolicyDocument")
-    try:
-        compile_identity_policy(text.encode())
-    except MalformedPolicy as error:
-        raise MalformedPolicyDocument(f"{error.message} ({error.detail['detail']})") from error
-    return text
 
 
 def size_of(text: str) -> int:
@@ -72,7 +62,7 @@ class AttachmentActions:
 
     async def _put(self, call: IamCall) -> Answer:
         held = await self._holder(call)
-        name, text = call.parameters.name("PolicyName"), judged_document(call)
+        name, text = call.parameters.name("PolicyName"), identity_policy_text(call)
         inline = dict(held.record.inline) | {name: text}
         limit = _INLINE_CHARACTERS_MAX[self._kind]
         if sum(map(size_of, inline.values())) > limit:

@@ -8,9 +8,12 @@ import msgspec
 
 from objstore.model.instant import Instant
 from objstore.s3.dates import iso_date
-from objstore.service.iam.attachments import judged_document, size_of
-from objstore.service.iam.call import Answer, IamCall, encoded, page_of
-from objstore.service.iam.directory import Directory, Held, PolicyUses
+from objstore.service.iam.attachments import size_of
+from objstore.service.iam.call import Answer, IamCall, encoded
+from objstore.service.iam.directory import Directory, PolicyUses
+from objstore.service.iam.documents import identity_policy_text
+from objstore.service.iam.lookup import find_policy
+from objstore.service.iam.paging import page_of
 from objstore.service.iam.ready_made import READY_MADE
 from objstore.service.iam.records import Entity, Kind, ManagedPolicy, PolicyVersion
 from objstore.service.iam.refusals import (
@@ -22,20 +25,10 @@ from objstore.service.iam.refusals import (
 )
 from objstore.service.iam.users import new_id
 
-__all__ = ["CHARACTERS_MAX", "VERSIONS_MAX", "PolicyActions", "find_policy"]
+__all__ = ["CHARACTERS_MAX", "VERSIONS_MAX", "PolicyActions"]
 
 VERSIONS_MAX: Final = 5
 CHARACTERS_MAX: Final = 6144
-
-
-async def find_policy(directory: Directory, call: IamCall) -> Held[ManagedPolicy]:
-    """Return the policy that a request names. Raises `NoSuchEntity`."""
-    arn = call.parameters.text("PolicyArn")
-    name = arn.rpartition("/")[2]
-    held = await directory.load_policy(call.account, name)
-    if held is None or arn != call.arn(Kind.POLICY, held.record.path, name):
-        raise NoSuchEntity(f"Policy {arn} was not found.")
-    return held
 
 
 class PolicyActions:
@@ -213,7 +206,7 @@ def _shown(call: IamCall, policy: ManagedPolicy, uses: PolicyUses) -> Answer:
 
 
 def _judged(call: IamCall) -> str:
-    text = judged_document(call)
+    text = identity_policy_text(call)
     if size_of(text) > CHARACTERS_MAX:
         raise LimitExceeded(f"Cannot exceed quota for PolicySize: {CHARACTERS_MAX}")
     return text

@@ -23,8 +23,9 @@ from objstore.s3.access import Refusal
 from objstore.s3.asked import resource_of
 from objstore.s3.dates import iso_date
 from objstore.s3.operations import OPERATIONS
-from objstore.service.iam.call import Answer, IamCall, page_of
+from objstore.service.iam.call import Answer, IamCall
 from objstore.service.iam.directory import Directory, compiled_policy
+from objstore.service.iam.paging import page_of
 
 __all__ = ["POLICY_TYPES", "Refused", "RefusedRequests", "statement_name"]
 

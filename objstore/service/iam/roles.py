@@ -15,10 +15,11 @@ from objstore.service.iam.call import (
     attachable,
     boundary_element,
     encoded,
-    entities_of,
     tag_elements,
 )
-from objstore.service.iam.directory import Directory, Held
+from objstore.service.iam.directory import Directory
+from objstore.service.iam.lookup import find_role
+from objstore.service.iam.paging import entities_of
 from objstore.service.iam.principals import PrincipalIds
 from objstore.service.iam.records import Entity, Kind
 from objstore.service.iam.refusals import (
@@ -27,16 +28,11 @@ from objstore.service.iam.refusals import (
     MalformedPolicyDocument,
     ValidationError,
 )
-from objstore.service.iam.users import load_entity, new_id
+from objstore.service.iam.users import new_id
 
-__all__ = ["RoleActions", "duration_s", "find_role"]
+__all__ = ["RoleActions", "duration_s"]
 
 HOUR_S: Final = 3600
-
-
-async def find_role(directory: Directory, call: IamCall) -> Held[Entity]:
-    """Return the role that a request names. Raises `NoSuchEntity`."""
-    return await load_entity(directory, call, Kind.ROLE, call.parameters.name("RoleName"))
 
 
 class RoleActions:

@@ -7,8 +7,9 @@ from typing import Any, TypeAlias
 
 import msgspec
 
-from objstore.service.iam.call import Answer, Handler, IamCall, page_of, tag_elements
+from objstore.service.iam.call import Answer, Handler, IamCall, tag_elements
 from objstore.service.iam.directory import Directory, Held
+from objstore.service.iam.paging import page_of
 from objstore.service.iam.parameters import TAGS_MAX
 from objstore.service.iam.records import Kind
 from objstore.service.iam.refusals import LimitExceeded

@@ -10,16 +10,10 @@ import msgspec
 
 from objstore.model.instant import Instant
 from objstore.s3.dates import iso_date
-from objstore.service.iam.call import (
-    Answer,
-    IamCall,
-    attachable,
-    entities_of,
-    group_element,
-    page_of,
-    user_element,
-)
+from objstore.service.iam.call import Answer, IamCall, attachable, group_element, user_element
 from objstore.service.iam.directory import Directory, Held
+from objstore.service.iam.lookup import find_user, load_entity
+from objstore.service.iam.paging import entities_of, page_of
 from objstore.service.iam.records import AccessKey, Account, Entity, Kind
 from objstore.service.iam.refusals import (
     DeleteConflict,
@@ -30,7 +24,7 @@ from objstore.service.iam.refusals import (
     ValidationError,
 )
 
-__all__ = ["GROUPS_MAX", "KEYS_MAX", "UserActions", "find_user", "load_entity", "new_id", "new_key"]
+__all__ = ["GROUPS_MAX", "KEYS_MAX", "UserActions", "new_id", "new_key"]
 
 KEYS_MAX: Final = 2
 """Of a user: the second one is there to change the first."""
@@ -50,20 +44,6 @@ def new_key(directory: Directory, now: Instant) -> tuple[AccessKey, str]:
     access_key = new_id("AKIA", 16)
     secret = "".join(secrets.choice(_SECRET_LETTERS) for _ in range(40))
     return AccessKey(access_key, directory.sealer.seal(secret, access_key), now), secret
-
-
-async def load_entity(directory: Directory, call: IamCall, kind: Kind, name: str) -> Held[Entity]:
-    """Return a user or a group of the caller's account. Raises `NoSuchEntity`."""
-    held = await directory.load(call.account, kind, name)
-    if held is None:
-        raise NoSuchEntity(f"The {kind.value} with name {name} cannot be found.")
-    return held
-
-
-async def find_user(directory: Directory, call: IamCall) -> Held[Entity]:
-    """Return the user that is named, or the caller. Raises `NoSuchEntity`."""
-    name = call.parameters.get("UserName") or call.caller.identity.name
-    return await load_entity(directory, call, Kind.USER, name)
 
 
 class UserActions:

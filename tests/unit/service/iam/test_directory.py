@@ -20,10 +20,11 @@ from objstore.service.account_quota import AccountQuotas
 from objstore.service.iam.accounts import AccountActions
 from objstore.service.iam.actions import actions_of_iam, actions_of_sts
 from objstore.service.iam.attachments import size_of
-from objstore.service.iam.call import IamCall, page_of
+from objstore.service.iam.call import IamCall
 from objstore.service.iam.directory import Directory
 from objstore.service.iam.issuer_keys import IssuerKeys
 from objstore.service.iam.managed import PolicyActions
+from objstore.service.iam.paging import page_of
 from objstore.service.iam.parameters import Parameters
 from objstore.service.iam.permission import require
 from objstore.service.iam.providers import ProviderActions
