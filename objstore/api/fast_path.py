@@ -33,6 +33,7 @@ from objstore.s3.errors import error_reply
 from objstore.s3.outputs import PutObjectOutput
 from objstore.s3.repeated_head import Meaning, Recognised, RepeatedHead, learn
 from objstore.s3.reply import HeaderPairs, Reply
+from objstore.s3.request import Transport
 from objstore.s3.signature import Mechanism
 from objstore.service.at_once import ObjectsAtOnce
 from objstore.service.ports import Buffer
@@ -102,13 +103,15 @@ class FastPath:
         self.taken_count = 0
         """Requests that went this way since the start."""
 
-    def learn(self, head_bytes: bytes, body_bytes: int, scheme: str) -> RepeatedHead | None:
+    def learn(
+        self, head_bytes: bytes, body_bytes: int, transport: Transport
+    ) -> RepeatedHead | None:
         """Read the head of a request that the pipeline calls repeatable, so that the next one like it is recognised."""
         try:
             head = learn(
                 head_bytes,
                 body_bytes=body_bytes,
-                scheme=scheme,
+                transport=transport,
                 authenticator=self._authenticator,
                 names=self._names,
                 now=self._clock.now(),

@@ -205,6 +205,7 @@ class _Exchange:
             raw_query=scope["query_string"],
             headers=scope["headers"],
             scheme=scope["scheme"],
+            tls_version=scope.get("tls_version", ""),
         )
         self._request = request = parse_target(raw, app._names)
         if raw.raw_query:

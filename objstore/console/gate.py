@@ -52,7 +52,10 @@ def require_own_origin(request: Request, *, is_form: bool = False) -> None:
     origin = request.headers.get(b"origin")
     if origin is None or (is_form and origin == b"null"):
         return
-    if origin.decode("latin-1").lower().partition("://")[2] not in own_hosts(request):
+    scheme, _, host = origin.decode("latin-1").lower().partition("://")
+    # The reverse is allowed: behind a proxy that is not trusted, an HTTPS page arrives over plain HTTP.
+    is_downgraded = request.is_tls and scheme != "https"
+    if is_downgraded or host not in own_hosts(request):
         raise Refusal(
             403,
             "WrongOrigin",

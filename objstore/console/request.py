@@ -57,7 +57,7 @@ class Request:
 
     @property
     def is_tls(self) -> bool:
-        """Tell whether the browser reaches this server itself over TLS."""
+        """Tell whether the browser uses TLS, to this server or to a trusted proxy."""
         return bool(self.scope["scheme"] == "https")
 
     @property

@@ -21,7 +21,7 @@ from objstore.model.names import BucketName, ObjectKey
 from objstore.s3.hosts import HostNames
 from objstore.s3.inputs import GetObjectInput, PutObjectInput
 from objstore.s3.operation import Operation
-from objstore.s3.request import RawRequest, S3Request
+from objstore.s3.request import RawRequest, S3Request, Transport
 from objstore.s3.resolve import resolve
 from objstore.s3.signature import (
     Authenticated,
@@ -128,8 +128,12 @@ class RepeatedHead:
 
     @property
     def shape(self) -> tuple[object, ...]:
-        """What two heads have in common that recognise the same requests."""
-        return self._start, self._cut.format, self._literals
+        """What two heads have in common that recognise the same requests.
+
+        The transport is part of it: the same bytes mean something else on a connection with another peer or TLS version.
+        """
+        raw = self.meaning.request.raw
+        return self._start, self._cut.format, self._literals, raw.scheme, raw.tls_version
 
     def recognise(self, data: bytes, end: int, *, now: Instant) -> Recognised | None:
         """Read a request whose head ends at `end`; None unless the head is this one again, rightly signed, and the body whole."""
@@ -159,7 +163,7 @@ def learn(
     head: bytes,
     *,
     body_bytes: int,
-    scheme: str,
+    transport: Transport,
     authenticator: Authenticator,
     names: HostNames,
     now: Instant,
@@ -179,7 +183,7 @@ def learn(
     if not _is_length(length, body_bytes):
         return None
     method, path, query = line.groups(b"")
-    raw = RawRequest(method.decode("ascii"), path, query, headers, scheme)
+    raw = RawRequest(method.decode("ascii"), path, query, headers, *transport)
     try:
         request = parse_target(raw, names)
         operation = resolve(request)

@@ -145,6 +145,7 @@ def _with_path(raw: RawRequest, path: bytes) -> RawRequest:
         raw_query=raw.raw_query,
         headers=raw.headers,
         scheme=raw.scheme,
+        tls_version=raw.tls_version,
     )
 
 

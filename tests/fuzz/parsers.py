@@ -13,6 +13,7 @@ import hashlib
 from base64 import b64encode
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from ipaddress import ip_address
 from typing import Final
 from urllib.parse import quote, urlencode
 
@@ -63,6 +64,7 @@ from objstore.s3.signature import (
 from objstore.s3.signature.timestamps import format_basic, parse_basic
 from objstore.s3.signature.timestamps import parse_http_date as parse_signing_date
 from objstore.s3.target import parse_headers, parse_query, parse_target
+from objstore.server.http.proxies import TrustedProxies
 
 __all__ = ["PARSERS"]
 
@@ -398,6 +400,21 @@ def fuzz_metadata(data: bytes) -> None:
             ]
     with _refusals_are_answers():
         metadata.redirect_location({"x-amz-website-redirect-location": text})
+
+
+def fuzz_forwarded(data: bytes) -> None:
+    """Forwarding headers, one a line: the result is a canonical address or none, and a client cannot override the proxy."""
+    proxies = TrustedProxies(["10.0.0.0/8", "fd00::/8"])
+    names = (b"x-forwarded-for", b"x-forwarded-proto")
+    sent = [(name, line) for line in data.split(b"\n") for name in names]
+    scope = {"headers": sent}
+    proxies.apply(scope)
+    address = scope["client"][0]
+    assert not address or str(ip_address(address)) == address
+    assert scope["scheme"] in {"http", "https"}
+    scope = {"headers": [*sent, (names[0], b"192.0.2.7, 10.0.0.1"), (names[1], b"http")]}
+    proxies.apply(scope)
+    assert (scope["client"][0], scope["scheme"]) == ("192.0.2.7", "http")
 
 
 PARSERS: Final[dict[str, Callable[[bytes], None]]] = {

@@ -17,8 +17,8 @@ import pytest
 HERE = Path(__file__).resolve().parent
 CORPUS = HERE / "corpus"
 PARSERS = (
-    "authorization", "aws_chunked", "checksums", "copy_source", "dates", "document", "form", "headers", "metadata", "presigned",
-    "ranges", "tagging", "target", "tokens", "xml",
+    "authorization", "aws_chunked", "checksums", "copy_source", "dates", "document", "form", "forwarded", "headers", "metadata",
+    "presigned", "ranges", "tagging", "target", "tokens", "xml",
 )  # fmt: skip
 SEARCH_S = 1
 PUMPED_BYTES = 256 * 1024

@@ -16,6 +16,7 @@ from uvicorn.server import ServerState
 from objstore.api.fast_path import FastPath, Taken
 from objstore.api.pipeline import REPEATABLE
 from objstore.s3.repeated_head import HEAD_BYTES_MAX, Meaning, RepeatedHead
+from objstore.s3.request import Transport
 from objstore.server.http.exchange import Exchange
 from objstore.server.http.protocol import ConnectionLimits, HttpProtocol
 
@@ -128,8 +129,11 @@ class FastHttpProtocol(HttpProtocol):
         if lesson is None:
             return
         self._lessons.begin()
-        if lesson.exchange.scope.get(REPEATABLE):
-            head = self._fast_path.learn(lesson.head, lesson.body_bytes, self.scheme or "http")
+        scope = lesson.exchange.scope
+        if scope.get(REPEATABLE):
+            # Forwarding headers are fixed parts of a cached head, so every request that matches it has the same transport.
+            transport = Transport(scope["scheme"], scope["tls_version"])
+            head = self._fast_path.learn(lesson.head, lesson.body_bytes, transport)
             if head is not None:
                 self._heads = [head, *self._heads[: _HEADS_MAX - 1]]
 

@@ -29,14 +29,15 @@ import structlog
 from uvicorn.config import Config
 from uvicorn.protocols.http.flow_control import FlowControl
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
-from uvicorn.protocols.utils import get_local_addr, get_remote_addr, is_ssl
+from uvicorn.protocols.utils import get_local_addr, get_remote_addr
 from uvicorn.server import ServerState
 
 from objstore.model.limits import KIB, MIB
 from objstore.server.http.exchange import BODY_BUFFER_BYTES, BodyEnd, Exchange
 from objstore.server.http.head import HeadDate, render_error
+from objstore.server.http.proxies import TrustedProxies
 from objstore.server.http.refusals import REFUSALS, RefusedError, refuse_host
-from objstore.server.http.request_lines import escape_line, part_end
+from objstore.server.http.request_lines import escape_line, origin_form, part_end
 from objstore.server.http.send_queue import queue_bytes
 from objstore.server.process.clock import SystemClock
 from objstore.server.settings.tree import ListenSettings
@@ -65,13 +66,14 @@ _log = structlog.get_logger("objstore.http")
 class ConnectionLimits:
     """What all connections of a listener share: their bounds, the rendered date and the time of the last sweep."""
 
-    __slots__ = ("connections_max", "date", "head_s", "idle_s", "now_s", "stall_s")
+    __slots__ = ("connections_max", "date", "head_s", "idle_s", "now_s", "proxies", "stall_s")
 
     def __init__(self, settings: ListenSettings) -> None:
         self.connections_max = settings.connections_max
         self.idle_s = settings.idle_timeout_s
         self.head_s = settings.head_timeout_s
         self.stall_s = settings.stall_timeout_s
+        self.proxies = TrustedProxies(settings.trusted_proxies)
         self.date = HeadDate(SystemClock())
         self.now_s = monotonic()
 
@@ -99,6 +101,8 @@ class HttpProtocol(HttpToolsProtocol):
     ) -> None:
         super().__init__(config, server_state, app_state, asyncio.get_running_loop())
         self.limits = limits
+        self._tls_version = ""
+        self._is_from_proxy = False
         self._deadline_s = math.inf
         self._moved_s = limits.now_s
         self._moved_mark = 0
@@ -136,7 +140,10 @@ class HttpProtocol(HttpToolsProtocol):
             return
         self.server = get_local_addr(transport)
         self.client = get_remote_addr(transport)
-        self.scheme = "https" if is_ssl(transport) else "http"
+        self._is_from_proxy = self.limits.proxies.trusts(self.client)
+        tls = transport.get_extra_info("ssl_object")
+        self.scheme = "http" if tls is None else "https"
+        self._tls_version = "" if tls is None else (tls.version() or "").removeprefix("TLSv")
         connected = transport.get_extra_info("socket")
         if connected is not None and connected.family != socket.AF_UNIX:
             connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -355,11 +362,14 @@ class HttpProtocol(HttpToolsProtocol):
             "http_version": version,
             "method": method,
             "scheme": self.scheme,
+            "tls_version": self._tls_version,
             "headers": self.headers,
             "server": self.server,
             "client": self.client,
             "root_path": "",
         }
+        if self._is_from_proxy:
+            self.limits.proxies.apply(scope)
         self._split_target(scope)
         previous = self.cycle
         exchange = Exchange(
@@ -382,7 +392,7 @@ class HttpProtocol(HttpToolsProtocol):
         """Cut the target into path and query without interpreting either (s3 rules 1.2.1 to 1.2.4)."""
         raw_path, _, query = self.url.partition(b"?")
         if not raw_path.startswith(b"/") and b"://" in raw_path:
-            raw_path = self._origin_form(raw_path)
+            raw_path = origin_form(raw_path, self.headers)
         path = raw_path.decode("ascii")
         scope["raw_path"] = raw_path
         scope["path"] = unquote(path) if "%" in path else path
@@ -402,14 +412,6 @@ class HttpProtocol(HttpToolsProtocol):
             self._framing_of_body = b"Transfer-Encoding: chunked"
         elif int(length := headers.get(b"content-length", b"0")):
             self._framing_of_body = b"Content-Length: " + length
-
-    def _origin_form(self, target: bytes) -> bytes:
-        """Return the path of an absolute target, whose authority must be the one that the Host header names."""
-        _, _, rest = target.partition(b"://")
-        authority, slash, path = rest.partition(b"/")
-        if authority.lower() != dict(self.headers).get(b"host", authority).lower():
-            raise RefusedError(400)
-        return slash + path or b"/"
 
     def _begin(self, exchange: Exchange) -> None:
         """Have a request answered, by the task of this connection; it is made with the first one."""

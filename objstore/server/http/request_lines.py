@@ -1,5 +1,6 @@
-"""Raw bytes above 0x7F in request lines: percent-encoded before the parser sees them, because it refuses them.
+"""Unusual request lines: absolute targets, and raw bytes above 0x7F.
 
+Raw bytes are percent-encoded before the parser sees them, because it refuses them.
 Where in a read a request line begins, only the parser knows. So a read that holds such bytes is fed in parts: none reaches
 beyond the end of a head or of a body, and what follows an end begins a line.
 """
@@ -10,7 +11,9 @@ from collections.abc import Sequence
 from typing import Final
 from urllib.parse import quote_from_bytes
 
-__all__ = ["escape_line", "part_end"]
+from objstore.server.http.refusals import RefusedError
+
+__all__ = ["escape_line", "origin_form", "part_end"]
 
 _KEPT: Final = "".join(map(chr, range(0x80)))
 """Whatever is ASCII is left to the parser, which refuses what may not stand in a request line."""
@@ -38,3 +41,12 @@ def part_end(data: bytes, headers: Sequence[tuple[bytes, bytes]] | None, body_by
             return len(data)
     found = data.find(_END)
     return len(data) if found < 0 else found + len(_END)
+
+
+def origin_form(target: bytes, headers: Sequence[tuple[bytes, bytes]]) -> bytes:
+    """Return the path of an absolute target, whose authority must be the one that the Host header names."""
+    _, _, rest = target.partition(b"://")
+    authority, slash, path = rest.partition(b"/")
+    if authority.lower() != dict(headers).get(b"host", authority).lower():
+        raise RefusedError(400)
+    return slash + path or b"/"

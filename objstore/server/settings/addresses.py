@@ -9,11 +9,12 @@ from urllib.parse import urlsplit
 from objstore.s3.hosts import HostNames
 from objstore.server.settings.tree import ListenSettings
 
-__all__ = ["ANY_HOST", "Address", "host_names", "parse_address"]
+__all__ = ["ANY_HOST", "Address", "host_names", "parse_address", "parse_network"]
 
 ANY_HOST = frozenset({"", "0.0.0.0", "::"})  # noqa: S104 - recognised here, not bound
 """Where a server listens that all addresses of the machine lead to."""
 _PORT_MAX = 65_535
+_MAPPED_PREFIX_BITS = 96
 
 
 class Address(NamedTuple):
@@ -46,6 +47,23 @@ def parse_address(text: str) -> Address:
         msg = f"{text!r} is not HOST:PORT with a port from 0 to {_PORT_MAX}"
         raise ValueError(msg)
     return Address(host[1:-1] if bracketed else host, int(port))
+
+
+def parse_network(text: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network:
+    """Read an IP address or a CIDR range; an IPv4-mapped one is returned as IPv4. Raises ValueError."""
+    try:
+        given = ipaddress.ip_interface(text)
+    except ValueError:
+        msg = f"{text!r} is not an IP address or a CIDR range, such as 10.0.0.5 or 10.0.0.0/24 (no host names or ports)"
+        raise ValueError(msg) from None
+    network = given.network
+    if int(given.ip) != int(network.network_address):
+        msg = f"{text!r} has host bits set: write {given.ip} for the address or {network} for the range"
+        raise ValueError(msg)
+    if isinstance(network, ipaddress.IPv6Network) and network.network_address.ipv4_mapped:
+        bits = network.prefixlen - _MAPPED_PREFIX_BITS
+        return ipaddress.IPv4Network((network.network_address.ipv4_mapped, bits))
+    return network
 
 
 def host_names(listen: ListenSettings, *, machine: str) -> HostNames:

@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 
 from objstore.model.limits import INLINE_BYTES_MAX, KIB, MIB
 from objstore.model.names import is_bucket_name
-from objstore.server.settings.addresses import parse_address
+from objstore.server.settings.addresses import parse_address, parse_network
 from objstore.server.settings.nodes import cluster_problems
 from objstore.server.settings.tree import Secret, Settings, setting_rows
 
@@ -60,6 +60,14 @@ def _addresses(settings: Settings) -> Iterator[str]:
             continue
         if settings.dev and not address.is_loopback:
             yield f"{name}: {address} is not a loopback address, and --dev uses keys that everybody knows"
+
+
+def _proxies(settings: Settings) -> Iterator[str]:
+    for text in settings.listen.trusted_proxies:
+        try:
+            parse_network(text)
+        except ValueError as error:
+            yield f"trusted_proxies: {error}"
 
 
 def _tls(settings: Settings) -> Iterator[str]:
@@ -202,4 +210,14 @@ def _repeated(what: str, values: Iterable[str]) -> Iterator[str]:
             yield f"users: the {what} {value} is given {times} times"
 
 
-_RULES = (_directories, _addresses, _tls, _names, _limits, _choices, _keys, cluster_problems)
+_RULES = (
+    _directories,
+    _addresses,
+    _proxies,
+    _tls,
+    _names,
+    _limits,
+    _choices,
+    _keys,
+    cluster_problems,
+)

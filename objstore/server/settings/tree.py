@@ -178,6 +178,14 @@ class ListenSettings:
         "Used in answers that carry a URL, and where the proxy does not pass on the `Host` header that clients signed.",
         default="",
     )
+    trusted_proxies: tuple[str, ...] = _setting(
+        Kind.TEXTS,
+        "IP addresses or CIDR ranges of reverse proxies. For requests from them, `X-Forwarded-For` gives the client address "
+        "and `X-Forwarded-Proto` the scheme, for policies, the console and logs.",
+        default=(),
+        flag="--trusted-proxy",
+        danger="Every listed host can claim any client address and HTTPS. Each proxy must set both headers itself.",
+    )
     connections_max: int = _setting(
         Kind.COUNT,
         "Open connections taken at the same time. One more takes the place of the one that has waited for a request longest; "

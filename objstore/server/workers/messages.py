@@ -129,6 +129,7 @@ class AskedPage(msgspec.Struct, frozen=True, array_like=True):
     body: bytes = b""
     peer: str = ""
     scheme: str = "http"
+    tls_version: str = ""
 
 
 class ShownPage(msgspec.Struct, frozen=True, array_like=True):

@@ -80,6 +80,7 @@ async def _with_all(scope: MutableMapping[str, Any], receive: Receive) -> AskedP
         bytes(body),
         client[0] if client else "",
         scope["scheme"],
+        scope.get("tls_version", ""),
     )
 
 
@@ -98,6 +99,7 @@ class PageEndpoint:
             "http_version": "1.1",
             "method": asked.method,
             "scheme": asked.scheme,
+            "tls_version": asked.tls_version,
             "path": asked.path,
             "raw_path": asked.path.encode(),
             "root_path": "",

@@ -17,7 +17,7 @@ from objstore.model.errors import ObjstoreError
 from objstore.s3.errors import error_reply
 from objstore.s3.repeated_head import Meaning, RepeatedHead
 from objstore.s3.reply import HeaderPairs
-from objstore.s3.request import RawRequest
+from objstore.s3.request import RawRequest, Transport
 from objstore.s3.resolve import resolve
 from objstore.s3.signature.timestamps import parse_basic
 from objstore.s3.target import parse_target
@@ -196,10 +196,12 @@ class StageFastPath(FastPath):
         self._app = app
         self._current = current
 
-    def learn(self, head_bytes: bytes, body_bytes: int, scheme: str) -> RepeatedHead | None:
+    def learn(
+        self, head_bytes: bytes, body_bytes: int, transport: Transport
+    ) -> RepeatedHead | None:
         """See `FastPath`."""
         inner = self._current()
-        return None if inner is None else inner.learn(head_bytes, body_bytes, scheme)
+        return None if inner is None else inner.learn(head_bytes, body_bytes, transport)
 
     def take(self, data: bytes, heads: Sequence[RepeatedHead], begin: Begin) -> Taken:
         """See `FastPath`."""

@@ -15,6 +15,7 @@ from objstore.model.cors import CORS_CODEC, CorsConfiguration, CorsRule
 from objstore.model.errors import AccessDenied, DriveUnavailable, NoSuchBucket, SlowDown
 from objstore.model.names import VersionId
 from objstore.model.objects import ObjectVersion, Versioning
+from objstore.s3.request import Transport
 from objstore.s3.signature import Authenticator, SigningKeyCache
 from objstore.server.process.clock import SystemClock
 from objstore.service.identities import Identities, UserEntry
@@ -95,7 +96,7 @@ class Stage:
 def taken(stage, data):
     path = stage.path()
     end = data.index(b"\r\n\r\n") + 4
-    head = path.learn(data[:end], len(data) - end, "http")
+    head = path.learn(data[:end], len(data) - end, Transport("http"))
     assert head is not None
     return path.take(data, [head], stage.begin) is Taken.YES
 

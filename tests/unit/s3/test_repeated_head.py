@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from objstore.model.errors import ObjstoreError
 from objstore.s3.hosts import HostNames
 from objstore.s3.repeated_head import learn
-from objstore.s3.request import RawRequest
+from objstore.s3.request import RawRequest, Transport
 from objstore.s3.resolve import resolve
 from objstore.s3.signature import Authenticator, SignedParts, SigningKeyCache
 from objstore.s3.target import parse_target
@@ -51,7 +51,7 @@ def learnt(data, authenticator=AUTHENTICATOR):
     return learn(
         data[:end],
         body_bytes=len(data) - end,
-        scheme="http",
+        transport=Transport("http"),
         authenticator=authenticator,
         names=NAMES,
         now=now(),

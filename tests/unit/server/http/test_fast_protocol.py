@@ -29,7 +29,7 @@ class Short:
         self.exchange = None
         self.is_repeatable = True
 
-    def learn(self, _head, _body_bytes, _scheme):
+    def learn(self, _head, _body_bytes, _transport):
         self.lessons += 1
         return object()
 

@@ -1,0 +1,47 @@
+"""The TLS version of a connection, as the application receives it."""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+
+import pytest
+
+from objstore.server.http.listener import Listener, bind
+from objstore.server.http.tls import load_tls
+from objstore.server.settings.addresses import Address
+from objstore.server.settings.tree import ListenSettings
+
+
+@pytest.mark.parametrize(
+    ("version", "header", "expected"),
+    [
+        (ssl.TLSVersion.TLSv1_2, b"", "1.2"),
+        (ssl.TLSVersion.TLSv1_3, b"", "1.3"),
+        (ssl.TLSVersion.TLSv1_3, b"X-Forwarded-Proto: https\r\n", ""),
+    ],
+)
+def test_the_scope_has_the_clients_tls_version(tls_files, version, header, expected):
+    """Policies deny old versions; a proxy's own connection says nothing about its client's."""
+    seen = []
+
+    async def app(scope, _receive, send):
+        seen.append(scope["tls_version"])
+        await send({"type": "http.response.start", "status": 204, "headers": []})
+        await send({"type": "http.response.body"})
+
+    async def scenario():
+        settings = ListenSettings(trusted_proxies=("127.0.0.1",))
+        listener = Listener(app, settings, tls=load_tls(tls_files.cert, tls_files.key))
+        sockets = bind(Address("127.0.0.1", 0))
+        await listener.start(sockets)
+        context = ssl.create_default_context(cafile=tls_files.authority)
+        context.maximum_version = version
+        reader, writer = await asyncio.open_connection(*sockets[0].getsockname(), ssl=context)
+        writer.write(b"GET / HTTP/1.1\r\nHost: a\r\n" + header + b"\r\n")
+        await reader.readuntil(b"\r\n\r\n")
+        writer.transport.abort()
+        await listener.drain(1)
+
+    asyncio.run(scenario())
+    assert seen == [expected]
