@@ -368,3 +368,16 @@ def test_everything_is_there_after_reopening(opened):
     values, following = asyncio.run(read())
     assert values == [b"1", b"2"]
     assert following > last
+
+
+def test_a_non_ascii_key_is_absent(run):
+    """Keys contain names that clients send; a lookup of `jürgen` is a miss, not a server error."""
+
+    async def scenario(store):
+        await store.put("users/zoe", b"1")
+        assert await store.get("users/jürgen") is None
+        assert not await store.list("users/jü")
+        assert len(await store.list("users/", after="users/jü")) == 1
+        assert not await store.delete("users/jürgen")
+
+    run(scenario)

@@ -1,7 +1,8 @@
 """The control store: the little state that all must agree on. A port with an adapter for one machine (SQLite) and one for
 several (etcd).
 
-Keys are paths of ASCII text, values are small byte strings. Every change makes a new revision of the whole store.
+Stored keys are paths of ASCII text, values are small byte strings. Reads and deletes accept any text, because they carry names
+from clients: such a key is simply absent. Every change makes a new revision of the whole store.
 It is never on the data path: a caller that holds what it read before goes on without it.
 """
 

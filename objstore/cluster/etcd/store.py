@@ -101,6 +101,7 @@ class EtcdControlStore:
         while_held: Held | None = None,
     ) -> int | None:
         """See `ControlStore`; with `while_held` it happens only if that item, too, still has its revision."""
+        check(key.isascii(), "a key of the control store is not ASCII")
         check_value(value)
         put = {"key": self._key(key), "value": value}
         expected = _expected(key, expected_revision, while_held)
@@ -158,7 +159,7 @@ class EtcdControlStore:
     # --- beneath
 
     def _key(self, key: str) -> bytes:
-        return self._prefix + key.encode("ascii")
+        return self._prefix + key.encode()
 
     async def _transact(self, expected: Mapping[str, int], change: dict[str, Any]) -> TxnReply:
         """Make a change if these items have these revisions; 0 = there is no item."""
