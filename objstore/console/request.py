@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Mapping, MutableMapping
 from functools import cached_property
 from typing import Any, Final
@@ -15,6 +16,10 @@ from objstore.s3.signature import is_presigned
 __all__ = ["Request", "host_name"]
 
 _DOCUMENT_BYTES_MAX: Final = 256 * 1024
+_DEPTH_MAX: Final = 8
+_VALUES_MAX: Final = 4000
+_NAME_CHARACTERS_MAX: Final = 128
+_SURROGATE: Final = re.compile(r"[\ud800-\udfff]")
 
 
 def host_name(scope: Scope) -> str:
@@ -99,7 +104,7 @@ class Request:
                 raise Refusal(400, "IncompleteBody", "The request ended before its body did.")
             found += message.get("body", b"")
             if len(found) > bytes_max:
-                raise Refusal(413, "EntityTooLarge", f"At most {bytes_max} bytes are taken here.")
+                raise Refusal(400, "EntityTooLarge", f"The body is larger than {bytes_max} bytes.")
             if not message.get("more_body", False):
                 self._body = bytes(found)
                 return self._body
@@ -109,8 +114,41 @@ class Request:
         content = await self.body()
         try:
             found = json.loads(content or b"{}")
+        except RecursionError as error:
+            raise _too_complex() from error
         except ValueError as error:
-            raise Refusal(400, "MalformedJSON", f"The body is no JSON: {error}") from error
+            raise Refusal(400, "MalformedJSON", f"The body is not valid JSON: {error}") from error
         if not isinstance(found, dict):
-            raise Refusal(400, "MalformedJSON", "The body is no JSON object.")
+            raise Refusal(400, "MalformedJSON", "The body must be a JSON object.")
+        _validate(found)
         return found
+
+
+def _validate(document: dict[str, Any]) -> None:
+    """Reject JSON that later steps could not traverse cheaply or encode as UTF-8."""
+    level: list[Any] = [document]
+    count = 0
+    for _ in range(_DEPTH_MAX):
+        count += len(level)
+        if count > _VALUES_MAX:
+            break
+        if any(isinstance(value, str) and _SURROGATE.search(value) for value in level):
+            raise Refusal(400, "MalformedJSON", "The body contains an unpaired surrogate.")
+        level = [child for value in level for child in _children(value)]
+        if not level:
+            return
+    raise _too_complex()
+
+
+def _children(value: Any) -> list[Any]:
+    if not isinstance(value, dict):
+        return value if isinstance(value, list) else []
+    if any(len(name) > _NAME_CHARACTERS_MAX for name in value):
+        text = f"A member name is longer than {_NAME_CHARACTERS_MAX} characters."
+        raise Refusal(400, "MalformedJSON", text)
+    return [*value, *value.values()]
+
+
+def _too_complex() -> Refusal:
+    text = f"The body may have at most {_DEPTH_MAX} levels and {_VALUES_MAX} names and values."
+    return Refusal(400, "MalformedJSON", text)

@@ -26,6 +26,10 @@ def size_of(text: str) -> int:
     return len("".join(text.split()))
 
 
+def _path_of(arn: str) -> str:
+    return arn[arn.index("/") : arn.rindex("/") + 1]
+
+
 class AttachmentActions:
     """The actions of one kind of holder; their names differ in `User`, `Group` and `Role` only."""
 
@@ -115,9 +119,11 @@ class AttachmentActions:
 
     async def _list_attached(self, call: IamCall) -> Answer:
         held = await self._holder(call)
+        prefix = call.parameters.path_prefix()
         found = [
             (arn, {"PolicyName": arn.rpartition("/")[2], "PolicyArn": arn})
             for arn in held.record.attached
+            if _path_of(arn).startswith(prefix)
         ]
         return page_of(call, "AttachedPolicies", found)
 

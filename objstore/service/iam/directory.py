@@ -17,7 +17,7 @@ from typing import Any, Final, Generic, NamedTuple, TypeAlias, TypeVar
 
 import msgspec
 
-from objstore.cluster.control.store import Change, ControlStore, Item
+from objstore.cluster.control.store import VALUE_BYTES_MAX, Change, ControlStore, Item
 from objstore.cluster.control.view import ControlView
 from objstore.model.names import AccountId, CanonicalId, ObjectKey
 from objstore.model.objects import Identity, Quota
@@ -45,7 +45,7 @@ from objstore.service.iam.records import (
     item_key,
     kind_of,
 )
-from objstore.service.iam.refusals import ConcurrentModification
+from objstore.service.iam.refusals import ConcurrentModification, LimitExceeded
 from objstore.service.iam.sealing import Sealer
 
 __all__ = ["Directory", "Held", "PolicyUses", "Role", "compiled_policy"]
@@ -412,6 +412,8 @@ class Directory:
         """Write a record whose last revision was this one, 0 for a new one. Raises `ConcurrentModification`."""
         key = item_key(account, kind, record.name)
         value = _CODECS[kind].encode(record)
+        if len(value) > VALUE_BYTES_MAX:
+            raise LimitExceeded(f"The {kind.value} {record.name} would exceed 1 MiB of storage.")
         written = await self._control.put(key, value, expected_revision=revision)
         if written is None:
             raise _changed(record.name)

@@ -21,7 +21,6 @@ from objstore.service.iam.refusals import (
     EntityAlreadyExists,
     LimitExceeded,
     NoSuchEntity,
-    ValidationError,
 )
 from objstore.service.iam.users import new_id
 
@@ -29,6 +28,15 @@ __all__ = ["CHARACTERS_MAX", "VERSIONS_MAX", "PolicyActions"]
 
 VERSIONS_MAX: Final = 5
 CHARACTERS_MAX: Final = 6144
+_HOLDERS: Final = ("User", "Group", "Role")
+_ENTITY_FILTERS: Final = (*_HOLDERS, "LocalManagedPolicy", "AWSManagedPolicy")
+_USAGE_COUNTS: Final = {
+    "PermissionsPolicy": "AttachmentCount",
+    "PermissionsBoundary": "PermissionsBoundaryUsageCount",
+}
+"""The values of `PolicyUsageFilter`, each with the element that counts such uses."""
+_VERSION_KEY_BASE: Final = 10**18 - 1
+"""Subtracting a version number gives keys of equal length that sort newest first."""
 
 
 class PolicyActions:
@@ -64,18 +72,26 @@ class PolicyActions:
         return {"Policy": self._element(call, (await find_policy(self._directory, call)).record)}
 
     async def list_policies(self, call: IamCall) -> Answer:
-        """List policies: the ready-made ones, those of the account, or both."""
-        scope = call.parameters.get("Scope") or "All"
-        if scope not in {"All", "AWS", "Local"}:
-            raise ValidationError("Scope must be All, AWS or Local.")
-        found = []
+        """List built-in policies, the account's own, or both."""
+        parameters = call.parameters
+        scope = parameters.choice("Scope", ("All", "AWS", "Local"))
+        usage = parameters.choice("PolicyUsageFilter", tuple(_USAGE_COUNTS))
+        prefix, only_attached = parameters.path_prefix(), parameters.flag("OnlyAttached")
         uses = self._directory.uses_of_policies(call.account)
-        if scope != "Local":
-            found += [(arn.rpartition("/")[2], _ready_made(arn, uses)) for arn in READY_MADE]
+        found = [] if scope == "Local" else [_ready_made(arn, uses) for arn in READY_MADE]
         if scope != "AWS":
-            for policy in await self._directory.list_policies(call.account):
-                found.append((policy.name, _shown(call, policy, uses)))
-        return page_of(call, "Policies", found)
+            own = await self._directory.list_policies(call.account)
+            found += [_shown(call, policy, uses) for policy in own]
+        if usage or only_attached:
+            counts = [count for name, count in _USAGE_COUNTS.items() if usage in (None, name)]
+            found = [one for one in found if any(one[count] for count in counts)]
+        # An account's policy may have the name of a built-in one.
+        keyed = [
+            (one["PolicyName"] + ("" if one["Arn"] in READY_MADE else "!"), one)
+            for one in found
+            if one["Path"].startswith(prefix)
+        ]
+        return page_of(call, "Policies", keyed)
 
     async def delete_policy(self, call: IamCall) -> Answer:
         """Remove a policy that nobody has and that has one text."""
@@ -93,41 +109,43 @@ class PolicyActions:
         return {}
 
     async def list_entities_for_policy(self, call: IamCall) -> Answer:
-        """List who has a policy."""
-        arn = call.parameters.text("PolicyArn")
-        users, groups, roles = await self._holders(call)
-        return {
-            "PolicyUsers": [
-                {"UserName": user.name, "UserId": user.entity_id}
-                for user in users
-                if arn in user.attached
-            ],
-            "PolicyGroups": [
-                {"GroupName": group.name, "GroupId": group.entity_id}
-                for group in groups
-                if arn in group.attached
-            ],
-            "PolicyRoles": [
-                {"RoleName": role.name, "RoleId": role.entity_id}
-                for role in roles
-                if arn in role.attached
-            ],
-            "IsTruncated": False,
+        """List the users, groups and roles that have a policy attached, or as their permissions boundary."""
+        parameters = call.parameters
+        await self._any_policy(call)
+        arn, prefix = parameters.text("PolicyArn"), parameters.path_prefix()
+        wanted = parameters.choice("EntityFilter", _ENTITY_FILTERS)
+        usage = parameters.choice("PolicyUsageFilter", tuple(_USAGE_COUNTS))
+        found = [
+            (f"{word}:{one.name}", (word, one))
+            for word, holders in zip(_HOLDERS, await self._holders(call), strict=True)
+            for one in holders
+            if wanted in (None, word) and one.path.startswith(prefix) and _uses(one, arn, usage)
+        ]
+        page = dict(page_of(call, "Entities", found))
+        entities = page.pop("Entities")
+        lists = {
+            f"Policy{word}s": [
+                {f"{word}Name": one.name, f"{word}Id": one.entity_id}
+                for kind, one in entities
+                if kind == word
+            ]
+            for word in _HOLDERS
         }
+        return lists | page
 
     # --- versions
 
     async def create_policy_version(self, call: IamCall) -> Answer:
         """Add a text, and put it in force if the request says so."""
         held = await find_policy(self._directory, call)
-        policy = held.record
+        policy, text = held.record, _judged(call)
         if len(policy.versions) >= VERSIONS_MAX:
             raise LimitExceeded(
                 f"A managed policy can have up to {VERSIONS_MAX} versions. Before you create a new version, you must delete an "
                 "existing version."
             )
-        version = PolicyVersion(policy.newest + 1, _judged(call), call.now)
-        is_default = call.parameters.get("SetAsDefault") == "true"
+        version = PolicyVersion(policy.newest + 1, text, call.now)
+        is_default = call.parameters.flag("SetAsDefault")
         changed = msgspec.structs.replace(
             policy,
             versions=(*policy.versions, version),
@@ -139,23 +157,18 @@ class PolicyActions:
 
     async def get_policy_version(self, call: IamCall) -> Answer:
         """Return one text."""
-        arn = call.parameters.text("PolicyArn")
-        if arn in READY_MADE:
-            policy = ManagedPolicy(
-                "", "", Instant(0), (PolicyVersion(1, READY_MADE[arn], Instant(0)),)
-            )
-        else:
-            policy = (await find_policy(self._directory, call)).record
+        policy = await self._any_policy(call)
         version = _version(call, policy)
         return {"PolicyVersion": _version_element(policy, version, with_text=True)}
 
     async def list_policy_versions(self, call: IamCall) -> Answer:
         """List the texts, newest first."""
-        policy = (await find_policy(self._directory, call)).record
-        shown = [
-            _version_element(policy, one, with_text=False) for one in reversed(policy.versions)
+        policy = await self._any_policy(call)
+        versions = [
+            (f"{_VERSION_KEY_BASE - one.number}", _version_element(policy, one, with_text=False))
+            for one in policy.versions
         ]
-        return {"Versions": shown, "IsTruncated": False}
+        return page_of(call, "Versions", versions)
 
     async def set_default_policy_version(self, call: IamCall) -> Answer:
         """Put another text in force."""
@@ -178,6 +191,13 @@ class PolicyActions:
 
     # --- what they share
 
+    async def _any_policy(self, call: IamCall) -> ManagedPolicy:
+        """Return the built-in or own policy that the request names. Raises `NoSuchEntity`."""
+        text = READY_MADE.get(call.parameters.text("PolicyArn"))
+        if text is None:
+            return (await find_policy(self._directory, call)).record
+        return ManagedPolicy("", "", Instant(0), (PolicyVersion(1, text, Instant(0)),))
+
     async def _holders(self, call: IamCall) -> list[list[Entity]]:
         """Return users, groups and roles of the account."""
         kinds = (Kind.USER, Kind.GROUP, Kind.ROLE)
@@ -185,6 +205,11 @@ class PolicyActions:
 
     def _element(self, call: IamCall, policy: ManagedPolicy) -> Answer:
         return _shown(call, policy, self._directory.uses_of_policies(call.account))
+
+
+def _uses(holder: Entity, arn: str, usage: str | None) -> bool:
+    is_attached = usage != "PermissionsBoundary" and arn in holder.attached
+    return is_attached or (usage != "PermissionsPolicy" and arn == holder.boundary)
 
 
 def _shown(call: IamCall, policy: ManagedPolicy, uses: PolicyUses) -> Answer:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from typing import Any
 
 from objstore.service.iam.call import Answer, IamCall
@@ -12,11 +12,11 @@ __all__ = ["entities_of", "page_of"]
 
 
 def page_of(call: IamCall, element: str, items: Iterable[tuple[str, Any]], **more: Any) -> Answer:
-    """Return one page of a listing; each item comes with the name by which the next page finds its place."""
+    """Return one page of a listing. Each item comes with a unique key, which orders it and serves as the marker."""
     after, limit = call.parameters.page()
-    placed = [(name.lower(), shown) for name, shown in items]
-    left: Sequence[tuple[str, Any]] = sorted(
-        (item for item in placed if item[0] > after), key=lambda item: item[0]
+    start = _position(after)
+    left = sorted(
+        (item for item in items if _position(item[0]) > start), key=lambda item: _position(item[0])
     )
     answer = {
         **more,
@@ -28,6 +28,11 @@ def page_of(call: IamCall, element: str, items: Iterable[tuple[str, Any]], **mor
     return answer
 
 
+def _position(key: str) -> tuple[str, str]:
+    """Sort without regard to case, but keep keys that differ only in case distinct."""
+    return key.lower(), key
+
+
 def entities_of(
     call: IamCall,
     element: str,
@@ -35,6 +40,6 @@ def entities_of(
     describe: Callable[[IamCall, Entity], Answer],
 ) -> Answer:
     """Return one page of users, groups or roles, of those below a path where the request names one."""
-    prefix = call.parameters.get("PathPrefix") or "/"
+    prefix = call.parameters.path_prefix()
     found = [(one.name, describe(call, one)) for one in entities if one.path.startswith(prefix)]
     return page_of(call, element, found)

@@ -44,7 +44,7 @@ class RoleActions:
 
     async def create_role(self, call: IamCall) -> Answer:
         """Make a role that may nothing, for those whom its trust policy names."""
-        name = call.parameters.name("RoleName")
+        name = call.parameters.new_name("RoleName")
         if await self._directory.load(call.account, Kind.ROLE, name) is not None:
             raise EntityAlreadyExists(f"Role with name {name} already exists.")
         boundary = call.parameters.get("PermissionsBoundary") or ""

@@ -17,6 +17,7 @@ from objstore.s3.access import rights_of, rights_on
 from objstore.s3.acl import takes_acls
 from objstore.service.iam.call import Answer, IamCall
 from objstore.service.iam.directory import Directory
+from objstore.service.iam.parameters import PAGE_ITEMS_MAX
 from objstore.service.iam.refusals import NoSuchEntity, ValidationError
 from objstore.service.iam.refused import POLICY_TYPES, statement_name
 
@@ -54,6 +55,8 @@ class SimulationActions:
         resources = parameters.members("ResourceArns") or ["*"]
         if not actions:
             raise ValidationError("The request must contain the parameter ActionNames.")
+        if len(actions) * len(resources) > PAGE_ITEMS_MAX:
+            raise ValidationError(f"The limit is {PAGE_ITEMS_MAX} pairs of action and resource.")
         caller = self._caller(call, arn)
         context = self._context(call)
         results = [

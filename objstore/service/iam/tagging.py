@@ -39,22 +39,28 @@ class TagActions:
 
     async def _tag(self, call: IamCall) -> Answer:
         """Add tags, or change them."""
-        held = await self._find(call)
-        tags = dict(held.record.tags) | dict(call.parameters.tags())
+        held, added = await self._find(call), call.parameters.tags()
+        by_key = {self._identity(tag[0]): tag for tag in (*held.record.tags, *added)}
+        tags = dict(by_key.values())
         if len(tags) > TAGS_MAX:
             raise LimitExceeded(f"The number of tags has reached the maximum limit of {TAGS_MAX}.")
         return await self._save(call, held, tags)
 
     async def _untag(self, call: IamCall) -> Answer:
         """Remove tags."""
-        held, gone = await self._find(call), call.parameters.members("TagKeys")
-        kept = {key: value for key, value in held.record.tags if key not in gone}
+        held = await self._find(call)
+        gone = set(map(self._identity, call.parameters.members("TagKeys")))
+        kept = {key: value for key, value in held.record.tags if self._identity(key) not in gone}
         return await self._save(call, held, kept)
 
     async def _list(self, call: IamCall) -> Answer:
         """List the tags."""
         tags = tag_elements((await self._find(call)).record.tags)
         return page_of(call, "Tags", [(str(tag["Key"]), tag) for tag in tags])
+
+    def _identity(self, key: str) -> str:
+        """As on AWS, tag keys of users and roles are case insensitive; those of other resources are not."""
+        return key.lower() if self._kind in {Kind.USER, Kind.ROLE} else key
 
     async def _save(self, call: IamCall, held: Held[Any], tags: dict[str, str]) -> Answer:
         changed = msgspec.structs.replace(held.record, tags=tuple(tags.items()))

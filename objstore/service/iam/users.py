@@ -77,7 +77,7 @@ class UserActions:
 
     async def create_user(self, call: IamCall) -> Answer:
         """Make a user, who may nothing."""
-        name = call.parameters.name("UserName")
+        name = call.parameters.new_name("UserName")
         return {"User": user_element(call, await self._create(call, Kind.USER, name, "AIDA"))}
 
     async def get_user(self, call: IamCall) -> Answer:
@@ -121,7 +121,7 @@ class UserActions:
         held = await load_entity(self._directory, call, kind, call.parameters.name(f"{word}Name"))
         name = held.record.name
         if call.parameters.get(f"New{word}Name"):
-            name = call.parameters.name(f"New{word}Name")
+            name = call.parameters.new_name(f"New{word}Name")
             other = await self._directory.load(call.account, kind, name)
             if other is not None and other.record.entity_id != held.record.entity_id:
                 raise EntityAlreadyExists(f"{word} with name {name} already exists.")
