@@ -23,15 +23,15 @@ import msgspec
 import structlog
 
 from objstore.console.answers import Refusal
+from objstore.console.asker import Asker
 from objstore.console.gate import own_hosts, require_own_origin
 from objstore.console.request import Request
 from objstore.model.errors import CorruptRecord, ObjstoreError
 from objstore.model.instant import MS_PER_SECOND, Clock, Instant
 from objstore.model.names import CanonicalId
-from objstore.service.iam.call import Handler, IamCall
+from objstore.service.iam.call import Handler
 from objstore.service.iam.directory import Directory
 from objstore.service.iam.issuer_keys import DISCOVERY, may_ask
-from objstore.service.iam.parameters import Parameters
 from objstore.service.iam.records import Entity, Kind, Provider, account_id_of
 from objstore.service.iam.refusals import Denied
 from objstore.service.identities import NOBODY
@@ -112,6 +112,7 @@ class OpenId:
         exchange: Exchange,
         secret_for: SecretFor,
         hosts: Collection[str],
+        region: str,
         clock: Clock,
     ) -> None:
         """Take the account that has the providers, and the action `AssumeRoleWithWebIdentity`."""
@@ -121,6 +122,7 @@ class OpenId:
         self._exchange = exchange
         self._secret_for = secret_for
         self._hosts = hosts
+        self._region = region
         self._clock = clock
         self._asked: dict[str, tuple[Instant, _Discovery | None]] = {}
 
@@ -183,7 +185,7 @@ class OpenId:
         claims = _claims_of(token)
         if not hmac.compare_digest(claims.nonce.encode(), pending.nonce.encode()):
             raise Refusal(403, "OpenIdRefused", "The token was made for somebody else's visit.")
-        held = await self._take_role(provider, token, claims)
+        held = await self._take_role(provider, token, claims, request)
         location = (_HOME + pending.place).encode()
         return Arrival(location, _cookie("", request), held["AccessKeyId"], held["SessionToken"])
 
@@ -248,30 +250,30 @@ class OpenId:
         return msgspec.json.decode(answer, type=_Redeemed).id_token
 
     async def _take_role(
-        self, provider: Provider, token: str, claims: _Claims
+        self, provider: Provider, token: str, claims: _Claims, request: Request
     ) -> Mapping[str, Any]:
         """Return credentials of the first role, by name, that trusts the token."""
+        asker = Asker(NOBODY, self._clock.now(), request.scope, self._region)
         roles = await self._directory.list(self._account, Kind.ROLE)
         for role in sorted(roles, key=lambda one: one.name):
             if provider.name not in role.trust:
                 continue
             try:
-                answer = await self._assume(self._call(role, token, claims))
+                answer = await self._assume(asker.to_iam(self._parameters(role, token, claims)))
             except Denied:
                 continue
             held: Mapping[str, Any] = answer["Credentials"]
             return held
         raise Refusal(403, "OpenIdNoRole", f"No role trusts {claims.sub!r} of {provider.url}")
 
-    def _call(self, role: Entity, token: str, claims: _Claims) -> IamCall:
+    def _parameters(self, role: Entity, token: str, claims: _Claims) -> dict[str, str]:
         name = _NOT_IN_NAMES.sub("-", claims.preferred_username or claims.email or claims.sub)
-        values = {
+        return {
             "RoleArn": f"arn:aws:iam::{account_id_of(self._account)}:role{role.path}{role.name}",
             "RoleSessionName": f"{name:-<2}"[:64],
             "DurationSeconds": str(min(role.session_s_max, _SESSION_S_MAX)),
             "WebIdentityToken": token,
         }
-        return IamCall(NOBODY, Parameters(values), self._clock.now())
 
 
 def _question(provider: Provider, pending: _Pending) -> dict[str, str]:

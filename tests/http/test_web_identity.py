@@ -232,7 +232,7 @@ def test_documents_have_an_end_and_are_there_or_not(issuer):
     async def story():
         assert b"jwks_uri" in await fetch_document(issuer.url + "/.well-known/openid-configuration")
         issuer.moved_to = issuer.url
-        with pytest.raises(ConnectionRefusedError, match="302"):
+        with pytest.raises(OSError, match="302"):
             await fetch_document(issuer.url)
         issuer.moved_to, issuer.jwks_uri = "", "x" * 300_000
         with pytest.raises(OSError, match="too large"):

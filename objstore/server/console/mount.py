@@ -92,6 +92,7 @@ def mount_console(
             exchange=fetch_document,
             secret_for=partial(secret_for, settings.access.issuer_secrets_file),
             hosts=settings.access.issuer_key_hosts,
+            region=settings.s3.region,
             clock=parts.clock,
         ),
     )

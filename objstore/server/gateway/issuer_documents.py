@@ -12,6 +12,7 @@ from functools import lru_cache
 from typing import Final
 from urllib.parse import urlencode, urlsplit
 
+from objstore import __version__
 from objstore.cluster.etcd.http import Endpoint, HttpConnection
 from objstore.model.limits import KIB
 
@@ -20,6 +21,8 @@ __all__ = ["fetch_document"]
 _DOCUMENT_BYTES_MAX: Final = 256 * KIB
 _TIMEOUT_S: Final = 5
 _OK: Final = 200
+_HEADERS: Final = {"User-Agent": f"objstore/{__version__}", "Accept": "application/json, */*"}
+"""Common web firewall rules reject requests that lack them."""
 
 
 async def fetch_document(
@@ -39,12 +42,12 @@ async def fetch_document(
             if authorization:
                 headers["Authorization"] = authorization
             answer = await connection.exchange(
-                target, body, headers, method, limit_bytes=_DOCUMENT_BYTES_MAX
+                target, body, _HEADERS | headers, method, limit_bytes=_DOCUMENT_BYTES_MAX
             )
         finally:
             connection.close()
     if answer.status != _OK:
-        raise ConnectionRefusedError(f"{url} answers {answer.status}")
+        raise OSError(f"{url} answered with HTTP status {answer.status}")
     return answer.body
 
 

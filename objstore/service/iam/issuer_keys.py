@@ -1,29 +1,29 @@
-"""The signing keys of issuers of tokens, fetched from where administrators allowed it and from nowhere else.
+"""Signing keys of OIDC issuers: fetched only from hosts that an administrator allowed, and cached through outages.
 
-Root names an issuer, and by that lets the server ask that host and port. The issuer's discovery document says where its keys are.
-That is another party's word: followed blindly, it could send the server to any address that the server reaches and its visitors
-do not. So keys elsewhere are fetched only from hosts that the settings name, and encrypted, as nobody else vouches for them.
-Nothing that a token says chooses an address. What was fetched is kept for an hour; a key that is not there is looked for again,
-but no more than every ten seconds: made-up tokens make no traffic.
+Registering an issuer allows requests to its host and port. Its discovery document could name any address that the server can
+reach, so keys elsewhere are fetched only from `issuer_key_hosts`, over TLS. Nothing in a token chooses an address.
+
+Every key set that is fetched replaces the cached one, so a withdrawn key stops working at the next refresh. A failed fetch
+keeps the cached keys for a limited time. Fetches are rate-limited: forged tokens must not flood the issuer.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Iterator
+from dataclasses import dataclass, field
 from ipaddress import ip_address
-from typing import TYPE_CHECKING, Final, NamedTuple
+from math import inf
+from typing import Any, Final, NamedTuple
 from urllib.parse import SplitResult, urlsplit
 
 import anyio
 import msgspec
+import structlog
 
 from objstore.late_modules import importing
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.service.iam.refusals import InvalidInput, QueryRefusal
-
-if TYPE_CHECKING:
-    from jwt import PyJWK
 
 __all__ = ["DISCOVERY", "Fetch", "IdpCommunicationError", "IssuerKeys", "issuer_name", "may_ask"]
 
@@ -31,14 +31,26 @@ Fetch = Callable[[str], Awaitable[bytes]]
 """Returns the document at a URL, following no redirection. Raises `OSError` where there is none, within seconds."""
 
 DISCOVERY: Final = "/.well-known/openid-configuration"
-"""Where an issuer says what it has, below its URL."""
-_KEPT_MS: Final = 3600 * MS_PER_SECOND
-_ASKED_AGAIN_MS: Final = 10 * MS_PER_SECOND
+"""Path of the discovery document, below the issuer's URL."""
+_REFRESH_MS: Final = 300 * MS_PER_SECOND
+_OUTAGE_MS_MAX: Final = 24 * 3600 * MS_PER_SECOND
+"""How long keys stay valid after the last successful fetch."""
+_RETRY_MS: Final = 10 * MS_PER_SECOND
 _URL_CHARACTERS_MAX: Final = 255
+_ALGORITHMS: Final = {
+    ("RSA", None): ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512"),
+    ("EC", "P-256"): ("ES256",),
+    ("EC", "P-384"): ("ES384",),
+    ("EC", "P-521"): ("ES512",),
+    ("OKP", "Ed25519"): ("EdDSA",),
+    ("OKP", "Ed448"): ("EdDSA",),
+}
+"""By key type and curve. Only asymmetric algorithms, so that a public key can never serve as a shared secret."""
+_log = structlog.get_logger("objstore.iam")
 
 
 class IdpCommunicationError(QueryRefusal):
-    """The issuer does not answer, or not with keys."""
+    """The issuer's keys could not be fetched."""
 
     code = "IDPCommunicationError"
 
@@ -47,52 +59,116 @@ class _Discovery(msgspec.Struct):
     jwks_uri: str
 
 
-class _Fetched(NamedTuple):
-    """What an issuer said, and when."""
+class _KeySet(msgspec.Struct):
+    keys: list[Any]
 
-    keys: tuple[PyJWK, ...]
-    fault: str
-    at: Instant
+
+class _KeyUsage(msgspec.Struct):
+    """The members of a JWK that say what it may verify (RFC 7517, section 4)."""
+
+    kty: str
+    crv: str | None = None
+    kid: str | None = None
+    alg: str | None = None
+    use: str | None = None
+    key_ops: list[str] | None = None
+
+
+class _Key(NamedTuple):
+    key_id: str | None
+    algorithms: tuple[str, ...]
+    public_key: Any
+
+
+@dataclass(slots=True)
+class _Cache:
+    """One issuer's keys, and the outcome of the last fetch."""
+
+    keys: tuple[_Key, ...] = ()
+    fetched_at: float = -inf
+    tried_at: float = -inf
+    error: str = ""
+    lock: anyio.Lock = field(default_factory=anyio.Lock)
 
 
 class IssuerKeys:
-    """Finds the keys of issuers."""
+    """Verifies token signatures with the published keys of issuers."""
 
     def __init__(self, fetch: Fetch, key_hosts: Collection[str] = ()) -> None:
         """Take the hosts, with a port where it is not 443, that may have keys of issuers beside the issuers themselves."""
         self._fetch = fetch
         self._key_hosts = key_hosts
-        self._fetched: dict[str, _Fetched] = {}
-        self._locks: defaultdict[str, anyio.Lock] = defaultdict(anyio.Lock)
+        self._caches: defaultdict[str, _Cache] = defaultdict(_Cache)
 
-    async def find(self, issuer: str, key_id: str | None, now: Instant) -> PyJWK | None:
-        """Return a key of an issuer whose URL was judged by `issuer_name`. Raises `IdpCommunicationError`."""
-        async with self._locks[issuer]:
-            known = self._fetched.get(issuer)
-            age_ms = _KEPT_MS if known is None else now - known.at
-            found = None if known is None else _named(known.keys, key_id)
-            if known is None or age_ms >= (_ASKED_AGAIN_MS if found is None else _KEPT_MS):
-                known = self._fetched[issuer] = await self._ask(issuer, now)
-        if known.fault:
-            raise IdpCommunicationError(known.fault)
-        return _named(known.keys, key_id)
+    async def has_signed(self, issuer: str, token: str, now: Instant) -> bool:
+        """Return whether a registered issuer signed a token. Raises `IdpCommunicationError` if that cannot be known."""
+        cache = self._caches[issuer]
+        # This includes a recent failed fetch: during an outage, tokens with a cached key do not wait for every retry.
+        if abs(now - cache.tried_at) < _REFRESH_MS and _verifies(cache, token, now):
+            return True
+        async with cache.lock:
+            if not -_REFRESH_MS < now - cache.tried_at < _RETRY_MS:
+                await self._refresh(issuer, cache, now)
+        if _verifies(cache, token, now):
+            return True
+        if cache.error:
+            raise IdpCommunicationError(cache.error)
+        return False
 
-    async def _ask(self, issuer: str, now: Instant) -> _Fetched:
-        with importing("jwt"):
-            from jwt import PyJWKSet, PyJWTError  # noqa: PLC0415 - takes a tenth of a second, for those who use it
-
+    async def _refresh(self, issuer: str, cache: _Cache, now: Instant) -> None:
         try:
             document = await self._fetch(issuer.rstrip("/") + DISCOVERY)
             place = msgspec.json.decode(document, type=_Discovery).jwks_uri
-            if not may_ask(place, issuer, self._key_hosts):
-                fault = f"The keys of {issuer} are on another host, which issuer_key_hosts does not name."
-                return _Fetched((), fault, now)
-            keys = PyJWKSet.from_json((await self._fetch(place)).decode()).keys
-        except (OSError, ValueError, AttributeError, PyJWTError) as error:
-            fault = f"No keys could be had from {issuer}: {type(error).__name__}"
-            return _Fetched((), fault, now)
-        signing = tuple(key for key in keys if key.public_key_use in {None, "sig"})
-        return _Fetched(signing, "", now)
+            if may_ask(place, issuer, self._key_hosts):
+                published = msgspec.json.decode(await self._fetch(place), type=_KeySet).keys
+                cache.keys, cache.fetched_at, cache.error = tuple(_usable(published)), now, ""
+            else:
+                cache.keys = ()
+                cache.error = f"The keys of {issuer} are on another host, which issuer_key_hosts does not name."
+        except (OSError, ValueError, RecursionError) as error:
+            cause = str(error) or type(error).__name__
+            cache.error = f"Cannot fetch the keys of {issuer}: {cause}"
+        cache.tried_at = now
+        if cache.error:
+            _log.warning("issuer_keys_not_fetched", issuer=issuer, cause=cache.error)
+
+
+def _usable(published: list[Any]) -> Iterator[_Key]:
+    """Yield the signature keys of a key set. Others, such as Keycloak's encryption key, are skipped."""
+    with importing("jwt"):
+        import jwt  # noqa: PLC0415 - takes a tenth of a second, for those who use it
+
+    for jwk in published:
+        try:
+            usage = msgspec.convert(jwk, _KeyUsage)
+            possible = _ALGORITHMS.get((usage.kty, usage.crv or None), ())
+            algorithms = tuple(name for name in possible if not usage.alg or name == usage.alg)
+            is_for_signatures = usage.use in {None, "sig"} and "verify" in (
+                usage.key_ops or ["verify"]
+            )
+            if algorithms and is_for_signatures and "d" not in jwk:
+                yield _Key(usage.kid, algorithms, jwt.PyJWK(jwk, algorithms[0]).key)
+        except (ValueError, TypeError, jwt.PyJWTError):
+            continue
+
+
+def _verifies(cache: _Cache, token: str, now: Instant) -> bool:
+    """Return whether a cached key signed a token. A token without `kid` is tried with every key."""
+    with importing("jwt"):
+        import jwt  # noqa: PLC0415 - takes a tenth of a second, for those who use it
+
+    if now - cache.fetched_at >= _OUTAGE_MS_MAX:
+        return False
+    key_id = jwt.get_unverified_header(token).get("kid")
+    verifier = jwt.PyJWS(options={"verify_signature": True, "enforce_minimum_key_length": True})
+    for key in cache.keys:
+        if key_id in {None, key.key_id}:
+            try:
+                verifier.decode(token, key.public_key, key.algorithms)
+            except jwt.PyJWTError:
+                continue
+            return True
+    return False
 
 
 def may_ask(url: str, issuer: str, key_hosts: Collection[str]) -> bool:
@@ -103,13 +179,6 @@ def may_ask(url: str, issuer: str, key_hosts: Collection[str]) -> bool:
     is_safe = place.scheme == "https" or (place.scheme == "http" and _is_loopback(place))
     name = place.netloc.lower().removesuffix(":443")
     return is_safe and name in {host.lower() for host in key_hosts}
-
-
-def _named(keys: tuple[PyJWK, ...], key_id: str | None) -> PyJWK | None:
-    """Return the key that a token names; one that names none means the only one."""
-    if key_id is None:
-        return keys[0] if len(keys) == 1 else None
-    return next((key for key in keys if key.key_id == key_id), None)
 
 
 def issuer_name(url: str) -> str:

@@ -38,6 +38,12 @@ class Issuer:
         self.token_endpoint = f"{self.url}/token"
         self.visits: dict[str, dict[str, str]] = {}
         self.refuses = False
+        self.status = 200
+        """Any other value is the answer to every request."""
+        self.agents: set[str] = set()
+        """The `User-Agent` of each request."""
+        self.claims: dict[str, Any] = {}
+        """Further claims in the tokens of people who sign in."""
         self.secret = ""
         """What a client has to prove itself with."""
         self.takes_secrets_in = "client_secret_basic"
@@ -48,6 +54,8 @@ class Issuer:
     def answer(self, path: str, form: bytes = b"", authorization: str = "") -> Reply:
         """Return status, headers and body."""
         self.asked.append(path)
+        if self.status != 200:
+            return self.status, {}, b""
         if path.startswith("/realm/authorize?"):
             return self.send_back(dict(parse_qsl(urlsplit(path).query)))
         if path == "/realm/token":
@@ -98,7 +106,7 @@ class Issuer:
             asked["redirect_uri"],
         )
         claims = {"sub": "ann", "preferred_username": "Ann B", "aud": asked["client_id"]}
-        token = self.token(None, nonce=self.nonce or asked["nonce"], **claims)
+        token = self.token(None, nonce=self.nonce or asked["nonce"], **claims | self.claims)
         return 200, {}, json.dumps({"id_token": token, "token_type": "Bearer"}).encode()
 
     def token(
@@ -118,6 +126,7 @@ def running_issuer() -> Iterator[Issuer]:
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
             form = self.rfile.read(int(self.headers.get("content-length") or 0))
+            issuer.agents.add(self.headers.get("user-agent", ""))
             status, headers, body = issuer.answer(
                 self.path, form, self.headers.get("authorization", "")
             )

@@ -11,12 +11,12 @@ from objstore.model.instant import Instant
 from objstore.service.iam.issuer_keys import IdpCommunicationError, IssuerKeys
 
 ISSUER = "https://issuer.example"
-KEY = ec.generate_private_key(ec.SECP256R1()).public_key()
-SHOWN = jwt.algorithms.ECAlgorithm.to_jwk(KEY, as_dict=True) | {"kid": "one"}
+KEY = ec.generate_private_key(ec.SECP256R1())
+SHOWN = jwt.algorithms.ECAlgorithm.to_jwk(KEY.public_key(), as_dict=True) | {"kid": "one"}
 
 
 def found(jwks_uri, *key_hosts):
-    """Return the key that an issuer with its keys at a place has here, and what was asked."""
+    """Return whether a token is verified when the issuer has its keys at a place (None: not fetched), and what was asked."""
     asked = []
 
     async def fetch(url):
@@ -25,7 +25,7 @@ def found(jwks_uri, *key_hosts):
 
     keys = IssuerKeys(fetch, key_hosts)
     try:
-        key = anyio.run(keys.find, ISSUER, "one", Instant(0))
+        key = anyio.run(keys.has_signed, ISSUER, jwt.encode({}, KEY, "ES256"), Instant(0))
     except IdpCommunicationError:
         key = None
     return key, asked[1:]
@@ -43,7 +43,7 @@ def found(jwks_uri, *key_hosts):
 def test_keys_may_be_where_the_settings_say(jwks_uri, host):
     """Google and clusters of Kubernetes keep them beside the issuer."""
     key, asked = found(jwks_uri, host)
-    assert key is not None
+    assert key
     assert asked == [jwks_uri]
 
 
