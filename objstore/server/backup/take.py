@@ -17,9 +17,9 @@ from typing import Final, NamedTuple
 
 import apsw
 
-from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.errors import ObjstoreError
 from objstore.model.names import DriveId
+from objstore.model.objects import Extent
 from objstore.server.backup.manifest import (
     BackupManifest,
     SavedDrive,
@@ -32,13 +32,7 @@ from objstore.server.process.clock import SystemClock
 from objstore.server.settings.refusal import StartRefused
 from objstore.server.settings.root_keys import ROOT_KEYS_FILE, STORE_KEY_FILE
 from objstore.server.stores.drive_records import slot_of
-from objstore.server.stores.reading import (
-    StoreLayout,
-    extents_in,
-    names_of,
-    partitions_by_file,
-    read_layout,
-)
+from objstore.server.stores.reading import StoreLayout, catalog_walks, read_layout
 from objstore.storage.layout import read_identity
 from objstore.storage.publish import sync_directory
 
@@ -204,27 +198,17 @@ def _save_shards(
     progress: Progress,
 ) -> list[str]:
     """Save what the copied databases name; return the objects of which too little is there."""
-    files = {
-        drive.drive_id: target / CATALOG_FILE_NAME
-        for drive, target in targets.items()
-        if (target / CATALOG_FILE_NAME).exists()
-    }
-    walks = partitions_by_file(files)
+    walks = catalog_walks({drive.drive_id: target for drive, target in targets.items()})
     total = sum(
-        extent.blocks_count * extent.scheme.width
-        for path, partitions in walks
-        for extent in extents_in(path, partitions)
+        extent.blocks_count * extent.scheme.width for walk in walks for extent in walk.extents()
     )
-    unreadable = []
-    for path, partitions in walks:
-        lost = set()
-        for extent in extents_in(path, partitions):
-            if not saver.save(extent):
-                lost.add(extent.data_id)
-            progress(saver.saved, total, saver.copied_bytes)
-        if lost:
-            unreadable += names_of(path, partitions, lost, layout)
-    return unreadable
+
+    def save(extent: Extent) -> bool:
+        is_readable = saver.save(extent)
+        progress(saver.saved, total, saver.copied_bytes)
+        return is_readable
+
+    return [name for walk in walks for name in walk.unreadable(layout, save)]
 
 
 def _forget_old(to: Path, store: str, keep: int) -> None:

@@ -25,6 +25,7 @@ from objstore.model.errors import DriveUnavailable, ObjstoreError, ShardMissing
 from objstore.model.names import BucketId, DriveId, PartitionId
 from objstore.replication.homes import located, shard_ids
 from objstore.server.cluster.drives import ClusterDrives
+from objstore.server.settings.text import printable
 from objstore.server.stores.data_rings import DataRings
 from objstore.server.stores.watched_drives import DriveSites
 from objstore.storage import ShardId
@@ -252,4 +253,4 @@ def _name(reference: Reference, buckets: Mapping[BucketId, str]) -> str:
     if reference.upload_id:
         return f"{bucket}: part of upload {reference.upload_id}"
     version = "" if reference.version_id == "null" else f" (version {reference.version_id})"
-    return f"{bucket}/{reference.key.decode(errors='backslashreplace')}{version}"
+    return printable(f"{bucket}/{reference.key.decode(errors='backslashreplace')}{version}")

@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -25,13 +26,7 @@ from objstore.replication.homes import located, shard_ids
 from objstore.server.settings.refusal import StartRefused
 from objstore.server.stores.data_rings import DataRings
 from objstore.server.stores.drive_records import DriveRecord, slot_of
-from objstore.server.stores.reading import (
-    StoreLayout,
-    extents_in,
-    names_of,
-    newest_replicas,
-    read_layout,
-)
+from objstore.server.stores.reading import StoreLayout, catalog_walks, read_layout
 from objstore.storage.layout import read_identity
 from objstore.storage.shard_directory import ShardDirectory
 from objstore.storage.system import SYSTEM
@@ -127,30 +122,15 @@ def check_store(directories: Sequence[Path]) -> StoreCheck:
         drive: {partition: r.applied for partition, r in replicas.items() if not r.damage}
         for drive, replicas in readings.items()
     }
-    best = newest_replicas(sound)
-    for drive, checked in files.items():
-        mine = sorted(partition for partition, holder in best.items() if holder == drive)
+    is_readable = partial(_check_extent, layout.data, by_slot)
+    for walk in catalog_walks(
+        {drive: checked.directory for drive, checked in files.items()}, sound
+    ):
         try:
-            result.unreadable += _unreadable_in(checked.directory, mine, layout, by_slot)
+            result.unreadable += walk.unreadable(layout, is_readable)
         except (ObjstoreError, apsw.Error, OSError) as error:
-            checked.problem = str(error)  # a server may give up its catalogue at any moment
+            files[walk.drive].problem = str(error)  # a server may give up its catalog at any moment
     return result
-
-
-def _unreadable_in(
-    directory: Path,
-    partitions: Sequence[PartitionId],
-    layout: StoreLayout,
-    by_slot: Mapping[DriveId, tuple[CheckedDirectory, ShardDirectory]],
-) -> list[str]:
-    """Verify all that a catalogue names in some partitions; return the objects of which too little is left."""
-    path = directory / CATALOG_FILE_NAME
-    lost = {
-        extent.data_id
-        for extent in extents_in(path, partitions)
-        if not _check_extent(layout.data, extent, by_slot)
-    }
-    return names_of(path, partitions, lost, layout) if lost else []
 
 
 def _absence(directory: Path) -> str:
@@ -195,8 +175,8 @@ def _homes(
 
 def _check_extent(
     rings: DataRings,
-    extent: Extent,
     by_slot: Mapping[DriveId, tuple[CheckedDirectory, ShardDirectory]],
+    extent: Extent,
 ) -> bool:
     """Verify all shards of an extent; tell whether enough of each block is there."""
     is_readable = True

@@ -11,7 +11,7 @@ import re
 import unicodedata
 from typing import Final
 
-__all__ = ["decode", "name_odd_character", "plain", "unquoted"]
+__all__ = ["decode", "name_odd_character", "plain", "printable", "unquoted"]
 
 _MARKS: Final = (
     (codecs.BOM_UTF8, "utf-8"),
@@ -52,6 +52,11 @@ def unquoted(text: str) -> str:
     """Return a value without the quotes around it: Docker's env files keep them."""
     match = _QUOTED.fullmatch(text)
     return text if match is None else match["inside"]
+
+
+def printable(text: str) -> str:
+    """Return text that is safe to print on one terminal line: control and invisible characters become escapes."""
+    return "".join(c if c.isprintable() else ascii(c)[1:-1] for c in text)
 
 
 def name_odd_character(text: str, line: int) -> str:

@@ -8,18 +8,18 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
-from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.names import DriveId
 from objstore.model.objects import Extent
 from objstore.replication.homes import located, shard_ids
 from objstore.server.stores.data_rings import DataRings
 from objstore.server.stores.drive_records import slot_of
-from objstore.server.stores.reading import extents_in, names_of, partitions_by_file, read_layout
+from objstore.server.stores.reading import StoreLayout, catalog_walks, read_layout
 from objstore.storage.layout import TRASH_NAME, read_identity, shard_path
 
-__all__ = ["mend_copy"]
+__all__ = ["mend_copy", "missing_objects"]
 
 
 def mend_copy(directories: Sequence[Path]) -> list[str]:
@@ -27,27 +27,24 @@ def mend_copy(directories: Sequence[Path]) -> list[str]:
     layout = read_layout(directories)
     if layout is None:
         return []
-    slots, files = {}, {}
+    slots, drives = {}, {}
     for directory in directories:
         identity = read_identity(directory)
         record = None if identity is None else layout.records.get(identity.drive_id)
         if record is not None:
-            slots[slot_of(record)] = directory
-            if (directory / CATALOG_FILE_NAME).exists():
-                files[record.drive_id] = directory / CATALOG_FILE_NAME
-    names = []
-    for path, partitions in partitions_by_file(files):
-        lost = {
-            extent.data_id
-            for extent in extents_in(path, partitions)
-            if not _is_there(layout.data, extent, slots)
-        }
-        if lost:
-            names += names_of(path, partitions, lost, layout)
-    return names
+            slots[slot_of(record)] = drives[record.drive_id] = directory
+    return missing_objects(layout, drives, slots)
 
 
-def _is_there(rings: DataRings, extent: Extent, slots: Mapping[DriveId, Path]) -> bool:
+def missing_objects(
+    layout: StoreLayout, drives: Mapping[DriveId, Path], slots: Mapping[DriveId, Path]
+) -> list[str]:
+    """Like `mend_copy`, for directories given by drive ID and by ring slot."""
+    is_there = partial(_is_there, layout.data, slots)
+    return [name for walk in catalog_walks(drives) for name in walk.unreadable(layout, is_there)]
+
+
+def _is_there(rings: DataRings, slots: Mapping[DriveId, Path], extent: Extent) -> bool:
     is_readable = True
     for block in range(extent.blocks_count):
         found = 0

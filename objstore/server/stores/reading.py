@@ -5,7 +5,7 @@ For programs beside the server; they read the files and change nothing.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -17,26 +17,23 @@ import msgspec
 from objstore.cluster.control.reader import ControlReader
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.rings import DATA_RINGS, METADATA_RINGS
-from objstore.metadata.sqlite.extent_owners import owners_of
+from objstore.metadata.partitioning import PARTITIONS_COUNT
+from objstore.metadata.replicas.unapplied import read_unapplied
+from objstore.metadata.sqlite.extent_owners import Owner, owners_of
+from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.sqlite.reference_walk import ReferencePosition
 from objstore.model.errors import ObjstoreError
-from objstore.model.names import BucketId, DataId, DriveId, PartitionId
+from objstore.model.names import BucketId, DriveId, PartitionId
 from objstore.model.objects import Extent
 from objstore.placement import Ring
+from objstore.server.settings.text import printable
 from objstore.server.stores.data_rings import DataRings
 from objstore.server.stores.drive_records import DRIVES, RUNS, DriveRecord, Runs
 from objstore.server.stores.file_owners import require_readable
 from objstore.service.registry import read_buckets
 
-__all__ = [
-    "StoreLayout",
-    "extents_in",
-    "names_of",
-    "newest_replicas",
-    "partitions_by_file",
-    "read_layout",
-]
+__all__ = ["CatalogWalk", "StoreLayout", "catalog_walks", "read_layout"]
 
 _BATCH: Final = 1_000
 
@@ -93,53 +90,69 @@ def _decode(reader: ControlReader) -> StoreLayout:
     )
 
 
-def newest_replicas(
-    applied: Mapping[DriveId, Mapping[PartitionId, int]],
-) -> dict[PartitionId, DriveId]:
-    """Return for each partition the drive whose replica has applied most."""
-    best: dict[PartitionId, DriveId] = {}
-    for drive, replicas in applied.items():
-        for partition, index in replicas.items():
-            known = best.get(partition)
-            if known is None or applied[known][partition] < index:
-                best[partition] = drive
-    return best
+@dataclass(frozen=True, slots=True)
+class CatalogWalk:
+    """The extents of some partitions: those in one catalog file, and those that any replica has logged beyond it."""
+
+    drive: DriveId
+    path: Path
+    partitions: Sequence[PartitionId]
+    logs: Sequence[Path]
+
+    def extents(self) -> Iterator[Extent]:
+        """Yield every extent that an object or a part can refer to once the store has started from these files."""
+        return read_unapplied(self.path, self.partitions, self.logs).with_applied(self._applied())
+
+    def unreadable(self, layout: StoreLayout, is_readable: Callable[[Extent], bool]) -> list[str]:
+        """Call `is_readable` for each of the `extents`; return printable names of the objects and uploads that fail."""
+        unapplied = read_unapplied(self.path, self.partitions, self.logs)
+        extents = unapplied.with_applied(self._applied())
+        lost = {extent.data_id for extent in extents if not is_readable(extent)}
+        if not lost:
+            return []
+        owners, data_ids = unapplied.resolve(lost)
+        owners += owners_of(self.path, self.partitions, data_ids)
+        return [_name(owner, layout) for owner in dict.fromkeys(owners)]
+
+    def _applied(self) -> Iterator[Extent]:
+        with closing(CatalogReader(self.path)) as reader:
+            for partition in self.partitions:
+                position: ReferencePosition | None = None
+                while True:
+                    found, position = reader.extents(partition, position, _BATCH)
+                    yield from found
+                    if position is None:
+                        break
 
 
-def partitions_by_file(files: Mapping[DriveId, Path]) -> list[tuple[Path, list[PartitionId]]]:
-    """Return which partitions to read from which catalogue file: each from the replica that has applied most."""
-    best = newest_replicas({drive: _applied(path) for drive, path in files.items()})
-    return [
-        (path, sorted(partition for partition, holder in best.items() if holder == drive))
-        for drive, path in files.items()
-    ]
+def catalog_walks(
+    directories: Mapping[DriveId, Path],
+    applied: Mapping[DriveId, Mapping[PartitionId, int]] | None = None,
+) -> list[CatalogWalk]:
+    """Return walks that cover each partition once, at the replica that has applied most.
+
+    `applied` limits the choice to these replicas; by default it is read from the files.
+    """
+    files = {drive: directory / CATALOG_FILE_NAME for drive, directory in directories.items()}
+    files = {drive: path for drive, path in files.items() if path.exists()}
+    if applied is None:
+        applied = {drive: _applied_in(path) for drive, path in files.items()}
+    walks = {drive: list[PartitionId]() for drive in applied if drive in files}
+    # A partition that has applied nothing yet has no cursor, but it may have log entries.
+    for partition in map(PartitionId, range(PARTITIONS_COUNT if walks else 0)):
+        cursors = {drive: applied[drive].get(partition, -1) for drive in walks}
+        walks[max(cursors, key=cursors.__getitem__)].append(partition)
+    logs = list(files.values())
+    return [CatalogWalk(drive, files[drive], own, logs) for drive, own in walks.items()]
 
 
-def _applied(path: Path) -> dict[PartitionId, int]:
+def _applied_in(path: Path) -> dict[PartitionId, int]:
     with closing(CatalogReader(path)) as reader:
-        return {number: index for number, index in reader.applied().items() if number >= 0}
+        return reader.applied()
 
 
-def extents_in(path: Path, partitions: Sequence[PartitionId]) -> Iterator[Extent]:
-    """Yield what objects and parts of some partitions of a catalogue file consist of."""
-    with closing(CatalogReader(path)) as reader:
-        for partition in partitions:
-            position: ReferencePosition | None = None
-            while True:
-                found, position = reader.extents(partition, position, _BATCH)
-                yield from found
-                if position is None:
-                    break
-
-
-def names_of(
-    path: Path, partitions: Sequence[PartitionId], lost: Collection[DataId], layout: StoreLayout
-) -> list[str]:
-    """Return the names of objects and uploads that some data belongs to, as a person reads them."""
-    names = []
-    for owner in owners_of(path, partitions, lost):
-        bucket = layout.buckets.get(owner.bucket_id, owner.bucket_id.hex())
-        version = f" (version {owner.version_id})" if owner.version_id != "null" else ""
-        what = version if owner.version_id else " (an open upload)"
-        names.append(f"{bucket}/{owner.key.decode(errors='backslashreplace')}{what}")
-    return names
+def _name(owner: Owner, layout: StoreLayout) -> str:
+    bucket = layout.buckets.get(owner.bucket_id, owner.bucket_id.hex())
+    version = f" (version {owner.version_id})" if owner.version_id != "null" else ""
+    what = version if owner.version_id else " (an open upload)"
+    return printable(f"{bucket}/{owner.key.decode(errors='backslashreplace')}{what}")

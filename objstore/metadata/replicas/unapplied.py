@@ -1,0 +1,135 @@
+"""Extents named by log entries that no replica has applied yet.
+
+A replica logs an entry before it applies it. The catalog files of a running, crashed or restored store can therefore hold
+writes that appear in no table yet, and that the next leader may commit. Code that reads these files without a leader has to
+treat the data of such writes as referenced.
+
+The result is an upper bound: the next leader may drop an entry that only a minority has logged, and applying a command can
+reject it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Any, Final
+
+import apsw
+from msgspec.structs import replace
+
+from objstore.consensus import Entry, EntryKind
+from objstore.metadata.replicas.partition import read_entry
+from objstore.metadata.sqlite.extent_owners import Owner
+from objstore.metadata.sqlite.file import open_catalog_reader
+from objstore.metadata.state_machine.commands import (
+    Command,
+    CompleteUpload,
+    MoveShards,
+    PutPart,
+    PutVersion,
+    ReplaceExtent,
+    SetVersioning,
+)
+from objstore.model.errors import Corrupt
+from objstore.model.names import NULL_VERSION, BucketId, DataId, OpId, PartitionId
+from objstore.model.objects import Extent, ExtentBody, Versioning
+
+__all__ = ["UnappliedWrites", "read_unapplied"]
+
+_CURSORS: Final = "SELECT partition, applied, epoch FROM partitions"
+_VERSIONED: Final = "SELECT bucket_id FROM shards WHERE partition=? AND versioning=?"
+# Epochs never decrease along a log, so an entry of an earlier epoch than the applied state can never be committed.
+_TAIL: Final = (
+    "SELECT epoch, entry, payload FROM replica_log "
+    "WHERE partition=? AND entry>? AND epoch>=? AND kind=? ORDER BY entry"
+)
+
+
+class UnappliedWrites:
+    """The extents that the unapplied commands of some partitions may add or relocate."""
+
+    def __init__(self) -> None:
+        self._added: list[Extent] = []
+        self._moves: dict[tuple[DataId, int], list[MoveShards]] = {}
+        self._owners: dict[DataId, Owner] = {}
+        self._replaces: dict[DataId, DataId] = {}
+
+    def add(self, commands: Sequence[Command], versioned: Collection[BucketId]) -> None:
+        """Record the commands of one partition in log order; `versioned` buckets have versioning enabled before the first."""
+        enabled = dict.fromkeys(versioned, True)
+        uploads: dict[str, list[DataId]] = {}
+        for command in commands:
+            bucket = command.bucket_id
+            match command:
+                case SetVersioning():
+                    enabled[bucket] = command.versioning is Versioning.ENABLED
+                case PutVersion(version=version) if isinstance(version.body, ExtentBody):
+                    version_id = version.version_id if enabled.get(bucket) else NULL_VERSION
+                    self._write(version.body.extent, Owner(bucket, version.key, version_id))
+                case PutPart(part=part) if isinstance(part.body, ExtentBody):
+                    self._write(part.body.extent, Owner(bucket, command.key, ""))
+                    uploads.setdefault(command.upload_id, []).append(part.body.extent.data_id)
+                case CompleteUpload():
+                    version_id = command.version_id if enabled.get(bucket) else NULL_VERSION
+                    owner = Owner(bucket, command.key, version_id)
+                    self._owners |= dict.fromkeys(uploads.get(command.upload_id, ()), owner)
+                case ReplaceExtent():
+                    self._added.append(command.extent)
+                    self._replaces[command.extent.data_id] = command.data_id
+                case MoveShards():
+                    self._moves.setdefault((command.data_id, command.part), []).append(command)
+
+    def _write(self, extent: Extent, owner: Owner) -> None:
+        self._added.append(extent)
+        self._owners[extent.data_id] = owner
+
+    def with_applied(self, applied: Iterable[Extent]) -> Iterator[Extent]:
+        """Yield the added and the applied extents, each followed by the placements that unapplied moves give it."""
+        for extents in (self._added, applied):
+            for extent in extents:
+                yield extent
+                version = extent.ring_version
+                for move in self._moves.get((extent.data_id, extent.part), ()):
+                    version = move.ring_version or version
+                    yield replace(extent, misplaced=move.misplaced, ring_version=version)
+
+    def resolve(self, lost: Collection[DataId]) -> tuple[list[Owner], set[DataId]]:
+        """Return the unapplied writes that need the lost data, and the IDs to look for in the applied state."""
+        ids = {*lost, *(old for new, old in self._replaces.items() if new in lost)}
+        return [owner for data_id, owner in self._owners.items() if data_id in ids], ids
+
+
+def read_unapplied(
+    path: Path, partitions: Collection[PartitionId], logs: Iterable[Path]
+) -> UnappliedWrites:
+    """Return what the logs in all catalog files hold beyond the state that the file `path` has applied."""
+    writes = UnappliedWrites()
+    with closing(open_catalog_reader(path)) as connection:
+        rows: list[Any] = connection.execute(_CURSORS).fetchall()
+        applied = {partition: (index, epoch) for partition, index, epoch in rows}
+        tails: dict[PartitionId, dict[OpId, Command]] = {partition: {} for partition in partitions}
+        for log in logs:
+            # A damaged log cannot be applied either; its committed entries are in another one.
+            with suppress(apsw.CorruptError), closing(open_catalog_reader(log)) as source:
+                if not source.table_exists("main", "replica_log"):
+                    continue
+                for partition, tail in tails.items():
+                    commands = _commands(source, partition, *applied.get(partition, (0, 0)))
+                    tail.update((command.op_id, command) for command in commands)
+        for partition, tail in tails.items():
+            if tail:
+                terms = (partition, Versioning.ENABLED.value)
+                rows = connection.execute(_VERSIONED, terms).fetchall()
+                writes.add(list(tail.values()), [bucket for (bucket,) in rows])
+    return writes
+
+
+def _commands(
+    source: apsw.Connection, partition: PartitionId, applied: int, epoch: int
+) -> Iterator[Command]:
+    terms = (partition, applied, epoch, EntryKind.COMMAND)
+    rows: list[Any] = source.execute(_TAIL, terms).fetchall()
+    for row in rows:
+        with suppress(Corrupt):
+            yield from read_entry(Entry(*row))[0]
