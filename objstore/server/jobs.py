@@ -176,6 +176,7 @@ def make_jobs(
             clock,
             guard=guard,
             node=parts.node,
+            late_writes_s=0.0 if begun_at else storage.sweep_age_s,
         ),
         others=others,
     )

@@ -7,6 +7,10 @@ Where only the places are others, after nodes came, left or died, no more than t
 What would not survive the next loss goes first, then what would survive fewer losses than new data, and then the rest. Half of
 the time is left to others, or as much as somebody wants (`move_job`). The control store notes the ring whose data is all in
 place, so that a start does not look again.
+
+A walk sees applied writes only. In a cluster the ring changes while writes are in flight, so one that the old ring placed can be
+committed behind the walk. After a move the catalog is therefore checked again, at doubling intervals, for as long as such a write
+can still be committed.
 """
 
 from __future__ import annotations
@@ -147,8 +151,14 @@ class Mover:
         *,
         guard: MoveGuard,
         node: NodeId = _NO_NODE,
+        late_writes_s: float = 0.0,
         pause: Callable[[float], Awaitable[None]] = anyio.sleep,
     ) -> None:
+        """`late_writes_s` is how long after a ring change a write placed by the old ring can still be committed."""
+        self._late_writes_s = late_writes_s
+        self._recheck_after_s = 0.0
+        """Time between the end of the last move and the next check for late writes; 0 for no check."""
+        self._moved_at_s = 0.0
         self._control = control
         self._catalog = catalog
         self._data = data
@@ -176,7 +186,10 @@ class Mover:
     async def work(self) -> WorkerState:
         """Move everything that is not kept as new data is; nothing where that was done for the present ring."""
         if self.is_done:
-            return WorkerState.IDLE
+            if not await self._has_late_writes():
+                return WorkerState.IDLE
+            await self._control.delete(_IN_PLACE)
+            self._in_place = 0
         version = self._ring_version()
         if not await is_in_place(self._control, version):
             if self.progress.ring_version != version:
@@ -189,8 +202,29 @@ class Mover:
             if waits:
                 return WorkerState.IDLE
             await self._control.put(_IN_PLACE, b"%d" % version)
+            self._moved_at_s = self._clock.monotonic_s()
+            self._recheck_after_s = min(_IDLE_S, self._late_writes_s)
         self._in_place = version
         return WorkerState.IDLE
+
+    async def _has_late_writes(self) -> bool:
+        """If a check is due, look for an extent that an older ring placed and that has to move."""
+        elapsed_s = self._clock.monotonic_s() - self._moved_at_s
+        if not 0 < self._recheck_after_s <= elapsed_s:
+            return False
+        for partition in map(PartitionId, range(PARTITIONS_COUNT)):
+            position = None
+            while True:
+                started_s = monotonic()
+                found, position = await self._catalog.readable(partition, position, limit=_BATCH)
+                for extent in (reference.extent for reference in found):
+                    if extent.ring_version < self._in_place and await self._urgency(extent):
+                        return True
+                await self._pause(monotonic() - started_s)
+                if position is None:
+                    break
+        self._recheck_after_s = 2 * elapsed_s if elapsed_s < self._late_writes_s else 0.0
+        return False
 
     async def wait_for_work(self) -> None:
         """Look again after a while."""

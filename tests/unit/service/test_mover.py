@@ -24,7 +24,7 @@ BIG = bytes(range(256)) * 40
 class Grown:
     """A world whose ring has become wider since its objects were stored."""
 
-    def __init__(self, world):
+    def __init__(self, world, late_writes_s=0.0):
         self.world = world
         self.pauses = []
         self.mover = Mover(
@@ -36,6 +36,7 @@ class Grown:
             world.clock,
             guard=MoveGuard(),
             pause=self.pause,
+            late_writes_s=late_writes_s,
         )
         world.store._homes.scheme = NEW
 
@@ -112,6 +113,33 @@ def test_what_is_in_place_is_not_looked_at_again(grow):
         await again.mover.work()
         assert again.mover.is_done
         assert again.mover.moved_bytes == 0
+
+    grow(story)
+
+
+def test_a_write_committed_behind_the_walk_is_moved_too(grow, monkeypatch):
+    """In a cluster it began under the old ring, and would stay on a node that is about to be removed."""
+
+    async def story(grown, bucket):
+        world, now_s = grown.world, 0.0
+        monkeypatch.setattr(world.clock, "monotonic_s", lambda: now_s)
+        mover = Grown(world, late_writes_s=100.0).mover
+        await mover.work()
+        now_s = 10.0
+        await mover.work()
+        world.store._homes.scheme = OLD
+        await world.put(bucket, b"late", BIG)
+        world.store._homes.scheme = NEW
+        now_s = 20.0
+        await mover.work()
+        assert await grown.schemes() == [NEW] * 5
+        assert await is_in_place(world.control, 7)
+        now_s = 200.0
+        await mover.work()
+        # No write can be that late, so the catalog is not read any more.
+        monkeypatch.setattr(world.catalog, "readable", None)
+        now_s = 10_000.0
+        await mover.work()
 
     grow(story)
 
