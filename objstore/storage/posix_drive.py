@@ -34,6 +34,7 @@ from objstore.storage.layout import IDENTITY_NAME, complete_drive, read_identity
 from objstore.storage.open_shards import GENERATION_MAX
 from objstore.storage.shard_directory import ShardDirectory
 from objstore.storage.system import SYSTEM, System
+from objstore.storage.trash_lock import lock_for_purge
 
 __all__ = ["DriveSettings", "PosixDrive", "is_served"]
 
@@ -230,8 +231,13 @@ class PosixDrive:
 
     async def purge_trash(self, deleted_before: Instant) -> TrashReport:
         """See `Drive.purge_trash`."""
-        now = self._clock.now()
-        return await self._run(partial(self._shards.purge_trash, deleted_before, now=now))
+        return await self._run(partial(self._purge_trash, deleted_before, self._clock.now()))
+
+    def _purge_trash(self, deleted_before: Instant, now: Instant) -> TrashReport:
+        with lock_for_purge(self._shards.trash) as is_allowed:
+            if not is_allowed:
+                return TrashReport(0, 0)
+            return self._shards.purge_trash(deleted_before, now=now)
 
     async def list_names(self, directory: int) -> tuple[str, ...]:
         """See `Drive.list_names`."""

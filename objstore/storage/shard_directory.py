@@ -101,7 +101,7 @@ class ShardDirectory:
         self._system = system
         self._identity_path = directory / IDENTITY_NAME
         self._shards = directory / SHARDS_NAME
-        self._trash = directory / TRASH_NAME
+        self.trash = directory / TRASH_NAME
         self._identity_stamp = _stamp(self._identity_path)
         self._uses_unnamed_files = True
         self._writes_directly = True
@@ -268,7 +268,7 @@ class ShardDirectory:
                     self._open_shards.drop((shard_id,))
                 else:
                     os.utime(path, ns=(now * _NS_PER_MS, now * _NS_PER_MS))
-                    self._system.rename(path, self._trash / path.name)
+                    self._system.rename(path, self.trash / path.name)
                 count += 1
             except FileNotFoundError:
                 continue
@@ -286,7 +286,7 @@ class ShardDirectory:
         self.check_in_service()
         count = size = 0
         try:
-            with os.scandir(self._trash) as entries:
+            with os.scandir(self.trash) as entries:
                 for entry in entries:
                     if (
                         entry.is_dir()
@@ -497,7 +497,7 @@ class ShardDirectory:
             raise self._translated(error) from error
         if with_trash:
             try:
-                return os.open(self._trash / path.name, flags)
+                return os.open(self.trash / path.name, flags)
             except OSError:
                 pass
         self.check_in_service()

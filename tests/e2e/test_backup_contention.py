@@ -156,5 +156,4 @@ def test_every_live_backup_restores_whole(tmp_path, count, workers):
                 failed[number] = faults
             for place in places:
                 shutil.rmtree(place)
-    print(f"\n{count} directories, {workers} workers: {len(failed)} of {rounds} backups failed")
-    assert failed == {}
+    assert not failed, f"{len(failed)} of {rounds} backups are not whole"

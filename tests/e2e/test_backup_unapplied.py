@@ -4,8 +4,12 @@ from __future__ import annotations
 
 import os
 
+import msgspec
 import pytest
+from click.testing import CliRunner
 
+from objstore.server.backup.command import restore
+from objstore.server.backup.manifest import MANIFEST_NAME
 from objstore.server.backup.restore import restore_backup
 from objstore.server.backup.take import take_backup
 from objstore.server.commands.check import check_store
@@ -75,6 +79,31 @@ def test_a_backup_holds_both_outcomes_of_a_write_that_a_minority_has_logged(serv
     assert all(any(body[:1000] in shard for shard in saved) for body in (OLD, NEW))
 
 
+def test_restore_names_the_objects_that_an_earlier_version_left_out(server, tmp_path):
+    """Its backups hold the shards of the applied state only, and their manifests list nothing as unreadable."""
+    applied = {path.name for path in shards_in(*server.directories)}
+    with left_unapplied(server) as client:
+        names = write_each_kind(client)
+    made = take_backup(server.directories, tmp_path / "backup")
+    for path in shards_in(*made.folder.glob("?")):
+        if path.name not in applied:
+            path.unlink()
+    manifest = msgspec.structs.replace(made.manifest, shards=len(applied))
+    (made.folder / MANIFEST_NAME).write_bytes(msgspec.json.encode(manifest))
+    places = [tmp_path / name for name in "xyz"]
+    words = [str(made.folder), *(f"--to={place}" for place in places)]
+    done = CliRunner().invoke(restore, words, standalone_mode=False)
+    heading, *listed, next_step = done.stderr.splitlines()
+    assert (done.return_value, heading) == (1, "objects whose data is missing from the backup: 4")
+    assert {line.strip() for line in listed} == names
+    assert "Upload them again" in next_step
+    with S3Server(places, syncs=False) as restored:
+        client = restored.client()
+        client.put_object(Bucket="plain", Key="overwritten", Body=OLD)
+        client.list_objects_v2(Bucket="versioned")
+    assert set(check_store(places).unreadable) == names - {"plain/overwritten"}
+
+
 def test_check_and_the_start_of_a_copy_see_unapplied_writes(server):
     """A shard left in the trash is purged after the start, and `check` would call a store whole that is not."""
     before = shards_in(*server.directories)
@@ -83,6 +112,6 @@ def test_check_and_the_start_of_a_copy_see_unapplied_writes(server):
     written = shards_in(*server.directories) - before
     for path in written:
         path.rename(path.parents[2] / "trash" / path.name)
-    assert set(check_store(server.directories).unreadable) >= names
+    assert set(check_store(server.directories).unreadable) == names
     assert mend_copy(server.directories) == []
     assert all(path.exists() for path in written)

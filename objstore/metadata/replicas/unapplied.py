@@ -110,8 +110,11 @@ def read_unapplied(
         applied = {partition: (index, epoch) for partition, index, epoch in rows}
         tails: dict[PartitionId, dict[OpId, Command]] = {partition: {} for partition in partitions}
         for log in logs:
-            # A damaged log cannot be applied either; its committed entries are in another one.
-            with suppress(apsw.CorruptError), closing(open_catalog_reader(log)) as source:
+            # A damaged or removed log cannot be applied either; its committed entries are in another one.
+            with (
+                suppress(apsw.CorruptError, apsw.CantOpenError),
+                closing(open_catalog_reader(log)) as source,
+            ):
                 if not source.table_exists("main", "replica_log"):
                     continue
                 for partition, tail in tails.items():
@@ -120,8 +123,8 @@ def read_unapplied(
         for partition, tail in tails.items():
             if tail:
                 terms = (partition, Versioning.ENABLED.value)
-                rows = connection.execute(_VERSIONED, terms).fetchall()
-                writes.add(list(tail.values()), [bucket for (bucket,) in rows])
+                buckets: list[Any] = connection.execute(_VERSIONED, terms).fetchall()
+                writes.add(list(tail.values()), [bucket for (bucket,) in buckets])
     return writes
 
 

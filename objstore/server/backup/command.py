@@ -4,17 +4,28 @@ from __future__ import annotations
 
 import sys
 import time
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
 import click
 
 from objstore.server.settings.refusal import StartRefused, tell_refusal
+from objstore.server.settings.text import printable
 
 __all__ = ["backup", "restore"]
 
-_NAMES_SHOWN: Final = 20
 _LINE_S: Final = 0.2
+
+_LOST_STEP: Final = (
+    "run `objstore-node check` on the store. Upload lost objects again or copy them from an earlier backup; "
+    "--keep does not remove the last one that can hold them."
+)
+_MISSING_STEP: Final = (
+    "start the server, then run `objstore-node check` on its directories: it lists those of these objects that answer with "
+    "an error. Upload them again, copy them from another backup restored with --as-new, or delete them; upload the parts of "
+    "an open upload again. Backups of earlier versions can lack the data of writes that were in flight while they were taken."
+)
 
 _BACKUP_HELP: Final = """Save a store, whether its server runs or not.
 
@@ -24,7 +35,7 @@ root keys, too: keep it as safe as the store.
 
 A copy that is made by other means while the server runs lacks objects. On the same disk a backup helps against deletes only.
 
-Exit code: 0; 1 when objects could not be read, which are named; 2 when there is no backup.
+Exit code: 0; 1 when the backup is incomplete, and the output says how; 2 when no backup was made.
 
 \b
 Examples:
@@ -34,6 +45,8 @@ Examples:
 _RESTORE_HELP: Final = """Make a store from a backup.
 
 Needs as many empty directories as the store had. Every byte of objects on drives is verified. Then start the server with them.
+
+Exit code: 0; 1 when the store was restored with problems, which are named; 2 when no store was made.
 
 \b
 Examples:
@@ -104,8 +117,13 @@ def backup(dirs: tuple[Path, ...], to: Path, keep: int | None) -> int:
     click.echo(
         f"{made.folder}: {made.manifest.shards:,} shards, {made.copied_bytes / 1e6:,.1f} MB copied"
     )
-    return _tell(
-        "objects that the store cannot read, and that are not in it", made.manifest.unreadable
+    return max(
+        _tell("warnings", made.warnings),
+        _tell(
+            "objects that the store cannot read, and that are not in it",
+            made.manifest.unreadable,
+            _LOST_STEP,
+        ),
     )
 
 
@@ -139,16 +157,21 @@ def restore(folder: Path, dirs: tuple[Path, ...], *, as_new: bool) -> int:
     click.echo(
         f"restored {made.shards:,} shards; start it: objstore-node serve {' '.join(map(str, dirs))}"
     )
-    return _tell("files of the backup that are damaged", made.damaged) or _tell(
-        "objects that were not in the backup", made.manifest.unreadable
+    return max(
+        _tell("warnings", made.warnings),
+        _tell("files of the backup that are damaged", made.damaged),
+        _tell("objects that were not in the backup", made.manifest.unreadable),
+        _tell("objects whose data is missing from the backup", made.unreadable, _MISSING_STEP),
     )
 
 
-def _tell(what: str, names: tuple[str, ...] | list[str]) -> int:
-    """Name what is wrong; return the exit code."""
+def _tell(what: str, names: Sequence[str], next_step: str = "") -> int:
+    """List problems of one kind; return the exit code."""
     if not names:
         return 0
     click.echo(f"{what}: {len(names)}", err=True)
-    for name in names[:_NAMES_SHOWN]:
-        click.echo(f"  {name}", err=True)
+    for name in names:
+        click.echo(f"  {printable(name)}", err=True)
+    if next_step:
+        click.echo(f"Next step: {next_step}", err=True)
     return 1

@@ -9,6 +9,7 @@ A directory of a backup has no identity of a drive, so that no server can be sta
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -83,13 +84,16 @@ def read_manifest(folder: Path) -> BackupManifest:
             )
         return msgspec.json.decode(data, type=BackupManifest)
     except msgspec.DecodeError as error:
-        raise StartRefused(f"{folder / MANIFEST_NAME} is damaged: {error}") from error
+        raise StartRefused(
+            f"{folder / MANIFEST_NAME} is damaged: {error}", next_step="restore another backup"
+        ) from error
 
 
 def backups_in(folder: Path) -> Iterator[tuple[Path, BackupManifest]]:
-    """Yield the finished backups of a folder in order of their time."""
+    """Yield the backups of a folder in order of their time, except those whose manifest cannot be used."""
     for path in sorted(folder.glob(f"*/{MANIFEST_NAME}")):
-        yield path.parent, read_manifest(path.parent)
+        with suppress(StartRefused):
+            yield path.parent, read_manifest(path.parent)
 
 
 class _Formatted(msgspec.Struct):

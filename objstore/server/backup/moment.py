@@ -1,10 +1,13 @@
-"""Copies the databases of a store as they were at one moment, beside the server that goes on writing them.
+"""Copies the databases of a running store as they were at one moment.
 
-SQLite gives each file a snapshot of its own. Those of replicas are taken one after the other, so something may be committed in
-between: then one of them relies on an entry of the log that too few of the others have, and could be overruled when the copies
-are started. Such snapshots are let go and taken again; they differ by less than a millisecond, a commit takes longer.
+SQLite gives each file a snapshot of its own, and the snapshots are taken one after the other. They are taken again when a
+commit in between has made them inconsistent:
 
-The control store is copied last. It hands out the epochs of the log, so the copy never hands out one that a replica has seen.
+- a replica relies on a log entry that too few of the others have, so the restored store could overrule it;
+- a bucket was created or deleted, so the control store and the catalog could disagree about it.
+
+The snapshots of the control store come last. It hands out the epochs of the log, so the copy never hands out one that a replica
+has seen.
 """
 
 from __future__ import annotations
@@ -12,8 +15,9 @@ from __future__ import annotations
 import os
 import stat
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, closing
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -25,6 +29,7 @@ from objstore.consensus import decode_membership
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_reader
 from objstore.model.names import DriveId
 from objstore.server.settings.refusal import StartRefused
+from objstore.service.registry import BUCKETS
 
 __all__ = ["Replica", "copy_databases", "is_one_moment"]
 
@@ -33,12 +38,20 @@ _AGAIN_S: Final = 0.005
 _PAGES: Final = 4_096
 _CACHE_KIB: Final = 2_048
 _HOLD: Final = "SELECT 1 FROM partitions LIMIT 1"
-_REPLICAS: Final = (
-    "SELECT r.partition, r.membership, max(r.committed, coalesce(p.applied, 0)), "
-    "max(r.compacted_index, coalesce(p.applied, 0), "
-    "coalesce((SELECT max(entry) FROM replica_log l WHERE l.partition=r.partition), 0)) "
-    "FROM replicas r LEFT JOIN partitions p USING (partition) WHERE r.partition>=0"
-)
+_REPLICAS: Final = """
+SELECT partition, membership, relies_on,
+    coalesce((SELECT epoch FROM replica_log l WHERE l.partition=c.partition AND entry=relies_on), compacted_epoch),
+    max(relies_on, coalesce(last, 0)),
+    coalesce((SELECT epoch FROM replica_log l WHERE l.partition=c.partition AND entry=last), compacted_epoch)
+FROM (
+    SELECT r.partition, membership, compacted_epoch,
+        max(committed, compacted_index, coalesce(applied, 0)) AS relies_on,
+        (SELECT max(entry) FROM replica_log l WHERE l.partition=r.partition) AS last
+    FROM replicas r LEFT JOIN partitions USING (partition) WHERE r.partition>=0
+) c
+"""
+_REVISION: Final = "SELECT coalesce(max(revision), 0) FROM changes"
+_BUCKET_CHANGE: Final = "SELECT 1 FROM changes WHERE revision>? AND key GLOB ? LIMIT 1"
 
 
 class Replica(NamedTuple):
@@ -49,43 +62,56 @@ class Replica(NamedTuple):
     """The last entry of the log that it takes for committed."""
     has: int
     """The last entry that it has."""
+    relies_on_epoch: int = 0
+    has_epoch: int = 0
 
 
 def copy_databases(drives: Mapping[DriveId, tuple[Path, Path]]) -> None:
-    """Copy catalogue and control store of each drive from its directory into another one; blocks.
+    """Copy catalog and control store of each drive from its directory into another one; blocks.
 
-    Raises `apsw.Error`, `OSError`, and `StartRefused` where replicas never agree.
+    Raises `apsw.Error`, `OSError`, and `StartRefused` where the snapshots never agree.
     """
     with ExitStack() as stack:
-        sources = {
-            drive: stack.enter_context(closing(open_catalog_reader(directory / CATALOG_FILE_NAME)))
-            for drive, (directory, _) in drives.items()
-            if (directory / CATALOG_FILE_NAME).exists()
-        }
-        _hold_together(sources)
-        for drive, source in sources.items():
-            _copy(source, drives[drive][1] / CATALOG_FILE_NAME)
-    for directory, target in drives.values():
-        if (directory / CONTROL_FILE_NAME).exists():
-            with closing(
-                open_reader(directory / CONTROL_FILE_NAME, cache_kib=_CACHE_KIB)
-            ) as source:
-                _copy(source, target / CONTROL_FILE_NAME)
+
+        def opened(
+            name: str, reader: Callable[[Path], apsw.Connection]
+        ) -> dict[DriveId, apsw.Connection]:
+            return {
+                drive: stack.enter_context(closing(reader(directory / name)))
+                for drive, (directory, _) in drives.items()
+                if (directory / name).exists()
+            }
+
+        catalogs = opened(CATALOG_FILE_NAME, open_catalog_reader)
+        controls = opened(CONTROL_FILE_NAME, partial(open_reader, cache_kib=_CACHE_KIB))
+        _hold_together(catalogs, list(controls.values()))
+        for name, sources in ((CONTROL_FILE_NAME, controls), (CATALOG_FILE_NAME, catalogs)):
+            for drive, source in sources.items():
+                _copy(source, drives[drive][1] / name)
+                source.execute("COMMIT")  # an open snapshot keeps the server's WAL growing
 
 
-def _hold_together(sources: Mapping[DriveId, apsw.Connection]) -> None:
+def _hold_together(
+    catalogs: Mapping[DriveId, apsw.Connection], controls: Sequence[apsw.Connection]
+) -> None:
+    """Leave a read transaction open on each database, all of one moment."""
     for _ in range(_TRIES):
-        for source in sources.values():
-            source.execute("BEGIN")
-            source.execute(_HOLD).fetchall()
-        if is_one_moment({drive: _replicas(source) for drive, source in sources.items()}):
+        revisions = [control.execute(_REVISION).get for control in controls]
+        for catalog in catalogs.values():
+            catalog.execute("BEGIN")
+            catalog.execute(_HOLD).fetchall()
+        bucket_changes = []
+        for control, revision in zip(controls, revisions, strict=True):
+            control.execute("BEGIN")
+            bucket_changes += control.execute(_BUCKET_CHANGE, (revision, f"{BUCKETS}*")).fetchall()
+        if not bucket_changes and is_one_moment({d: _replicas(c) for d, c in catalogs.items()}):
             return
-        for source in sources.values():
+        for source in (*catalogs.values(), *controls):
             source.execute("COMMIT")
         time.sleep(_AGAIN_S)
     raise StartRefused(
-        "the copies of the catalogue are too far apart: one of them is being made anew",
-        next_step="try again when the server's log says `rebuild_ended`, or stop the server first",
+        "no majority of the catalog's replicas is up to date: a directory is not named, or is being rebuilt",
+        next_step="name all directories of the store; during a rebuild, try again when the server logs `rebuild_ended`",
     )
 
 
@@ -95,8 +121,14 @@ def _replicas(source: apsw.Connection) -> dict[int, Replica]:
         return {}
     rows: Any = source.execute(_REPLICAS).fetchall()
     return {
-        partition: Replica(frozenset(decode_membership(membership).voters), relies_on, has)
-        for partition, membership, relies_on, has in rows
+        partition: Replica(
+            frozenset(decode_membership(membership).voters),
+            relies_on,
+            has,
+            relies_on_epoch,
+            has_epoch,
+        )
+        for partition, membership, relies_on, relies_on_epoch, has, has_epoch in rows
     }
 
 
@@ -105,7 +137,12 @@ def is_one_moment(found: Mapping[DriveId, Mapping[int, Replica]]) -> bool:
     for partition in {number for replicas in found.values() for number in replicas}:
         replicas = {drive: r[partition] for drive, r in found.items() if partition in r}
         last = max(replicas.values(), key=lambda replica: replica.relies_on)
-        having = [drive for drive, r in replicas.items() if r.has >= last.relies_on]
+        # A log that ends in an earlier epoch holds another entry at that index.
+        having = [
+            drive
+            for drive, r in replicas.items()
+            if r.has >= last.relies_on and r.has_epoch >= last.relies_on_epoch
+        ]
         if 2 * len(last.voters.intersection(having)) <= len(last.voters):
             return False
     return True

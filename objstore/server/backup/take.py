@@ -1,7 +1,6 @@
 """Makes a backup: databases of one moment first, then the shards that they name.
 
-A shard that is deleted in the meantime rests in the trash of its drive for `trash_retention_s`: whatever the databases name is
-there.
+A shard that is deleted in the meantime is in the trash of its drive, which is not purged while a backup runs.
 """
 
 from __future__ import annotations
@@ -9,8 +8,8 @@ from __future__ import annotations
 import fcntl
 import os
 import shutil
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -31,16 +30,20 @@ from objstore.server.backup.shards import ShardSaver, is_full
 from objstore.server.process.clock import SystemClock
 from objstore.server.settings.refusal import StartRefused
 from objstore.server.settings.root_keys import ROOT_KEYS_FILE, STORE_KEY_FILE
+from objstore.server.settings.text import printable
 from objstore.server.stores.drive_records import slot_of
 from objstore.server.stores.reading import StoreLayout, catalog_walks, read_layout
-from objstore.storage.layout import read_identity
+from objstore.storage.layout import TRASH_NAME, read_identity
 from objstore.storage.publish import sync_directory
+from objstore.storage.trash_lock import suspend_purge
 
 __all__ = ["Backup", "Progress", "take_backup"]
 
 Progress = Callable[[int, int, int], None]
 """Called with shards saved, shards in all, bytes copied."""
 _UNFINISHED: Final = ".part"
+_LEFTOVERS: Final = f"????-??-??T??-??-??Z{_UNFINISHED}"
+"""Matches unfinished backups only: the folder may hold files of others."""
 
 
 class Backup(NamedTuple):
@@ -49,6 +52,8 @@ class Backup(NamedTuple):
     folder: Path
     manifest: BackupManifest
     copied_bytes: int
+    warnings: tuple[str, ...]
+    """Problems of the store that the backup shares, other than unreadable objects."""
 
 
 def take_backup(
@@ -69,9 +74,11 @@ def take_backup(
     try:
         store, drives = _drives(layout, directories)
         to.mkdir(exist_ok=True)
-        with _locked(to):
-            backup = _take(layout, store, drives, to, progress)
-            _forget_old(to, store, keep)
+        with _locked(to), ExitStack() as stack:
+            for directory in directories:
+                stack.enter_context(suspend_purge(directory / TRASH_NAME))
+            backup = _take(store, drives, to, progress)
+            _forget_old(to, backup, keep)
     except (ObjstoreError, apsw.Error, OSError) as error:
         if is_full(error):
             raise StartRefused(
@@ -121,12 +128,12 @@ def _locked(to: Path) -> Iterator[None]:
     descriptor = os.open(to, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        for path in to.glob(f"*{_UNFINISHED}"):
+        for path in to.glob(_LEFTOVERS):
             shutil.rmtree(path)
         try:
             yield
         finally:
-            for path in to.glob(f"*{_UNFINISHED}"):
+            for path in to.glob(_LEFTOVERS):
                 shutil.rmtree(path, ignore_errors=True)
     except BlockingIOError as error:
         raise StartRefused(f"another backup into {to} is being made") from error
@@ -135,7 +142,6 @@ def _locked(to: Path) -> Iterator[None]:
 
 
 def _take(
-    layout: StoreLayout,
     store: str,
     drives: Mapping[SavedDrive, Path],
     to: Path,
@@ -153,6 +159,10 @@ def _take(
             if (keys := drives[drive] / name).exists():
                 shutil.copy2(keys, target)
     copy_databases({drive.drive_id: (path, targets[drive]) for drive, path in drives.items()})
+    # Read from the copies: buckets, rings and the run number may have changed since the backup began.
+    layout = read_layout(list(targets.values()))
+    if layout is None:
+        raise StartRefused("the copy of the control store cannot be read", next_step="try again")
     saver = ShardSaver(
         {drive.slot: path for drive, path in drives.items()},
         {drive.slot: target for drive, target in targets.items()},
@@ -172,7 +182,15 @@ def _take(
     write_manifest(part, manifest)
     part.rename(folder)
     sync_directory(to)
-    return Backup(folder, manifest, saver.copied_bytes)
+    return Backup(folder, manifest, saver.copied_bytes, tuple(_left_out(layout, drives)))
+
+
+def _left_out(layout: StoreLayout, drives: Iterable[SavedDrive]) -> Iterator[str]:
+    """Yield a warning for each directory of the store that was not named."""
+    slots = {member.drive for member in layout.data.current.members} - {d.slot for d in drives}
+    for record in layout.records.values():
+        if slot_of(record) in slots:
+            yield f"{record.path} belongs to the store and was not named: the backup lacks its copies of the data"
 
 
 def _free_name(to: Path, made_s: int) -> Path:
@@ -211,10 +229,20 @@ def _save_shards(
     return [name for walk in walks for name in walk.unreadable(layout, save)]
 
 
-def _forget_old(to: Path, store: str, keep: int) -> None:
-    """Remove backups of the store beyond the newest ones; each stands for itself."""
-    mine = [path for path, manifest in backups_in(to) if manifest.store == store]
-    for path in mine[: max(0, len(mine) - keep)] if keep else []:
-        doomed = path.with_name(path.name + _UNFINISHED)
-        path.rename(doomed)
-        shutil.rmtree(doomed)
+def _forget_old(to: Path, new: Backup, keep: int) -> None:
+    """Remove the store's backups beyond the newest `keep`, except the last ones to hold objects that the new one lacks."""
+    if not keep:
+        return
+    lacking = set(map(printable, new.manifest.unreadable))
+    others = [
+        (path, manifest)
+        for path, manifest in backups_in(to)
+        if manifest.store == new.manifest.store and path != new.folder
+    ]
+    for position, (path, manifest) in enumerate(reversed(others), 2):
+        only_here = lacking.difference(map(printable, manifest.unreadable))
+        lacking -= only_here
+        if position > keep and not only_here:
+            doomed = to / f"{new.folder.name}{_UNFINISHED}"
+            path.rename(doomed)
+            shutil.rmtree(doomed)

@@ -134,15 +134,14 @@ def catalog_walks(
     `applied` limits the choice to these replicas; by default it is read from the files.
     """
     files = {drive: directory / CATALOG_FILE_NAME for drive, directory in directories.items()}
-    files = {drive: path for drive, path in files.items() if path.exists()}
     if applied is None:
-        applied = {drive: _applied_in(path) for drive, path in files.items()}
-    walks = {drive: list[PartitionId]() for drive in applied if drive in files}
+        applied = {drive: _applied_in(path) for drive, path in files.items() if path.exists()}
+    walks = {drive: list[PartitionId]() for drive in applied}
     # A partition that has applied nothing yet has no cursor, but it may have log entries.
     for partition in map(PartitionId, range(PARTITIONS_COUNT if walks else 0)):
         cursors = {drive: applied[drive].get(partition, -1) for drive in walks}
         walks[max(cursors, key=cursors.__getitem__)].append(partition)
-    logs = list(files.values())
+    logs = [files[drive] for drive in walks]
     return [CatalogWalk(drive, files[drive], own, logs) for drive, own in walks.items()]
 
 

@@ -17,6 +17,12 @@ def test_what_one_relies_on_must_be_at_a_majority():
     assert not is_one_moment(cut(a=(5, 5), b=(4, 4), c=(4, 4)))
 
 
+def test_an_entry_of_a_deposed_leader_does_not_count():
+    """It has the index of the committed entry and other content, and would win an election without the first replica."""
+    assert is_one_moment(cut(a=(5, 5, 3, 3), b=(4, 5, 2, 3), c=(4, 4, 2, 2)))
+    assert not is_one_moment(cut(a=(5, 5, 3, 3), b=(4, 5, 2, 2), c=(4, 4, 2, 2)))
+
+
 def test_a_missing_directory_counts_as_one_that_has_nothing():
     """Two of three can be saved as they can be started."""
     assert is_one_moment(cut(a=(5, 5), b=(4, 6)))

@@ -1,0 +1,38 @@
+"""Advisory lock that keeps deleted shards in the trash while another process, such as a backup, still needs them.
+
+Only the periodic purge respects it. A drive that runs out of space empties its trash regardless, and so does one whose
+filesystem cannot lock directories.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, ExitStack, contextmanager
+from pathlib import Path
+
+__all__ = ["lock_for_purge", "suspend_purge"]
+
+
+def suspend_purge(trash: Path) -> AbstractContextManager[bool]:
+    """Wait for a running purge of a trash directory to end, and keep further ones out during the block."""
+    return _locked(trash, fcntl.LOCK_SH)
+
+
+def lock_for_purge(trash: Path) -> AbstractContextManager[bool]:
+    """Lock a trash directory; the block gets False if purging is suspended."""
+    return _locked(trash, fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+
+@contextmanager
+def _locked(trash: Path, operation: int) -> Iterator[bool]:
+    with ExitStack() as stack:
+        is_free = True
+        try:
+            descriptor = os.open(trash, os.O_RDONLY | os.O_DIRECTORY)
+            stack.callback(os.close, descriptor)
+            fcntl.flock(descriptor, operation)
+        except OSError as error:
+            is_free = not isinstance(error, BlockingIOError)
+        yield is_free

@@ -1,0 +1,174 @@
+"""Backups and restores that meet other activity, damaged files and operator mistakes."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import stat
+
+import pytest
+
+from objstore.model.instant import Instant
+from objstore.server.backup import moment, take
+from objstore.server.backup.manifest import MANIFEST_NAME, backups_in
+from objstore.server.backup.restore import restore_backup
+from objstore.server.backup.take import take_backup
+from objstore.server.process.clock import SystemClock
+from objstore.server.settings.refusal import StartRefused
+from objstore.storage.layout import read_identity
+from objstore.storage.posix_drive import DriveSettings, PosixDrive
+from objstore.testing import S3Server
+
+BODY = os.urandom(200_000)
+
+
+@pytest.fixture
+def server(tmp_path):
+    """A running server on one directory with one object."""
+    with S3Server([tmp_path / "store"], buckets=["data"], syncs=False) as running:
+        running.client().put_object(Bucket="data", Key="key", Body=BODY)
+        yield running
+
+
+def before_first_call(monkeypatch, module, name, action):
+    """Run `action` once, when the backup first reaches a function."""
+    original = getattr(module, name)
+
+    def interrupted(*arguments):
+        monkeypatch.setattr(module, name, original)
+        action()
+        return original(*arguments)
+
+    monkeypatch.setattr(module, name, interrupted)
+
+
+def keys_after_restore(folder, directory):
+    """Restore a backup; return the keys of each bucket."""
+    restore_backup(folder, [directory], as_new=True)
+    with S3Server([directory], syncs=False) as restored:
+        client = restored.client()
+        names = [bucket["Name"] for bucket in client.list_buckets()["Buckets"]]
+        pages = {name: client.list_objects_v2(Bucket=name) for name in names}
+    return {name: [o["Key"] for o in page.get("Contents", [])] for name, page in pages.items()}
+
+
+def test_buckets_that_come_and_go_during_a_backup(server, tmp_path, monkeypatch):
+    """A later control store would name a bucket that the catalog lacks, and hide objects that the catalog holds."""
+    client = server.client()
+
+    def replace_bucket():
+        client.delete_object(Bucket="data", Key="key")
+        client.delete_bucket(Bucket="data")
+        client.create_bucket(Bucket="later")
+
+    before_first_call(monkeypatch, moment, "_copy", replace_bucket)
+    folder = take_backup(server.directories, tmp_path / "backups").folder
+    assert keys_after_restore(folder, tmp_path / "restored") == {"data": ["key"]}
+
+
+def test_a_server_restart_during_a_backup(server, tmp_path, monkeypatch):
+    """With the run number of before the restart, the restored store would be refused as a mix of old and new files."""
+    before_first_call(monkeypatch, take, "copy_databases", server.restart)
+    folder = take_backup(server.directories, tmp_path / "backups").folder
+    assert keys_after_restore(folder, tmp_path / "restored") == {"data": ["key"]}
+
+
+def test_the_trash_is_not_purged_during_a_backup(server, tmp_path, monkeypatch):
+    """A backup can take longer than `trash_retention_s`, and still needs what was deleted since its snapshot."""
+    server.stop()
+    (store,) = server.directories
+    (shard,) = store.glob("shards/*/*")
+
+    async def purge():
+        drive = PosixDrive.open(
+            store,
+            cluster_id=read_identity(store).cluster_id,
+            clock=SystemClock(),
+            settings=DriveSettings(),
+        )
+        try:
+            return (await drive.purge_trash(Instant(2**42))).shards_count
+        finally:
+            drive.close()
+
+    def delete_and_purge():
+        shard.rename(store / "trash" / shard.name)
+        asyncio.run(purge())
+
+    before_first_call(monkeypatch, take, "_save_shards", delete_and_purge)
+    assert take_backup([store], tmp_path / "backups").manifest.unreadable == ()
+    assert asyncio.run(purge()) == 1
+
+
+def test_keep_spares_the_last_backup_that_holds_a_lost_object(server, tmp_path):
+    """A nightly job must not replace the only copy of an object with backups that lack it."""
+    to = tmp_path / "backups"
+    whole = take_backup(server.directories, to).folder
+    server.stop()
+    next(tmp_path.glob("store/shards/*/*")).unlink()
+    # Out of sight for one run, so that nothing is linked from it.
+    whole.rename(tmp_path / "aside")
+    lacking = take_backup(server.directories, to).folder
+    lacking.rename(to / "2001-01-01T00-00-00Z")
+    whole = (tmp_path / "aside").rename(to / "2000-01-01T00-00-00Z")
+    for _ in range(2):
+        newest = take_backup(server.directories, to, keep=1)
+        assert newest.manifest.unreadable == ("data/key",)
+        assert [path for path, _ in backups_in(to)] == [whole, newest.folder]
+
+
+def test_keep_never_removes_the_new_backup(server, tmp_path):
+    """After the clock was set back, the new backup has the oldest name."""
+    to = tmp_path / "backups"
+    take_backup(server.directories, to).folder.rename(to / "2999-01-01T00-00-00Z")
+    newest = take_backup(server.directories, to, keep=1)
+    assert list(to.iterdir()) == [newest.folder]
+
+
+def test_other_content_of_the_folder_is_left_alone(server, tmp_path):
+    """One damaged manifest must not stop all later backups, and only our own unfinished folders are removed."""
+    to = tmp_path / "backups"
+    damaged = take_backup(server.directories, to).folder
+    (damaged / MANIFEST_NAME).write_bytes(b"")
+    others = [to / "photos.part", to / "2000-01-01T00-00-00Z.part"]
+    for path in others:
+        path.mkdir()
+    newest = take_backup(server.directories, to, keep=1)
+    assert set(to.iterdir()) == {damaged, others[0], newest.folder}
+
+
+def test_a_directory_that_was_not_named_is_reported(tmp_path):
+    """A cron job is easily forgotten when a store gets another directory."""
+    directories = [tmp_path / name for name in "ab"]
+    with S3Server(directories, syncs=False):
+        (warning,) = take_backup(directories[:1], tmp_path / "backups").warnings
+    assert warning.startswith(f"{directories[1]} belongs to the store")
+
+
+def test_an_incomplete_copy_of_a_backup_is_reported(server, tmp_path):
+    """A transfer that was cut off must not restore as a success."""
+    folder = take_backup(server.directories, tmp_path / "backups").folder
+    next(folder.glob("1/shards/*/*")).unlink()
+    restored = restore_backup(folder, [tmp_path / "restored"])
+    assert restored.unreadable == ["data/key"]
+    assert "1 of 1 shard files are missing" in restored.warnings[0]
+    os.truncate(folder / "1" / "catalog.sqlite", 5000)
+    assert (
+        "catalog.sqlite in the backup is damaged"
+        in (restore_backup(folder, [tmp_path / "second"]).warnings[1])
+    )
+    (folder / "1" / "catalog.sqlite").unlink()
+    with pytest.raises(StartRefused, match=r"has no catalog\.sqlite"):
+        restore_backup(folder, [tmp_path / "third"])
+    assert not (tmp_path / "third").exists()
+
+
+def test_restored_files_get_their_own_mode(server, tmp_path):
+    """A write-protected backup must give a store that can be written, with keys that only its owner reads."""
+    folder = take_backup(server.directories, tmp_path / "backups").folder
+    names = ["catalog.sqlite", "control.sqlite", "store-key"]
+    for name in names:
+        (folder / "1" / name).chmod(0o444)
+    restore_backup(folder, [tmp_path / "restored"])
+    modes = {stat.S_IMODE((tmp_path / "restored" / name).stat().st_mode) for name in names}
+    assert modes == {0o600}

@@ -1,0 +1,39 @@
+"""Unapplied commands of the rebalancer and the repairer change where the next leader looks for shards."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from objstore.metadata.replicas.unapplied import UnappliedWrites
+from objstore.metadata.state_machine.commands import MoveShards, ReplaceExtent
+from objstore.model.objects import Extent, Misplaced, Scheme
+
+OLD = Extent(b"o" * 24, 0, 10, 4096, Scheme(1, 2), 1)
+TARGET = {
+    "op_id": bytes(16),
+    "at": 1,
+    "bucket_id": bytes(16),
+    "key": b"key",
+    "version_id": None,
+    "upload_id": None,
+    "data_id": OLD.data_id,
+    "part": 0,
+}
+
+
+def test_a_move_adds_the_new_placement_and_keeps_the_old_one():
+    """The entry may or may not be committed, so a backup needs the shards in both places."""
+    misplaced = (Misplaced(0, 1, "handoff"),)
+    writes = UnappliedWrites()
+    writes.add([MoveShards(**TARGET, misplaced=misplaced, ring_version=2)], ())
+    moved = replace(OLD, misplaced=misplaced, ring_version=2)
+    assert list(writes.with_applied([OLD])) == [OLD, moved]
+
+
+def test_a_replacement_is_reported_under_the_owner_of_the_extent_it_replaces():
+    """No row names the new extent yet."""
+    new = replace(OLD, data_id=b"n" * 24)
+    writes = UnappliedWrites()
+    writes.add([ReplaceExtent(**TARGET, extent=new)], ())
+    assert list(writes.with_applied([OLD])) == [new, OLD]
+    assert OLD.data_id in writes.resolve({new.data_id})[1]
