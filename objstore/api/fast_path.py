@@ -5,7 +5,7 @@ resolving and no decoding, and an object that lies in the catalogue needs no wai
 signature, rules, catalogue, digests. Each is the one that the pipeline takes.
 
 A head is learnt when the pipeline says that a request with it went through. What may refuse the next one is one list for both
-ways (`objstore.api.rules`): a rule that is added there holds here, too.
+ways (`objstore.s3.rules`): a rule that is added there holds here, too.
 
 It answers what ends well. Everything else is given back by `take` before anything has happened, and the pipeline answers. Only
 a write that was proposed is seen through here, whatever becomes of it.
@@ -21,7 +21,6 @@ from typing import Any, Final, NamedTuple, Protocol
 
 from objstore.api.edge import Edge
 from objstore.api.pipeline import Pipeline
-from objstore.api.rules import Asked, judge
 from objstore.metadata.state_machine.commands import CommandResult, Written
 from objstore.model.errors import InvariantError, NoSuchBucket, ObjstoreError
 from objstore.model.instant import Instant
@@ -34,6 +33,7 @@ from objstore.s3.outputs import PutObjectOutput
 from objstore.s3.repeated_head import Meaning, Recognised, RepeatedHead, learn
 from objstore.s3.reply import HeaderPairs, Reply
 from objstore.s3.request import Transport
+from objstore.s3.rules import Asked, judge
 from objstore.s3.signature import Mechanism
 from objstore.service.at_once import ObjectsAtOnce
 from objstore.service.ports import Buffer

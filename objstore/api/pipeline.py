@@ -24,7 +24,6 @@ import msgspec
 from objstore.api.body import Receive, RequestBody
 from objstore.api.edge import Edge
 from objstore.api.form import FormUpload
-from objstore.api.permits import FindVersion, Permits
 from objstore.api.respond import Send, StreamAborted, send_reply, send_stream
 from objstore.model.errors import (
     AccessDenied,
@@ -68,6 +67,7 @@ from objstore.s3.signature import (
 from objstore.s3.target import parse_target
 from objstore.service.identities import NOBODY
 from objstore.service.objects import ObjectStream
+from objstore.service.permits import FindVersion, Permits
 from objstore.service.ports import Call
 
 __all__ = ["CALLER", "REPEATABLE", "Handler", "Pipeline"]
@@ -316,6 +316,7 @@ class _Exchange:
             signed,
             peer=client[0] if client else "",
             version_id=request.query.get("versionId"),
+            region=self._app._region,
         )
 
     async def _content(

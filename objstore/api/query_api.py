@@ -140,22 +140,15 @@ class QueryApi:
             raise _MissingToken("Request is missing Authentication Token")
         if self._pipeline.is_draining:
             raise Draining
-        call = IamCall(self._caller(proof, now), parameters, now, self._origin(scope))
+        call = IamCall(
+            self._caller(proof, now), parameters, now, Origin.of(scope, self._edge.region)
+        )
         action = parameters.text("Action")
         handler = self._actions[service].get(action)
         if handler is None:
             raise UnknownAction(f"Could not find operation {action} of {service} in this server.")
-        require(call, self._directory, f"{service}:{action}")
+        await require(call, self._directory, f"{service}:{action}")
         return await handler(call)
-
-    def _origin(self, scope: MutableMapping[str, Any]) -> Origin:
-        client = scope.get("client")
-        return Origin(
-            peer=client[0] if client else "",
-            is_encrypted=scope["scheme"] == "https",
-            user_agent=dict(scope["headers"]).get(b"user-agent", b"").decode("latin-1"),
-            region=self._edge.region,
-        )
 
     def _caller(self, proof: Authenticated | None, now: Instant) -> Caller:
         identities = self._edge.identities

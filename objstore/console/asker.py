@@ -1,26 +1,28 @@
-"""Somebody who asks the admin API, and what policies can ask about his request: the same as of a request to S3."""
+"""The caller of the admin API or the console, authorized by the same rules and condition keys as a request to S3."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from urllib.parse import quote, urlencode
+from urllib.parse import urlencode
+
+import msgspec
 
 from objstore.console.answers import Refusal, Scope
-from objstore.model.errors import AccessDenied
+from objstore.model.errors import AccessDenied, NoSuchKey
 from objstore.model.instant import Instant
 from objstore.model.objects import BucketRecord
 from objstore.policy.caller import Caller
 from objstore.s3.access import authorise, decision_on
-from objstore.s3.asked import Asked, FactAway, Signed
+from objstore.s3.asked import Asked, FactAway
 from objstore.s3.operations import OPERATIONS_BY_NAME
 from objstore.s3.request import RawRequest
-from objstore.s3.signature import Mechanism
 from objstore.s3.target import parse_target
 from objstore.service.iam.call import IamCall, Origin
 from objstore.service.iam.parameters import Parameters
+from objstore.service.permits import FindVersion, Permits
 
-__all__ = ["Asker"]
+__all__ = ["Asker", "client_headers", "denial"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,67 +37,81 @@ class Asker:
 
     def to_iam(self, document: Mapping[str, str] | None = None) -> IamCall:
         """Return the request as IAM sees it, with its parameters."""
-        client = self.scope.get("client")
-        agent: bytes = dict(self.scope["headers"]).get(b"user-agent", b"")
-        origin = Origin(
-            peer=client[0] if client else "",
-            is_encrypted=self.scope["scheme"] == "https",
-            user_agent=agent.decode("latin-1"),
-            region=self.region,
-        )
+        origin = Origin.of(self.scope, self.region)
         return IamCall(self.caller, Parameters(document or {}), self.now, origin)
 
-    def may(self, action: str, bucket: BucketRecord, key: str = "") -> bool:
-        """Tell whether an action is allowed on a bucket or an object; no where that depends on the object's tags."""
-        operation = "GetObject" if key else "HeadBucket"
+    def may(self, action: str, bucket: BucketRecord | str) -> bool:
+        """Tell whether an S3 action is allowed on a bucket, or on the name of a bucket that does not exist."""
         try:
-            asked = self._asked(operation, bucket, key=key)
-            return decision_on(asked, action.lower()).is_allowed
+            return decision_on(
+                self._asked(_operation_of(action), bucket), action.lower()
+            ).is_allowed
         except FactAway:
             return False
 
-    def require(
+    async def may_on_object(
         self,
-        operation: str,
+        action: str,
         bucket: BucketRecord,
-        *,
-        key: str = "",
-        query: Mapping[str, str] | None = None,
-    ) -> None:
-        """Raise `Refusal` unless an operation of S3 would be allowed."""
+        key: bytes,
+        find_version: FindVersion,
+        version_id: str | None = None,
+    ) -> bool:
+        """Tell whether an S3 action is allowed on an object. Its owner, ACL and tags are read if a policy depends on them."""
+        asked = self._asked(_operation_of(action, "GetObject"), bucket)
+        permits = Permits(asked._replace(key=key, version_id=version_id), find_version)
         try:
-            authorise(self._asked(operation, bucket, key=key, query=query))
+            await permits.to_perform(action.lower())
+        except (AccessDenied, FactAway, NoSuchKey):
+            return False
+        return True
+
+    def require(
+        self, operation: str, bucket: BucketRecord, *, query: Mapping[str, str] | None = None
+    ) -> None:
+        """Raise `Refusal` unless an S3 operation on a bucket would be allowed."""
+        try:
+            authorise(self._asked(operation, bucket, query))
         except (AccessDenied, FactAway) as error:
-            action = OPERATIONS_BY_NAME[operation].action
-            raise Refusal(403, "AccessDenied", f"This needs {action}.", action=action) from error
+            raise denial(OPERATIONS_BY_NAME[operation].action) from error
 
     def _asked(
-        self,
-        operation: str,
-        bucket: BucketRecord,
-        *,
-        key: str,
-        query: Mapping[str, str] | None = None,
+        self, operation: str, bucket: BucketRecord | str, query: Mapping[str, str] | None = None
     ) -> Asked:
-        path = f"/{bucket.name}" + (f"/{quote(key)}" if key else "")
-        hidden = (b"host", b"x-amz-account-id")
-        headers = [pair for pair in self.scope["headers"] if pair[0] not in hidden]
         raw = RawRequest(
             method="GET",
-            raw_path=path.encode(),
+            raw_path=b"/",
             raw_query=urlencode(query or {}).encode(),
-            headers=[(b"host", b"localhost"), *headers],
+            headers=[(b"host", b"localhost"), *client_headers(self.scope)],
             scheme=self.scope["scheme"],
+            tls_version=self.scope.get("tls_version", ""),
         )
-        request = parse_target(raw)
-        client = self.scope.get("client")
+        record, name = (None, bucket) if isinstance(bucket, str) else (bucket, bucket.name)
         return Asked(
             self.caller,
             OPERATIONS_BY_NAME[operation],
-            bucket,
-            request.key,
-            request,
+            record,
+            None,
+            msgspec.structs.replace(parse_target(raw), bucket=name),
             self.now,
-            Signed(Mechanism.ANONYMOUS),
-            peer=client[0] if client else "",
+            peer=Origin.of(self.scope, self.region).peer,
+            request_tags=(),
+            location="",
+            region=self.region,
         )
+
+
+def client_headers(scope: Scope) -> list[tuple[bytes, bytes]]:
+    """Return the headers that policies can ask about in any request."""
+    return [pair for pair in scope["headers"] if pair[0] in {b"referer", b"user-agent"}]
+
+
+def denial(action: str) -> Refusal:
+    """Return the response for a missing permission."""
+    return Refusal(403, "AccessDenied", f"This needs {action}.", action=action)
+
+
+def _operation_of(action: str, default: str = "HeadBucket") -> str:
+    """Return the S3 operation that an action is named after, such as PutObject for `s3:PutObject`."""
+    name = "ListBuckets" if action == "s3:ListAllMyBuckets" else action.partition(":")[2]
+    return name if name in OPERATIONS_BY_NAME else default

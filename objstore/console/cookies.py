@@ -1,6 +1,6 @@
 """The session as a cookie: a signed record of who signed in and when, which every gateway of the store can judge.
 
-The signature covers the secret of the access key, too: it ends with the key, and with its secret.
+The signature also covers a secret of the access key, so the session ends when that key is deleted, deactivated or replaced.
 """
 
 from __future__ import annotations

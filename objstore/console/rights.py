@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from functools import partial
 from typing import Final
 
-from objstore.console.answers import Refusal
-from objstore.console.asker import Asker
-from objstore.policy.decision import Rights, decide
-from objstore.policy.statement import Question
-from objstore.service.iam.permission import fact_of
+from objstore.console.asker import Asker, denial
+from objstore.policy.decision import decide
+from objstore.service.iam.permission import question_of
 from objstore.service.iam.records import account_named
+from objstore.service.iam.resources import ANY_RESOURCE
 from objstore.service.identities import ROOT
 
 __all__ = ["may", "menu_of", "require"]
@@ -39,7 +37,7 @@ def menu_of(asker: Asker) -> list[str]:
 
 def _may_create_some(asker: Asker) -> bool:
     """Tell whether there are names that buckets may have: an open end in a policy, and one of them is allowed."""
-    lookup = partial(fact_of, asker.to_iam())
+    lookup = asker.caller.facts.get
     beginnings = [
         beginning
         for policy in asker.caller.policies
@@ -48,30 +46,25 @@ def _may_create_some(asker: Asker) -> bool:
         for beginning in statement.resources.beginnings(lookup)
     ]
     return any(
-        may(asker, _CREATE, f"{beginning}x")
+        asker.may(_CREATE, f"{beginning.removeprefix(_BUCKETS)}x")
         for beginning in beginnings
         if beginning.startswith(_BUCKETS) and "/" not in beginning
     )
 
 
-def may(asker: Asker, action: str, bucket: str = f"{_BUCKETS}*") -> bool:
-    """Tell whether an action is allowed that is about no bucket, or any. Those of the store belong to root's account."""
+def may(asker: Asker, action: str) -> bool:
+    """Tell whether an action is allowed on all resources. The `objstore:` actions belong to root's account."""
     caller = asker.caller
-    if action in _OF_ROOT:
-        return caller.principal.is_administrator
-    is_of_store = action.startswith("objstore:")
-    rights = Rights(
-        owner_account=account_named(ROOT) if is_of_store else caller.principal.account,
-        identity=caller.policies,
-        boundary=caller.boundary,
-        session=caller.session,
-    )
-    resource = bucket if action.startswith("s3:") else "*"
-    lookup = partial(fact_of, asker.to_iam())
-    return decide(Question(caller.principal, action.lower(), resource, lookup), rights).is_allowed
+    if action in _OF_ROOT and not caller.principal.is_administrator:
+        return False
+    if action.startswith("s3:"):
+        return asker.may(action, "*")
+    owner = account_named(ROOT) if action.startswith("objstore:") else caller.principal.account
+    question = question_of(asker.to_iam(), action, ANY_RESOURCE)
+    return decide(question, caller.rights(owner)).is_allowed
 
 
 def require(asker: Asker, action: str) -> None:
-    """Raise `Refusal` unless an action is allowed that is about no bucket."""
+    """Raise `Refusal` unless an action is allowed on all resources."""
     if not may(asker, action):
-        raise Refusal(403, "AccessDenied", f"This needs {action}.", action=action)
+        raise denial(action)

@@ -92,6 +92,10 @@ class SessionRoute:
             self._give(request, msgspec.structs.replace(session, seen=now))
         return SignedIn(session, self._asker(caller, request))
 
+    def current(self, signed_in: SignedIn) -> Caller:
+        """Return the caller with the permissions that it has now, for requests that take long. Raises if it was revoked."""
+        return self._holder(signed_in.session, self._clock.now())
+
     def _holder(self, session: Session, now: Instant) -> Caller:
         if session.token:
             return self._identities.session_of(session.access_key, session.token, now)

@@ -11,6 +11,7 @@ import anyio
 import anyio.lowlevel
 
 from objstore.console.answers import Refusal
+from objstore.console.asker import client_headers
 from objstore.console.gate import require_own_origin
 from objstore.console.request import Request
 from objstore.console.s3_route import AsCaller, attachment
@@ -21,6 +22,7 @@ from objstore.model.instant import Instant
 from objstore.model.names import ObjectKey
 from objstore.model.objects import BucketRecord
 from objstore.s3.uris import encode_key
+from objstore.service.permits import FindVersion
 from objstore.service.registry import BucketRegistry
 
 __all__ = ["ZipRoute"]
@@ -30,6 +32,7 @@ _OBJECTS_MAX: Final = 100_000
 _AT_ONCE: Final = 2
 """Of one key pair; the next one waits."""
 _PAGE_ROWS: Final = 1000
+_READ: Final = "s3:GetObject"
 
 
 class _Wanted(NamedTuple):
@@ -51,8 +54,14 @@ class ZipRoute:
     """Answers `/zip`."""
 
     def __init__(
-        self, sessions: SessionRoute, s3: AsCaller, registry: BucketRegistry, catalog: Catalog
+        self,
+        sessions: SessionRoute,
+        s3: AsCaller,
+        registry: BucketRegistry,
+        catalog: Catalog,
+        find_version: FindVersion,
     ) -> None:
+        self._find_version = find_version
         self._sessions = sessions
         self._s3 = s3
         self._registry = registry
@@ -108,6 +117,7 @@ class ZipRoute:
         bucket = selection.bucket
         for key in selection.keys:
             if key and not key.endswith("/"):
+                await self._require_readable(signed_in, bucket, key.encode())
                 version = (await self._catalog.find(bucket, ObjectKey(key.encode()))).version
                 if version is not None and not version.is_delete_marker:
                     yield version.key, version.last_modified, version.etag, version.size
@@ -120,9 +130,19 @@ class ZipRoute:
                     bucket, prefix=key.encode(), delimiter=b"", after=after, limit=_PAGE_ROWS
                 )
                 for row in page.rows:
+                    if not row[0].endswith(b"/"):
+                        await self._require_readable(signed_in, bucket, row[0])
                     yield row[:4]
                 after = page.next_after
                 await anyio.lowlevel.checkpoint()
+
+    async def _require_readable(
+        self, signed_in: SignedIn, bucket: BucketRecord, key: bytes
+    ) -> None:
+        """Deny before the response starts: its Content-Length would reveal the object's size."""
+        if not await signed_in.asker.may_on_object(_READ, bucket, key, self._find_version):
+            name = key.decode("utf-8", "replace")
+            raise Refusal(403, "AccessDenied", f"This needs {_READ} on {name}.", action=_READ)
 
     async def _send(
         self, request: Request, signed_in: SignedIn, selection: _Selection, wanted: list[_Wanted]
@@ -161,7 +181,7 @@ class ZipRoute:
             "path": path,
             "raw_path": path.encode(),
             "query_string": b"",
-            "headers": headers,
+            "headers": [*headers, *client_headers(request.scope)],
         }
         status = 0
 
@@ -173,7 +193,7 @@ class ZipRoute:
                 writer.take(piece)
                 await _more(request, piece)
 
-        await self._s3(signed_in.caller, scope, request.receive, forward)
+        await self._s3(self._sessions.current(signed_in), scope, request.receive, forward)
         if status != 200:
             raise _Cut(f"an object of the download answered {status}")
 

@@ -11,16 +11,29 @@ import msgspec
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.names import AccountId, CanonicalId
 from objstore.model.objects import Identity, Tags
+from objstore.policy.decision import Rights
 from objstore.policy.statement import ANYBODY, Policy, Principal, Reach
 
 __all__ = [
     "Caller",
+    "Temporary",
     "account_caller",
     "federated_caller",
     "in_session",
     "role_caller",
     "user_caller",
 ]
+
+
+@dataclass(frozen=True, slots=True)
+class Temporary:
+    """What temporary credentials pass on to the sessions that are made from them."""
+
+    issued: Instant
+    expires: Instant
+    anchors: tuple[str, ...] = ()
+    """The access key, roles and policies that they depend on (`objstore.service.iam.anchors`)."""
+    transitive_tags: Tags = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -34,9 +47,15 @@ class Caller:
     policies: tuple[Policy, ...] = ()
     boundary: Policy | None = None
     session: tuple[Policy, ...] | None = None
+    temporary: Temporary | None = None
+    """None for a long-term access key."""
     _surely: dict[str, tuple[str, ...]] = field(
         default_factory=dict, init=False, repr=False, compare=False
     )
+
+    def rights(self, owner_account: str | None, resource: Policy | None = None) -> Rights:
+        """Return the policies that apply when this caller acts on a resource of an account."""
+        return Rights(owner_account, self.policies, self.boundary, self.session, resource)
 
     def surely_may(self, action: str, resource: str) -> bool:
         """Tell whether his own policies allow an action, whatever a request says: the ordinary case, and quick.
@@ -65,7 +84,7 @@ class Caller:
     def arn(self) -> str:
         """What he is called: a session of a role by its own name, where `aws:PrincipalArn` is that of the role."""
         names = self.principal.names.items()
-        return next((name for name, reach in names if reach is Reach.ITSELF), "anonymous")
+        return next((name for name, reach in names if reach >= Reach.PARENT), "anonymous")
 
     @property
     def has_limits(self) -> bool:
@@ -112,12 +131,13 @@ def user_caller(
             arn: Reach.ITSELF,
             user_id: Reach.ITSELF,
         },
+        has_boundary=boundary is not None,
     )
-    more = {f"aws:principaltag/{key.lower()}": value for key, value in tags}
     return Caller(
         identity=identity,
         principal=principal,
-        facts=_facts("User", arn, account, user_id, {"aws:username": identity.name, **more}),
+        facts=_facts("User", arn, account, user_id, {"aws:username": identity.name})
+        | _tag_facts(tags),
         policies=policies,
         boundary=boundary,
     )
@@ -128,6 +148,7 @@ def role_caller(
     *,
     path: str,
     role_id: str,
+    tags: Tags,
     policies: tuple[Policy, ...],
     boundary: Policy | None,
 ) -> Caller:
@@ -147,11 +168,13 @@ def role_caller(
             arn: Reach.ITSELF,
             f"{role_id}:{session}": Reach.ITSELF,
         },
+        has_boundary=boundary is not None,
     )
+    facts = _facts("AssumedRole", role_arn, account, f"{role_id}:{session}", {})
     return Caller(
         identity=identity,
         principal=principal,
-        facts=_facts("AssumedRole", role_arn, account, f"{role_id}:{session}", {}),
+        facts=facts | _tag_facts(tags),
         policies=policies,
         boundary=boundary,
     )
@@ -192,18 +215,32 @@ def in_session(
     caller: Caller,
     *,
     access_key: str,
-    issued: Instant,
+    temporary: Temporary,
     policies: tuple[Policy, ...] | None,
-    tags: Tags,
+    tags: Tags = (),
 ) -> Caller:
-    """Return a caller who uses temporary credentials: the same one, no more than the policies of the session allow."""
-    facts = {f"aws:principaltag/{key.lower()}": (value,) for key, value in tags}
+    """Return the caller behind temporary credentials, limited by the session policies. Session tags override its own."""
+    principal = caller.principal
+    if policies is not None and caller.facts["aws:principaltype"] != ("AssumedRole",):
+        # A resource policy that names the user does not name this session.
+        names = {name: min(reach, Reach.PARENT) for name, reach in principal.names.items()}
+        principal = msgspec.structs.replace(principal, names=names)
+    facts = {
+        "aws:tokenissuetime": (_date(temporary.issued),),
+        "aws:multifactorauthpresent": ("false",),
+    }
     return replace(
         caller,
         identity=msgspec.structs.replace(caller.identity, access_key=access_key),
-        facts={**caller.facts, **facts, "aws:tokenissuetime": (_date(issued),)},
+        principal=principal,
+        facts={**caller.facts, **_tag_facts(tags), **facts},
         session=policies,
+        temporary=temporary,
     )
+
+
+def _tag_facts(tags: Tags) -> dict[str, tuple[str, ...]]:
+    return {f"aws:principaltag/{key.lower()}": (value,) for key, value in tags}
 
 
 def _date(instant: Instant) -> str:

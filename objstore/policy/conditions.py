@@ -17,7 +17,7 @@ from typing import Any, Final, TypeAlias
 
 from msgspec import Struct
 
-from objstore.policy.patterns import Lookup, Patterns
+from objstore.policy.patterns import Lookup, Patterns, split_arn
 
 __all__ = ["Condition", "UnknownOperator", "compile_condition"]
 
@@ -122,18 +122,25 @@ def _texts(*, has_wildcards: bool = False, folds_case: bool = False) -> _Maker:
 
 def _arns(values: Sequence[str], has_variables: bool) -> _Matcher:  # noqa: FBT001 - a table's type
     """Compare part by part: a wildcard does not reach beyond a colon, but in the last part."""
-    wanted = []
+    wanted, whole = [], []
     for value in values:
-        parts = value.split(":", _ARN_PARTS - 1)
-        if len(parts) != _ARN_PARTS:
+        parts = split_arn(value)
+        if len(parts) == _ARN_PARTS:
+            wanted.append([Patterns([part], has_variables=has_variables) for part in parts])
+        elif "${" in value:  # a variable stands for several fields, as in `${aws:PrincipalArn}`
+            whole.append(value)
+        else:
             raise ValueError("no ARN")
-        wanted.append([Patterns([part], has_variables=has_variables) for part in parts])
+    unsplit = Patterns(whole, has_variables=has_variables)
 
     def matches(value: str, lookup: Lookup) -> bool:
         parts = value.split(":", _ARN_PARTS - 1)
-        return len(parts) == _ARN_PARTS and any(
-            all(pattern.matches(part, lookup) for pattern, part in zip(arn, parts, strict=True))
-            for arn in wanted
+        return len(parts) == _ARN_PARTS and (
+            unsplit.matches(value, lookup)
+            or any(
+                all(pattern.matches(part, lookup) for pattern, part in zip(arn, parts, strict=True))
+                for arn in wanted
+            )
         )
 
     return matches

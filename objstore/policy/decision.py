@@ -1,11 +1,13 @@
-"""The decision: everything that speaks about a question in, yes or no and the statement that decided out.
+"""Policy evaluation: allow or deny one action on one resource, and name the statement that decided (s3 rule 7.4).
 
-In this order (s3 rule 7.4):
-    1. A Deny that applies, anywhere, refuses. Only the owner of a bucket can always mend its policy.
-    2. Within the account that owns the resource a policy of either side is enough; between accounts both must allow.
-    3. What a boundary or a session does not allow is refused, unless the policy of the resource names the very principal.
-    4. Nothing allows: refused.
-Somebody who did not sign has no policies: only that of the resource can let him in.
+1. An explicit Deny in any policy denies. The bucket owner can still read, replace and delete the bucket policy.
+2. Within the account that owns the resource, an Allow in an identity policy or in the resource policy is enough. Between
+   accounts both must allow.
+3. The permissions boundary and the session policy must allow the request too. The exception is a resource policy of the same
+   account that names the principal itself: a user without a session policy, or the ARN of a role session.
+4. Everything else is denied.
+
+An anonymous request has no identity policies, so only the resource policy can allow it.
 """
 
 from __future__ import annotations
@@ -106,7 +108,7 @@ def _within(
         return limit or Decision(True, Source.OWNER, None)
     if identity.allow:
         return limit or Decision(True, Source.IDENTITY, identity.allow)
-    if resource.reach is Reach.ANYBODY:
+    if resource.reach >= Reach.ANYBODY:
         return limit or Decision(True, Source.RESOURCE, resource.allow)
     return Decision(False, Source.IDENTITY, None)
 

@@ -1,26 +1,35 @@
-"""From the JSON of a policy to the form that decides. Every fault names its element, with S3's text (s3 rule 6.3.1).
+"""Parsing of policy documents into compiled statements. Every error names its element (s3 rule 6.3.1).
 
-Policies of buckets say whom they mean and speak of their bucket only. Policies of users, groups, roles and sessions mean whoever
-has them and may speak of everything.
+The `compile_*` functions also load stored policies, so they must accept whatever a released version accepted. Checks that came
+later are reported in `Policy.unsupported`, and `require_supported` turns them into an error when a policy is saved.
 """
 
 from __future__ import annotations
 
 import json
 import re
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Any, Final, NoReturn
 
 from objstore.model.errors import MalformedPolicy
 from objstore.model.limits import BUCKET_POLICY_BYTES_MAX
 from objstore.policy.conditions import Condition, UnknownOperator, compile_condition
+from objstore.policy.enforceability import actions_matching, fits, listed, unenforceable_parts
 from objstore.policy.patterns import Patterns
 from objstore.policy.public import is_public
 from objstore.policy.statement import ANYBODY, Policy, Statement
-from objstore.policy.vocabulary import BUCKET_ACTIONS, OBJECT_ACTIONS, is_known_key
+from objstore.policy.vocabulary import BUCKET_ACTIONS, OBJECT_ACTIONS
 
-__all__ = ["BUCKET_ARN", "compile_bucket_policy", "compile_identity_policy", "compile_trust_policy"]
+__all__ = [
+    "BUCKET_ARN",
+    "compile_bucket_policy",
+    "compile_identity_policy",
+    "compile_trust_policy",
+    "require_supported",
+]
 
 BUCKET_ARN: Final = "arn:aws:s3:::"
 """Before the name of a bucket."""
@@ -45,6 +54,8 @@ _PROVIDER: Final = re.compile(r"[!-~]+", re.ASCII)
 _ACTION: Final = re.compile(r"\*|[A-Za-z0-9-]+:[A-Za-z0-9*?]+", re.ASCII)
 _UNKNOWN_ACTION: Final = "Policy has invalid action"
 _UNKNOWN_RESOURCE: Final = "Policy has invalid resource"
+_NOT_JSON: Final = "Policies must be valid JSON and the first byte must be '{'"
+_MESSAGE_CHARACTERS_MAX: Final = 400
 _SYNTAX: Final = "Invalid policy syntax."
 
 
@@ -53,45 +64,70 @@ def compile_bucket_policy(text: bytes, bucket: str, *, is_list: bool = False) ->
     if not is_list and len(text) > BUCKET_POLICY_BYTES_MAX:
         _fail("Policy exceeds the maximum allowed document size.", f"{len(text)} bytes")
     document = _read(text)
+    if not text.startswith(b"{"):
+        _fail(_NOT_JSON, "Policy: line 1, column 1: white space before the first '{'")
     policy = _compile(document, partial(_BucketStatement, bucket=bucket))
-    return Policy(policy, is_public=is_public(_listed(document["Statement"])))
+    return replace(policy, is_public=is_public(listed(document["Statement"])))
 
 
 def compile_identity_policy(text: bytes) -> Policy:
-    """Compile a policy that is attached to whom it means. Raises `MalformedPolicy`."""
-    return Policy(_compile(_read(text), _StatementReader))
+    """Compile the policy of a user, group, role or session. Raises `MalformedPolicy`."""
+    return _compile(_read(text), _StatementReader)
 
 
 def compile_trust_policy(text: bytes) -> Policy:
-    """Compile the policy that says who may take a role; its resource is that role. Raises `MalformedPolicy`."""
-    return Policy(_compile(_read(text), _TrustStatement))
+    """Compile the policy that says who may assume a role; its resource is that role. Raises `MalformedPolicy`."""
+    return _compile(_read(text), _TrustStatement)
+
+
+def require_supported(policy: Policy) -> Policy:
+    """Return a policy that is about to be saved. Raises `MalformedPolicy` if a part of it would not be enforced."""
+    for part in policy.unsupported:
+        element, _, problem = part.partition(": ")
+        _fail(problem, element)
+    return policy
 
 
 def _fail(text: str, element: str) -> NoReturn:
-    raise MalformedPolicy(text, detail=element)
+    raise MalformedPolicy(_quotable(text), detail=_quotable(element))
+
+
+def _quotable(text: str) -> str:
+    """Shorten a message that quotes the document, and escape what XML or a terminal cannot carry."""
+    return "".join(
+        letter if letter.isprintable() else letter.encode("unicode_escape").decode()
+        for letter in text[:_MESSAGE_CHARACTERS_MAX]
+    )
 
 
 def _read(text: bytes) -> dict[str, Any]:
-    """Read the JSON; of two members with one name nobody knows which one is meant, so there are none."""
+    """Parse the JSON. A member name that occurs twice is an error, because either value could be meant."""
     try:
         document = json.loads(text.decode("utf-8"), object_pairs_hook=_members)
-    except (ValueError, RecursionError):
-        document = None
-    if not isinstance(document, dict) or not text.startswith(b"{"):
-        _fail("Policies must be valid JSON and the first byte must be '{'", "Policy")
+    except json.JSONDecodeError as error:
+        _fail(_NOT_JSON, f"Policy: line {error.lineno}, column {error.colno}: {error.msg}")
+    except UnicodeDecodeError:
+        _fail(_NOT_JSON, "Policy: the text is not UTF-8")
+    except RecursionError:
+        _fail(_NOT_JSON, "Policy: the document is nested too deeply")
+    except ValueError as error:
+        _fail(_NOT_JSON, f"Policy: {error}")
+    if not isinstance(document, dict):
+        _fail(_NOT_JSON, "Policy: the document is not a JSON object")
     return document
 
 
 def _members(pairs: Sequence[tuple[str, Any]]) -> dict[str, Any]:
     members = dict(pairs)
     if len(members) != len(pairs):
-        raise ValueError("a name stands twice")
+        name = Counter(name for name, _ in pairs).most_common(1)[0][0]
+        raise ValueError(f"the member {name} occurs twice in one object")
     return members
 
 
 def _compile(
     document: Mapping[str, Any], reader: Callable[[Any, int, bool], _StatementReader]
-) -> tuple[Statement, ...]:
+) -> Policy:
     for name in document:
         if name not in _FIELDS:
             _fail(f"Unknown field {name}", name)
@@ -100,22 +136,23 @@ def _compile(
         _fail("The policy must contain a valid version string", "Version")
     if "Statement" not in document:
         _fail("Missing required field Statement", "Statement")
-    found = _listed(document["Statement"])
+    found = listed(document["Statement"])
     if not found:
         _fail("Could not parse the policy: Statement is empty!", "Statement")
-    statements = tuple(
-        reader(member, number, version == _VERSION_WITH_VARIABLES).read()
+    readers = [
+        reader(member, number, version == _VERSION_WITH_VARIABLES)
         for number, member in enumerate(found)
-    )
+    ]
+    statements = tuple(one.read() for one in readers)
     sids = [statement.sid for statement in statements if statement.sid]
     if len(set(sids)) != len(sids):
         _fail("Statement IDs (SID) in a single policy must be unique.", "Sid")
-    return statements
-
-
-def _listed(value: Any) -> list[Any]:
-    """Every list of the language may be a single value."""
-    return value if isinstance(value, list) else [value]
+    unsupported = (
+        part
+        for one, statement in zip(readers, statements, strict=True)
+        for part in one.unsupported(statement)
+    )
+    return Policy(statements, unsupported=tuple(unsupported))
 
 
 class _StatementReader:
@@ -159,6 +196,16 @@ class _StatementReader:
             conditions=tuple(self._conditions()),
         )
 
+    def unsupported(self, statement: Statement) -> Iterable[str]:
+        """Describe the parts of the compiled statement that would not be enforced."""
+        found = unenforceable_parts(
+            self._statement,
+            statement,
+            has_variables=self._has_variables,
+            is_trust=isinstance(self, _TrustStatement),
+        )
+        return (_quotable(f"{self._element(name)}: {problem}.") for name, problem in found)
+
     def _element(self, name: str = "") -> str:
         """Return how a refusal names a part of the statement."""
         return f"Statement[{self._number}]" + (f".{name}" if name else "")
@@ -174,7 +221,7 @@ class _StatementReader:
         if inverse in self._statement and name in self._statement:
             _fail(_SYNTAX, self._element(inverse))
         is_inverse = inverse in self._statement
-        found = _listed(self._required(inverse if is_inverse else name))
+        found = listed(self._required(inverse if is_inverse else name))
         if not found or not all(isinstance(text, str) for text in found):
             _fail(_SYNTAX, self._element(inverse if is_inverse else name))
         return found, is_inverse
@@ -187,11 +234,12 @@ class _StatementReader:
             if not isinstance(keys, dict) or not keys:
                 _fail(_SYNTAX, self._element(f"Condition.{operator}"))
             for key, values in keys.items():
-                yield self._condition(operator, key, _listed(values))
+                yield self._condition(operator, key, listed(values))
 
     def _condition(self, operator: str, key: str, values: Sequence[Any]) -> Condition:
         element = self._element(f"Condition.{operator}.{key}")
-        self._judge_key(key, element)
+        if ":" not in key:
+            _fail("Policy has an invalid condition key", element)
         if not values or not all(isinstance(value, (str, int, float)) for value in values):
             _fail(_SYNTAX, element)
         texts = [value if isinstance(value, str) else json.dumps(value) for value in values]
@@ -220,11 +268,17 @@ class _StatementReader:
         names: set[str] = set()
         for kind, values in found.items():
             read = _PRINCIPALS.get(kind)
-            for value in _listed(values) or [None]:
+            for value in listed(values) or [None]:
                 canonical = read(value) if read and isinstance(value, str) else None
                 if canonical is None:
                     self._fail_principal(f"{name}.{kind}", value)
-                names.add(canonical)
+                # Older versions stored `"Federated": "*"`, which must not admit IAM principals.
+                is_inert = (kind, value, self._statement["Effect"]) == (
+                    "Federated",
+                    ANYBODY,
+                    "Allow",
+                )
+                names.add("" if is_inert and not is_inverse else canonical)
         return frozenset(names)
 
     def _fail_principal(self, name: str, value: object) -> NoReturn:
@@ -241,19 +295,15 @@ class _StatementReader:
     def _judge_actions(self, actions: Sequence[str]) -> None:
         for action in actions:
             if _ACTION.fullmatch(action) is None:
-                _fail(_UNKNOWN_ACTION, self._element("Action"))
+                _fail(_UNKNOWN_ACTION, f"{self._element('Action')}: {action}")
 
     def _judge_resources(self, resources: Sequence[str]) -> None:
         for resource in resources:
             if resource != "*" and not resource.startswith("arn:"):
-                _fail(_UNKNOWN_RESOURCE, self._element("Resource"))
+                _fail(_UNKNOWN_RESOURCE, f"{self._element('Resource')}: {resource}")
 
     def _judge_together(self, actions: Sequence[str], resources: Sequence[str]) -> None:
         """Judge whether actions and resources fit together; here they may be of any service."""
-
-    def _judge_key(self, key: str, element: str) -> None:
-        if ":" not in key:
-            _fail("Policy has an invalid condition key", element)
 
 
 class _BucketStatement(_StatementReader):
@@ -268,8 +318,7 @@ class _BucketStatement(_StatementReader):
 
     def _judge_actions(self, actions: Sequence[str]) -> None:
         for action in actions:
-            pattern = Patterns([action], folds_case=True)
-            if not _any_of(BUCKET_ACTIONS | OBJECT_ACTIONS, pattern):
+            if actions_matching(action).isdisjoint(BUCKET_ACTIONS | OBJECT_ACTIONS):
                 _fail(_UNKNOWN_ACTION, f"{self._element('Action')}: {action[:200]}")
 
     def _judge_resources(self, resources: Sequence[str]) -> None:
@@ -283,22 +332,12 @@ class _BucketStatement(_StatementReader):
 
     def _judge_together(self, actions: Sequence[str], resources: Sequence[str]) -> None:
         """Every action needs a resource of its kind: the bucket, or what is in it."""
-        has_bucket = any("/" not in resource for resource in resources)
-        has_objects = any("/" in resource or resource.endswith("*") for resource in resources)
         for action in actions:
-            pattern = Patterns([action], folds_case=True)
-            is_met = (has_bucket and _any_of(BUCKET_ACTIONS, pattern)) or (
-                has_objects and _any_of(OBJECT_ACTIONS, pattern)
-            )
-            if not is_met:
+            if not fits(action, resources):
                 _fail(
                     "Action does not apply to any resource(s) in statement",
                     f"{self._element('Action')}: {action[:200]}",
                 )
-
-    def _judge_key(self, key: str, element: str) -> None:
-        if not is_known_key(key.lower()):
-            _fail("Policy has an invalid condition key", element)
 
 
 class _TrustStatement(_StatementReader):
@@ -313,10 +352,6 @@ class _TrustStatement(_StatementReader):
 
     def _principals(self) -> frozenset[str]:
         return self._named_principals()
-
-
-def _any_of(actions: Iterable[str], pattern: Patterns) -> bool:
-    return any(pattern.matches(action, _nothing) for action in actions)
 
 
 def _nothing(_key: str) -> None:

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache
 from typing import Final, NamedTuple, TypeAlias
 
-__all__ = ["Lookup", "Patterns"]
+__all__ = ["Lookup", "Patterns", "split_arn", "variables_in"]
 
 Lookup: TypeAlias = Callable[[str], "tuple[str, ...] | None"]
 """From the lower-case name of a key to what the request says; None where it says nothing."""
@@ -223,6 +223,23 @@ def _tokens(text: str, *, has_wildcards: bool, has_variables: bool) -> tuple[_To
             tokens.append(_variable(found[1]))
             position = found.end()
     return (*tokens, *_split(text[position:], has_wildcards=has_wildcards))
+
+
+def variables_in(text: str) -> list[str]:
+    """Return the lower-case names of the variables in a text. One that lacks its closing brace is returned as `${`."""
+    variables = [_variable(inner) for inner in _VARIABLE.findall(text)]
+    names = [variable.name for variable in variables if isinstance(variable, _Variable)]
+    return [*names, "${"] if "${" in _VARIABLE.sub("", text) else names
+
+
+def split_arn(text: str) -> list[str]:
+    """Split an ARN pattern into at most six fields. A colon inside a variable does not separate fields."""
+    masked = _VARIABLE.sub(lambda found: "x" * len(found[0]), text)
+    fields, start = [], 0
+    for field in masked.split(":", 5):
+        fields.append(text[start : start + len(field)])
+        start += len(field) + 1
+    return fields
 
 
 def _variable(inner: str) -> str | _Variable:

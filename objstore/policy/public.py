@@ -21,8 +21,9 @@ _TYING_KEYS: Final = {
     "aws:sourceowner",
     "aws:sourceaccount",
     "aws:userid",
+    "aws:principalaccount",
+    "aws:principalarn",
     "aws:principalorgid",
-    "s3:x-amz-server-side-encryption-aws-kms-key-id",
     "s3:dataaccesspointarn",
     "s3:dataaccesspointaccount",
 }
@@ -63,7 +64,8 @@ def _ties(operator: str, key: str, values: list[Any]) -> bool:
     if operator == "ipaddress" and key == "aws:sourceip":
         return all(map(_is_narrow, values))
     if operator in _TYING_OPERATORS and key in _TYING_KEYS:
-        return not any(character in str(value) for value in values for character in "*?$")
+        texts = [str(value) for value in values]
+        return not any(text.lower() == "anonymous" or set(text) & set("*?$") for text in texts)
     return False
 
 

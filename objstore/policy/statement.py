@@ -26,15 +26,17 @@ def _no_variables(_: str) -> None:
 
 
 class Reach(IntEnum):
-    """How closely a policy of a resource means somebody (s3 rule 7.4.2)."""
+    """How directly a resource policy names a principal (s3 rule 7.4.2)."""
 
     NOT = 0
     ACCOUNT = 1
-    """It trusts the account, whose own policies have to allow it as well."""
+    """It names the account. An identity policy must allow the request as well."""
     ANYBODY = 2
-    """It means everybody, or the role behind a session: limits of the principal hold."""
-    ITSELF = 3
-    """It names the principal: limits do not matter."""
+    """It names everyone, or the role of a session. The boundary and the session policy apply."""
+    PARENT = 3
+    """It names the user or account that a scoped session was made from. The boundary and the session policy apply."""
+    ITSELF = 4
+    """It names the principal itself. Only an explicit Deny overrides it."""
 
 
 class Principal(Struct, frozen=True):
@@ -48,6 +50,8 @@ class Principal(Struct, frozen=True):
     """It is the account itself, which may do everything with what is its own."""
     is_administrator: bool = False
     """It may do everything in every account."""
+    has_boundary: bool = False
+    """As on AWS, `NotPrincipal` never exempts a principal with a permissions boundary from a Deny."""
 
 
 class Question(NamedTuple):
@@ -100,9 +104,13 @@ class Statement(Struct, frozen=True, kw_only=True):
             found = principal.names.get(name)
             if found is not None and found > reach:
                 reach = found
-        if self.excludes_principals:
+        if not self.excludes_principals:
+            return reach
+        if self.is_allow or ANYBODY in (self.principals or ()):
             return Reach.NOT if reach else Reach.ANYBODY
-        return reach
+        # Naming an account or a role does not exempt its users or sessions from a Deny.
+        is_exempt = reach >= Reach.PARENT and not principal.has_boundary
+        return Reach.NOT if is_exempt else Reach.ANYBODY
 
 
 @dataclass(frozen=True, slots=True)

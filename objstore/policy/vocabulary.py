@@ -1,10 +1,10 @@
-"""What policies of buckets can speak of: the actions of S3 and the keys of conditions (s3 rules 6.3.7, 6.3.8 and 6.3.10)."""
+"""Action names: those that this server authorizes, and those that only AWS has (s3 rule 6.3.10)."""
 
 from __future__ import annotations
 
 from typing import Final
 
-__all__ = ["BUCKET_ACTIONS", "OBJECT_ACTIONS", "is_known_key"]
+__all__ = ["BUCKET_ACTIONS", "KNOWN_ACTIONS", "OBJECT_ACTIONS", "SERVED_ACTIONS"]
 
 
 def _named(prefix: str, names: str) -> frozenset[str]:
@@ -47,38 +47,89 @@ BUCKET_ACTIONS: Final = _named(
 )
 """Those on a bucket that is there, in lower case."""
 
-_KEYS: Final = _named(
-    "aws",
+_IAM_ACTIONS: Final = _named(
+    "iam",
     """
-    CalledVia CalledViaFirst CalledViaLast CurrentTime EpochTime FederatedProvider MultiFactorAuthAge MultiFactorAuthPresent
-    PrincipalAccount PrincipalArn PrincipalIsAWSService PrincipalOrgID PrincipalOrgPaths PrincipalServiceName
-    PrincipalServiceNamesList PrincipalType Referer RequestedRegion ResourceAccount ResourceOrgID ResourceOrgPaths
-    SecureTransport SourceAccount SourceArn SourceIdentity SourceIp SourceOrgID SourceOrgPaths SourceOwner SourceVpc SourceVpcArn
-    SourceVpce TagKeys TokenIssueTime UserAgent userid username ViaAWSService VpceAccount VpceOrgID VpceOrgPaths VpcSourceIp
+    AcceptDelegationRequest AcquireRole AddClientIDToOpenIDConnectProvider AddRoleToInstanceProfile AddUserToGroup
+    AssociateDelegationRequest AttachGroupPolicy AttachRolePolicy AttachUserPolicy ChangePassword CreateAccessKey
+    CreateAccountAlias CreateDelegationRequest CreateGroup CreateInstanceProfile CreateLoginProfile
+    CreateOpenIDConnectProvider CreatePolicy CreatePolicyVersion CreateRole CreateSAMLProvider CreateServiceLinkedRole
+    CreateServiceSpecificCredential CreateUser CreateVirtualMFADevice DeactivateMFADevice DeleteAccessKey DeleteAccountAlias
+    DeleteAccountPasswordPolicy DeleteGroup DeleteGroupPolicy DeleteInstanceProfile DeleteLoginProfile
+    DeleteOpenIDConnectProvider DeletePolicy DeletePolicyVersion DeleteRole DeleteRolePermissionsBoundary DeleteRolePolicy
+    DeleteSAMLProvider DeleteSSHPublicKey DeleteServerCertificate DeleteServiceLinkedRole DeleteServiceSpecificCredential
+    DeleteSigningCertificate DeleteUser DeleteUserPermissionsBoundary DeleteUserPolicy DeleteVirtualMFADevice
+    DetachGroupPolicy DetachRolePolicy DetachUserPolicy DisableOrganizationsRootCredentialsManagement
+    DisableOrganizationsRootSessions DisableOutboundWebIdentityFederation EnableMFADevice
+    EnableOrganizationsRootCredentialsManagement EnableOrganizationsRootSessions EnableOutboundWebIdentityFederation
+    GenerateCredentialReport GenerateOrganizationsAccessReport GenerateServiceLastAccessedDetails GetAccessKeyLastUsed
+    GetAccountAuthorizationDetails GetAccountPasswordPolicy GetAccountProperties GetAccountSummary
+    GetContextKeysForCustomPolicy GetContextKeysForPrincipalPolicy GetCredentialReport GetDelegationRequest GetGroup
+    GetGroupPolicy GetHumanReadableSummary GetInstanceProfile GetLoginProfile GetMFADevice GetOpenIDConnectProvider
+    GetOrganizationsAccessReport GetOutboundWebIdentityFederationInfo GetPolicy GetPolicyVersion GetRole GetRolePolicy
+    GetRoleTemplateVersion GetSAMLProvider GetSSHPublicKey GetServerCertificate GetServiceLastAccessedDetails
+    GetServiceLastAccessedDetailsWithEntities GetServiceLinkedRoleDeletionStatus GetUser GetUserPolicy ListAccessKeys
+    ListAccountAliases ListAttachedGroupPolicies ListAttachedRolePolicies ListAttachedUserPolicies ListDelegationRequests
+    ListEntitiesForPolicy ListGroupPolicies ListGroups ListGroupsForUser ListInstanceProfileTags ListInstanceProfiles
+    ListInstanceProfilesForRole ListMFADeviceTags ListMFADevices ListOpenIDConnectProviderTags ListOpenIDConnectProviders
+    ListOrganizationsFeatures ListPolicies ListPoliciesGrantingServiceAccess ListPolicyTags ListPolicyVersions
+    ListRolePolicies ListRoleTags ListRoles ListSAMLProviderTags ListSAMLProviders ListSSHPublicKeys ListServerCertificateTags
+    ListServerCertificates ListServiceSpecificCredentials ListSigningCertificates ListUserPolicies ListUserTags ListUsers
+    ListVirtualMFADevices PassRole PutAccountProperties PutGroupPolicy PutRolePermissionsBoundary PutRolePolicy
+    PutUserPermissionsBoundary PutUserPolicy RejectDelegationRequest RemoveClientIDFromOpenIDConnectProvider
+    RemoveRoleFromInstanceProfile RemoveUserFromGroup ResetServiceSpecificCredential ResyncMFADevice SendDelegationToken
+    SetDefaultPolicyVersion SetSecurityTokenServicePreferences SimulateCustomPolicy SimulatePrincipalPolicy TagInstanceProfile
+    TagMFADevice TagOpenIDConnectProvider TagPolicy TagRole TagSAMLProvider TagServerCertificate TagUser UntagInstanceProfile
+    UntagMFADevice UntagOpenIDConnectProvider UntagPolicy UntagRole UntagSAMLProvider UntagServerCertificate UntagUser
+    UpdateAccessKey UpdateAccountPasswordPolicy UpdateAssumeRolePolicy UpdateDelegationRequest UpdateGroup UpdateLoginProfile
+    UpdateOpenIDConnectProviderThumbprint UpdateRole UpdateRoleDescription UpdateSAMLProvider UpdateSSHPublicKey
+    UpdateServerCertificate UpdateServiceSpecificCredential UpdateSigningCertificate UpdateUser UploadSSHPublicKey
+    UploadServerCertificate UploadSigningCertificate
     """,
+)
+_STS_ACTIONS: Final = _named(
+    "sts",
+    """
+    AssumeRole AssumeRoleWithSAML AssumeRoleWithWebIdentity AssumeRoot DecodeAuthorizationMessage GetAccessKeyInfo
+    GetCallerIdentity GetDelegatedAccessToken GetFederationToken GetServiceBearerToken GetSessionToken GetWebIdentityToken
+    SetContext SetSourceIdentity TagSession
+    """,
+)
+_OWN_ACTIONS: Final = _named(
+    "objstore",
+    "ChangeCluster ExplainObject GetActivity GetBucketQuota GetCluster GetMetrics PutBucketQuota",
 ) | _named(
+    "iam",
+    """
+    CreateAccount CreateAccountKey DeleteAccount DeleteAccountKey GetAccountQuota ListAccounts ListRefusedRequests
+    PutAccountQuota
+    """,
+)
+SERVED_ACTIONS: Final = frozenset().union(
+    OBJECT_ACTIONS,
+    BUCKET_ACTIONS,
+    _named("s3", "CreateBucket ListAllMyBuckets"),
+    _IAM_ACTIONS,
+    _STS_ACTIONS,
+    _OWN_ACTIONS,
+)
+"""Actions of the APIs that this server answers, in lower case."""
+
+KNOWN_ACTIONS: Final = SERVED_ACTIONS | _named(
     "s3",
     """
-    AccessPointNetworkOrigin authType BucketNamespace DataAccessPointAccount DataAccessPointArn delimiter if-match if-none-match
-    InventoryAccessibleOptionalFields LocationConstraint max-keys object-lock-legal-hold object-lock-mode
-    object-lock-remaining-retention-days object-lock-retain-until-date ObjectCreationOperation prefix RequestObjectTagKeys
-    ResourceAccount signatureAge signatureversion TlsVersion versionid x-amz-acl x-amz-content-sha256 x-amz-copy-source
-    x-amz-grant-full-control x-amz-grant-read x-amz-grant-read-acp x-amz-grant-write x-amz-grant-write-acp
-    x-amz-metadata-directive x-amz-object-ownership x-amz-server-side-encryption
-    x-amz-server-side-encryption-aws-kms-key-id x-amz-server-side-encryption-customer-algorithm x-amz-storage-class
-    x-amz-website-redirect-location
+    AssociateAccessGrantsIdentityCenter CreateAccessGrant CreateAccessGrantsInstance CreateAccessGrantsLocation
+    CreateAccessPoint CreateAccessPointForObjectLambda CreateJob CreateMultiRegionAccessPoint CreateStorageLensGroup
+    DeleteAccessGrant DeleteAccessGrantsInstance DeleteAccessGrantsLocation DeleteAccessPoint DeleteAccessPointForObjectLambda
+    DeleteAccessPointPolicy DeleteAccessPointPolicyForObjectLambda DeleteJobTagging DeleteMultiRegionAccessPoint
+    DeleteStorageLensConfiguration DeleteStorageLensConfigurationTagging DeleteStorageLensGroup DescribeJob
+    ForceDeleteBucket GetAccessGrant GetAccessPoint GetAccessPointPolicy GetAccessPointPolicyStatus
+    GetAccountPublicAccessBlock GetDataAccess GetJobTagging GetMultiRegionAccessPoint GetStorageLensConfiguration
+    GetStorageLensDashboard ListAccessGrants ListAccessPoints ListenBucketNotification ListenNotification ListJobs
+    ListMultiRegionAccessPoints ListStorageLensConfigurations PauseReplication PutAccessPointPolicy
+    PutAccessPointPolicyForObjectLambda PutAccessPointPublicAccessBlock PutAccountPublicAccessBlock PutJobTagging
+    PutMultiRegionAccessPointPolicy PutStorageLensConfiguration PutStorageLensConfigurationTagging UpdateJobPriority
+    UpdateJobStatus
     """,
 )
-_TAG_KEYS: Final = (
-    "aws:principaltag/",
-    "aws:requesttag/",
-    "aws:resourcetag/",
-    "s3:buckettag/",
-    "s3:existingobjecttag/",
-    "s3:requestobjecttag/",
-)
-
-
-def is_known_key(key: str) -> bool:
-    """Tell whether a condition can ask for a key, given in lower case."""
-    return key in _KEYS or key.startswith(_TAG_KEYS)
+"""Also S3 actions of features that only AWS or MinIO has. Denying one of them is not a typing error."""

@@ -9,14 +9,16 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from enum import Enum
 from typing import Final, NamedTuple
-from urllib.parse import parse_qsl, unquote
+from urllib.parse import parse_qsl
 
 from objstore.model.instant import Instant
 from objstore.model.names import CanonicalId
 from objstore.model.objects import BucketRecord, Tags
 from objstore.policy.caller import Caller
+from objstore.policy.condition_keys import is_carried_by
+from objstore.s3.copy_source import parse_source
 from objstore.s3.dates import iso_date
-from objstore.s3.operation import BodyKind, Further, Operation, Scope
+from objstore.s3.operation import Further, Operation, Scope
 from objstore.s3.request import S3Request
 from objstore.s3.signature import Mechanism
 from objstore.s3.signature.timestamps import parse_basic
@@ -74,12 +76,20 @@ class Asked(NamedTuple):
     """Of the document."""
     prefix: str | None = None
     """In place of the listing's, where no listing was asked for."""
+    location: str | None = None
+    """`LocationConstraint` of CreateBucket, empty if it has none; None until the document is read."""
+    region: str = ""
+    """Of the server, for requests that address no existing bucket."""
 
     def lookup(self, name: str) -> tuple[str, ...] | None:
-        """Return what the request says under the lower-case name of a key."""
+        """Return the request's values for a lower-case condition key."""
         found = self.caller.facts.get(name)
         if found is not None:
             return found
+        if name == "s3:prefix" and self.prefix is not None:
+            return (self.prefix,)
+        if name != "s3:versionid" and not is_carried_by(name, self.operation.action.lower()):
+            return None
         read = _FACTS.get(name)
         if read is not None:
             value = read(self)
@@ -87,9 +97,10 @@ class Asked(NamedTuple):
         group, slash, tag = name.partition("/")
         if slash:
             tags = _TAGS[group](self) if group in _TAGS else ()
-            return next(((value,) for key, value in tags if key.lower() == tag), None)
+            # Tag keys can differ in case only. A second spelling must not hide the first from a Deny.
+            return tuple(value for key, value in tags if key.lower() == tag) or None
         if name in _TAG_NAMES:
-            return tuple(key for key, _ in _request_tags(self))
+            return _tag_keys(self)
         if name.startswith("s3:x-amz-"):
             return _header(self, name.removeprefix("s3:"))
         return None
@@ -153,21 +164,35 @@ def _age_ms(asked: Asked) -> str | None:
     """Return how old the signature is."""
     if asked.peer is None:
         raise FactAway(Fact.WHOLE_REQUEST)
+    if _is_from_console(asked):
+        return "0"
     signed_at = parse_basic(asked.signed.timestamp)
     return None if signed_at is None else str(asked.now - signed_at)
 
 
-def _prefix(asked: Asked) -> str | None:
-    return asked.request.query.get("prefix") if asked.prefix is None else asked.prefix
+def _version_id(asked: Asked) -> str | None:
+    operation = asked.operation
+    return asked.version_id if operation.version_action or operation.of_source else None
+
+
+def _location(asked: Asked) -> str | None:
+    if asked.location is None:
+        raise FactAway(Fact.DOCUMENT)
+    return asked.location or None
 
 
 def _copy_source(asked: Asked) -> str | None:
     source = asked.request.headers.get("x-amz-copy-source")
-    return None if source is None else unquote(source.partition("?")[0]).lstrip("/")
+    if source is None or asked.operation.of_source is None:
+        return None
+    bucket, key, _ = parse_source(source)
+    return f"{bucket}/{key.decode()}"
 
 
 def _owner_account(asked: Asked) -> str | None:
-    return None if asked.bucket is None else asked.bucket.owner_account
+    if asked.bucket is None:
+        return asked.caller.identity.account_id or None
+    return asked.bucket.owner_account
 
 
 _CREATIONS: Final = {
@@ -187,14 +212,21 @@ def _auth_type(asked: Asked) -> tuple[str | None, str | None]:
     if asked.signed.mechanism is Mechanism.FORM:
         is_v4 = "x-amz-algorithm" in (asked.request.form or {})
         return "POST", "AWS4-HMAC-SHA256" if is_v4 else "AWS"
-    return _AUTH_TYPES[asked.signed.mechanism]
+    return _AUTH_TYPES[Mechanism.V4_HEADER if _is_from_console(asked) else asked.signed.mechanism]
+
+
+def _is_from_console(asked: Asked) -> bool:
+    """Tell whether the console authenticated the caller. Such a request counts as one that was just signed in its headers."""
+    return asked.signed.mechanism is Mechanism.ANONYMOUS and not asked.caller.identity.is_anonymous
 
 
 _FACTS: Final[Mapping[str, Callable[[Asked], str | None]]] = {
     "aws:currenttime": lambda asked: iso_date(asked.now),
     "aws:epochtime": lambda asked: str(asked.now // 1000),
     "aws:referer": _of_header("referer"),
-    "aws:requestedregion": lambda asked: asked.bucket.region if asked.bucket else None,
+    "aws:requestedregion": lambda asked: (
+        asked.bucket.region if asked.bucket else asked.region or None
+    ),
     "aws:resourceaccount": _owner_account,
     "aws:securetransport": lambda asked: "true" if asked.request.raw.scheme == "https" else "false",
     "aws:sourceip": _peer,
@@ -205,16 +237,18 @@ _FACTS: Final[Mapping[str, Callable[[Asked], str | None]]] = {
     "s3:delimiter": _of_query("delimiter"),
     "s3:if-match": _of_header("if-match"),
     "s3:if-none-match": _of_header("if-none-match"),
+    "s3:locationconstraint": _location,
     "s3:max-keys": _of_query("max-keys"),
     "s3:object-lock-legal-hold": _of_header("x-amz-object-lock-legal-hold"),
     "s3:object-lock-mode": _of_header("x-amz-object-lock-mode"),
     "s3:object-lock-retain-until-date": _of_header("x-amz-object-lock-retain-until-date"),
     "s3:objectcreationoperation": lambda asked: _CREATIONS.get(asked.operation.name),
-    "s3:prefix": _prefix,
+    "s3:prefix": _of_query("prefix"),
     "s3:resourceaccount": _owner_account,
     "s3:signatureage": _age_ms,
     "s3:signatureversion": lambda asked: _auth_type(asked)[1],
-    "s3:versionid": lambda asked: asked.version_id,
+    "s3:tlsversion": lambda asked: asked.request.raw.tls_version or None,
+    "s3:versionid": _version_id,
     "s3:x-amz-copy-source": _copy_source,
 }
 
@@ -232,18 +266,26 @@ def _bucket_tags(asked: Asked) -> Tags:
 
 
 def _request_tags(asked: Asked) -> Tags:
-    """Return the tags that a request brings: in a header with an object, else in its document."""
-    is_in_form = bool(asked.request.form and asked.request.form.get("tagging"))
-    header = asked.request.headers.get("x-amz-tagging")
-    if header is not None and not is_in_form:
-        return tuple(parse_qsl(header, keep_blank_values=True))
-    if asked.operation.body is not BodyKind.XML and not is_in_form:
-        return ()
-    if asked.request_tags is None:
-        raise FactAway(Fact.DOCUMENT)
-    return asked.request_tags
+    """Return the tags that the request would store. A tagging header that the operation ignores does not count."""
+    name, request = asked.operation.name, asked.request
+    if name in _TAGS_IN_DOCUMENT or (request.form and request.form.get("tagging")):
+        if asked.request_tags is None:
+            raise FactAway(Fact.DOCUMENT)
+        return asked.request_tags
+    is_replaced = request.headers.get("x-amz-tagging-directive") == "REPLACE"
+    if name in _TAGS_IN_HEADER or (name == "CopyObject" and is_replaced):
+        return tuple(parse_qsl(request.headers.get("x-amz-tagging", ""), keep_blank_values=True))
+    return ()
 
 
+def _tag_keys(asked: Asked) -> tuple[str, ...]:
+    if asked.operation.name == "UntagResource":
+        return tuple(value for name, value in asked.request.query.pairs if name == "tagKeys")
+    return tuple(key for key, _ in _request_tags(asked))
+
+
+_TAGS_IN_DOCUMENT: Final = ("CreateBucket", "PutBucketTagging", "PutObjectTagging", "TagResource")
+_TAGS_IN_HEADER: Final = ("CreateMultipartUpload", "PostObject", "PutObject")
 _TAGS: Final[Mapping[str, Callable[[Asked], Tags]]] = {
     "aws:requesttag": _request_tags,
     "aws:resourcetag": _bucket_tags,

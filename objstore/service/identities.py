@@ -75,6 +75,10 @@ class Identities:
             self._secrets[user.access_key] = user.secret_key
             self._callers[user.access_key] = account_caller(_identity(user))
 
+    def fixed_secret(self, access_key: str) -> str | None:
+        """Return the secret of root's key or of a key in the settings."""
+        return self._secrets.get(access_key)
+
     def secret_of(self, access_key: str) -> str | None:
         """Return the secret of an access key, or None for an unknown one."""
         secret = self._secrets.get(access_key)

@@ -215,6 +215,8 @@ def test_a_session_ends_with_its_key(run):
         await iam.do("UpdateAccessKey", **key, Status="Inactive")
         assert (await browser.ask("GET", "/s3/box")).status == 401
         await iam.do("UpdateAccessKey", **key, Status="Active")
+        assert (await browser.ask("GET", "/s3/box")).status == 401
+        await browser.sign_in({"access_key": access_key, "secret_key": secret_key})
         assert (await browser.ask("GET", "/s3/box")).status == 200
         await iam.do("DeleteAccessKey", **key)
         assert (await browser.ask("GET", "/s3/box")).status == 401

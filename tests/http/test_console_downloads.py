@@ -10,7 +10,9 @@ import pytest
 
 from objstore.console.preview import ViewRoute, shown_type
 from objstore.console.zip_route import ZipRoute
+from objstore.model.errors import InvalidAccessKeyId
 from tests.kit.clients.browser import ANN, Browser
+from tests.kit.clients.iam import Iam
 
 ROUTES = (ViewRoute, ZipRoute)
 """What is asked here."""
@@ -101,23 +103,31 @@ def test_a_folder_comes_as_one_file_that_opens(run):
     run(story)
 
 
-def test_a_download_that_cannot_be_completed_is_cut(run):
-    """A file that looks whole and is not is found out when it is needed."""
+def test_a_download_is_cut_when_its_access_key_is_revoked(run):
+    """A long download must not outlive the key, and an incomplete archive must not look complete."""
 
     async def story(web):
+        iam = Iam(web)
+        access_key, secret_key = await iam.make("eve", "arn:aws:iam::aws:policy/readwrite")
         browser = Browser(web)
-        token = (await browser.sign_in())["token"]
-        await browser.ask("PUT", "/s3/box/a", body=b"1")
-        denied = {
-            "Effect": "Deny",
-            "Principal": "*",
-            "Action": "s3:GetObject",
-            "Resource": "arn:aws:s3:::box/*",
-        }
-        policy = {"Version": "2012-10-17", "Statement": [denied]}
-        await browser.ask("PUT", "/s3/box", body=policy, query=(("policy", ""),))
-        body = urlencode({"token": token, "bucket": "box"}).encode()
-        with pytest.raises(Exception, match="answered 403"):
-            await browser.ask("POST", "/zip", headers=FORM, body=body)
+        signed_in = await browser.sign_in({"access_key": access_key, "secret_key": secret_key})
+        for name in ("a", "b"):
+            await browser.ask("PUT", f"/s3/box/{name}", body=f"content of {name}".encode())
+        received = []
+
+        async def revoking_console(scope, receive, _send):
+            async def send(message):
+                received.append(bytes(message.get("body", b"")))
+                if received[-1] == b"content of a":
+                    await iam.do("DeleteAccessKey", UserName="eve", AccessKeyId=access_key)
+
+            await console(scope, receive, send)
+
+        console = web.node.console
+        body = urlencode({"token": signed_in["token"], "bucket": "box"}).encode()
+        with pytest.raises(InvalidAccessKeyId):
+            await browser.ask("POST", "/zip", headers=FORM, body=body, app=revoking_console)
+        assert b"content of a" in received
+        assert b"content of b" not in received
 
     run(story)

@@ -8,9 +8,9 @@ from dataclasses import replace
 import pytest
 import structlog
 
-from objstore.api import rules
 from objstore.api.respond import StreamAborted
 from objstore.model.errors import AccessDenied
+from objstore.s3 import rules
 from objstore.testing.raw_client import RawCall
 
 BIG = bytes(range(256)) * 600

@@ -67,8 +67,8 @@ def test_a_link_reads_its_object_and_nothing_else_until_it_is_revoked(run):
     run(story)
 
 
-def test_a_link_ends_with_its_owner_and_with_his_rights(run):
-    """Whoever leaves takes his links along; changing his key does not break them."""
+def test_a_link_follows_its_owners_permissions_and_ends_with_the_key(run):
+    """Links made with a leaked key must stop working when that key is revoked, and stay stopped."""
 
     async def story(web):
         root = Browser(web)
@@ -78,8 +78,6 @@ def test_a_link_ends_with_its_owner_and_with_his_rights(run):
         url = (await eve.api("POST", "shares", {"bucket": "box", "key": "a"}))[1]["url"]
         assert (await follow(web, url)).status == 200
         assert len((await root.api("GET", "shares"))[1]["shares"]) == 1
-        await root.api("POST", "iam/DeleteAccessKey", {"UserName": "eve", "AccessKeyId": key})
-        assert (await follow(web, url)).status == 200
         for name in ("readonly", "readwrite"):
             assert (await follow(web, url)).status == 200
             asked = {"UserName": "eve", "PolicyArn": f"arn:aws:iam::aws:policy/{name}"}
@@ -88,10 +86,11 @@ def test_a_link_ends_with_its_owner_and_with_his_rights(run):
         asked = {"UserName": "eve", "PolicyArn": "arn:aws:iam::aws:policy/readonly"}
         await root.api("POST", "iam/AttachUserPolicy", asked)
         assert (await follow(web, url)).status == 200
-        await root.api("POST", "iam/DetachUserPolicy", asked)
-        assert (await root.api("POST", "iam/DeleteUser", {"UserName": "eve"}))[0] == 200
-        await somebody(root, web, "readwrite")  # another one of the same name
-        assert (await follow(web, url)).status == 403
+        for status in ("Inactive", "Active"):
+            changed = {"UserName": "eve", "AccessKeyId": key, "Status": status}
+            assert (await root.api("POST", "iam/UpdateAccessKey", changed))[0] == 200
+            assert (await follow(web, url)).status == 403
+            assert (await root.api("GET", "shares"))[1]["shares"] == []
 
     run(story)
 

@@ -21,6 +21,7 @@ from objstore.s3.dates import iso_date
 from objstore.s3.inputs import ListBucketsInput
 from objstore.service.buckets import BucketService
 from objstore.service.growth import Sample, read_samples
+from objstore.service.permits import FindVersion
 from objstore.service.ports import Call
 from objstore.service.registry import BucketRegistry
 
@@ -112,7 +113,9 @@ class BucketViews:
         registry: BucketRegistry,
         catalog: Catalog,
         control: ControlStore,
+        find_version: FindVersion,
     ) -> None:
+        self._find_version = find_version
         self._buckets = buckets
         self._registry = registry
         self._catalog = catalog
@@ -165,11 +168,16 @@ class BucketViews:
 
     async def may(self, asker: Asker, asked: MayAsked) -> MayAnswers:
         """Tell which of some actions the caller may do; no for a bucket that is not there."""
-        answers = []
-        for question in asked.questions:
-            bucket = await self._registry.find(question.bucket)
-            answers.append(bucket is not None and asker.may(question.action, bucket, question.key))
-        return MayAnswers(answers)
+        return MayAnswers([await self._may(asker, question) for question in asked.questions])
+
+    async def _may(self, asker: Asker, question: MayQuestion) -> bool:
+        bucket = await self._registry.find(question.bucket)
+        if bucket is None:
+            return False
+        if not question.key:
+            return asker.may(question.action, bucket)
+        key = question.key.encode()
+        return await asker.may_on_object(question.action, bucket, key, self._find_version)
 
 
 def _growth(samples: Sequence[Sample], bucket: BucketId, usage: Usage) -> Iterator[Growth]:

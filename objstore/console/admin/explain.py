@@ -96,11 +96,14 @@ class Explainer:
         self._ring = ring
         self._drives = drives
 
-    async def explain(self, _: Asker, asked: ExplainAsked) -> Explanation:
+    async def explain(self, asker: Asker, asked: ExplainAsked) -> Explanation:
         """Look an object up and ask its drives. Raises `Refusal` for one that is not there."""
         bucket = await self._registry.find(asked.bucket)
         if bucket is None:
             raise Refusal(404, "NoSuchBucket", "There is no such bucket.")
+        if bucket.owner != asker.caller.identity.canonical_id:
+            # The answer shows existence and size, which another tenant has to permit.
+            asker.require("ListObjectsV2", bucket, query={"prefix": asked.key})
         key = ObjectKey(asked.key.encode())
         version_id = None if asked.version_id is None else VersionId(asked.version_id)
         version = (await self._catalog.find(bucket, key, version_id)).version

@@ -42,7 +42,7 @@ def _server(
 ) -> Callable[[Asker, Any], Awaitable[Any]]:
     async def serve(asker: Asker, document: Mapping[str, Any]) -> Any:
         call = asker.to_iam(dict(flattened(document)))
-        require(call, directory, action)
+        await require(call, directory, action)
         return _readable(await handler(call))
 
     return serve

@@ -1,28 +1,31 @@
-"""Links to single objects: made here, listed, revoked.
+"""Share links to single objects: create, list and revoke.
 
-Each has a key of its own, which may read that object and nothing else, and only while whoever shared it may: no link outlives its
-owner, or his rights.
+Each link has an access key of its own, which can read that object and nothing else. The link works only while its owner may read
+the object and the access key that created it is active. Temporary credentials can neither create nor see links, because a link
+would outlast them and could exceed their session policy.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Annotated, Final
 
 import msgspec
 
 from objstore.console.admin.operation import Nothing
 from objstore.console.answers import Refusal, Scope
-from objstore.console.asker import Asker
+from objstore.console.asker import Asker, denial
 from objstore.console.share_link import presigned_url
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.limits import PRESIGNED_EXPIRES_S_MAX
 from objstore.model.names import ObjectKey
 from objstore.s3.dates import iso_date
-from objstore.service.iam.directory import Directory
+from objstore.service.iam.directory import Directory, link_caller
 from objstore.service.iam.fetches import Fetched, ShareFetches
 from objstore.service.iam.records import Kind, Share
 from objstore.service.iam.users import new_id, new_key
+from objstore.service.permits import FindVersion
 from objstore.service.registry import BucketRegistry
 
 __all__ = ["NewShare", "ShareNamed", "ShareViews", "Shares", "ShownShare"]
@@ -77,8 +80,10 @@ class ShareViews:
         registry: BucketRegistry,
         fetches: ShareFetches,
         base_of: Callable[[Scope], str],
+        find_version: FindVersion,
     ) -> None:
-        """Take who tells under which address a client reaches S3."""
+        """`base_of` returns the S3 endpoint URL for a client."""
+        self._find_version = find_version
         self._directory = directory
         self._registry = registry
         self._fetches = fetches
@@ -89,13 +94,13 @@ class ShareViews:
         bucket = await self._registry.find(asked.bucket)
         if bucket is None:
             raise Refusal(404, "NoSuchBucket", "There is no such bucket.")
-        action = "s3:GetObject" if asked.version_id is None else "s3:GetObjectVersion"
-        if not asked.key or not asker.may(action, bucket, asked.key):
-            raise Refusal(403, "AccessDenied", f"This needs {action}.", action=action)
         caller = asker.caller
-        if caller.session is not None or caller.facts["aws:principaltype"][0] == "AssumedRole":
-            raise Refusal(403, "TemporaryCredentials", "Links need a key that lasts.")
-        await self._forget_expired(asker)
+        if caller.temporary is not None:
+            raise Refusal(
+                403,
+                "TemporaryCredentials",
+                "Temporary credentials cannot create share links. Use a long-term access key or a presigned URL.",
+            )
         key, _ = new_key(self._directory, asker.now)
         is_account = caller.principal.is_account
         share = Share(
@@ -108,7 +113,16 @@ class ShareViews:
             owner=caller.identity.name,
             owner_id="" if is_account else caller.facts["aws:userid"][0],
             keys=(key,),
+            parent=caller.identity.access_key,
+            parent_fingerprint=self._directory.fingerprint(caller.identity.access_key) or "",
         )
+        action = "s3:GetObject" if asked.version_id is None else "s3:GetObjectVersion"
+        visitor = replace(asker, caller=link_caller(caller, share))
+        if not asked.key or not await visitor.may_on_object(
+            action, bucket, share.key, self._find_version, share.version_id
+        ):
+            raise denial(action)
+        await self._forget_expired(asker)
         await self._directory.save(caller.identity.canonical_id, Kind.SHARE, share, 0)
         return self._shown(asker, share, Fetched())
 
@@ -119,7 +133,7 @@ class ShareViews:
             [
                 self._shown(asker, one, fetched.get(one.name, Fetched()))
                 for one in self._own(asker)
-                if one.expires > asker.now
+                if one.expires > asker.now and self._directory.caller_of(one.keys[0].access_key)
             ]
         )
 
@@ -132,6 +146,8 @@ class ShareViews:
 
     def _own(self, asker: Asker) -> list[Share]:
         caller = asker.caller
+        if caller.temporary is not None:
+            return []
         found = self._directory.shares(caller.identity.canonical_id)
         owner_id = caller.facts["aws:userid"][0]
         return [one for one in found if caller.principal.is_account or one.owner_id == owner_id]

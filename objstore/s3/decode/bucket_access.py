@@ -6,7 +6,7 @@ from typing import Final
 
 from objstore.model.errors import MalformedXml
 from objstore.model.objects import PublicAccessBlock
-from objstore.policy.document import compile_bucket_policy
+from objstore.policy.document import compile_bucket_policy, require_supported
 from objstore.s3.acl import WITH_LISTS
 from objstore.s3.decode.address import bucket_of, document_of, required
 from objstore.s3.inputs import (
@@ -34,7 +34,7 @@ OWNERSHIPS: Final = WITH_LISTS | {"BucketOwnerEnforced"}
 def put_policy(request: S3Request, document: bytes) -> PutBucketPolicyInput:
     """Read PutBucketPolicy. Raises `MalformedPolicy` for what could not be obeyed (s3 rule 6.3.1)."""
     bucket = bucket_of(request)
-    compile_bucket_policy(document, bucket)
+    require_supported(compile_bucket_policy(document, bucket))
     is_confirmed = request.headers.get(_CONFIRMED, "").lower() == "true"
     return PutBucketPolicyInput(bucket, document, is_confirmed)
 

@@ -78,8 +78,11 @@ def mount_console(
     async def as_caller(caller: Caller, scope: Scope, receive: Receive, send: Send) -> None:
         await app.s3({**scope, CALLER: caller}, receive, send)
 
+    def binding(access_key: str) -> str | None:
+        return gateway.directory.binding(access_key) or gateway.identities.secret_of(access_key)
+
     sessions = SessionRoute(
-        cookies=Cookies(gateway.directory.sealer.derive(_COOKIE_KEY), gateway.identities.secret_of),
+        cookies=Cookies(gateway.directory.sealer.derive(_COOKIE_KEY), binding),
         ended=EndedSessions(parts.control),
         identities=gateway.identities,
         clock=parts.clock,
@@ -102,7 +105,13 @@ def mount_console(
         "s3": S3Route(sessions, as_caller),
         "api": ApiRoute(sessions, api),
         "view": ViewRoute(sessions, as_caller),
-        "zip": ZipRoute(sessions, as_caller, gateway.registry, parts.catalog),
+        "zip": ZipRoute(
+            sessions,
+            as_caller,
+            gateway.registry,
+            parts.catalog,
+            gateway.services.lists.find_version,
+        ),
     }
     console = Console(
         Assets(is_watched=settings.dev),
@@ -116,7 +125,9 @@ def mount_console(
 def _operations(parts: GatewayParts, gateway: Gateway) -> Iterator[Operation]:
     """Yield all operations of the admin API."""
     services, registry = gateway.services, gateway.registry
-    buckets = BucketViews(services.buckets, registry, parts.catalog, parts.control)
+    buckets = BucketViews(
+        services.buckets, registry, parts.catalog, parts.control, services.lists.find_version
+    )
     search = ObjectSearch(gateway.registry, parts.catalog)
     yield Operation(
         method="GET",
@@ -149,7 +160,13 @@ def _operations(parts: GatewayParts, gateway: Gateway) -> Iterator[Operation]:
 
 def _share_operations(parts: GatewayParts, gateway: Gateway) -> Iterator[Operation]:
     base_of = partial(_s3_address, parts.settings)
-    shares = ShareViews(gateway.directory, gateway.registry, gateway.fetches, base_of)
+    shares = ShareViews(
+        gateway.directory,
+        gateway.registry,
+        gateway.fetches,
+        base_of,
+        gateway.services.lists.find_version,
+    )
     yield Operation(
         method="GET", path="shares", meaning="Links to objects.", serve=shares.working, gives=Shares
     )

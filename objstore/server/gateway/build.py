@@ -112,6 +112,7 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
     directory = Directory(parts.control, sealer, jitter=random.Random())  # noqa: S311 - spreads retries
     identities = _identities(settings, parts.root_keys, directory)
     directory.fixed_account = identities.account_named
+    directory.fixed_secret = identities.fixed_secret
     identities.sessions = Sessions(sealer, directory, identities.caller_of)
     services = Services(
         settings,

@@ -6,14 +6,14 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final, NamedTuple, TypeAlias
 from urllib.parse import quote
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from objstore.model.instant import Instant
 from objstore.model.names import AccountId, CanonicalId
 from objstore.model.objects import Tags
 from objstore.policy.caller import Caller
 from objstore.s3.dates import iso_date
-from objstore.service.iam.directory import Directory
+from objstore.service.iam.directory import Directory, Held
 from objstore.service.iam.parameters import Parameters
 from objstore.service.iam.ready_made import READY_MADE
 from objstore.service.iam.records import Entity, Kind
@@ -45,6 +45,19 @@ class Origin(NamedTuple):
     user_agent: str = ""
     region: str = ""
     """Of the server: IAM has none of its own."""
+    referer: str = ""
+
+    @classmethod
+    def of(cls, scope: Mapping[str, Any], region: str) -> Origin:
+        """Read it from an ASGI scope."""
+        client, headers = scope.get("client"), dict(scope["headers"])
+        return cls(
+            peer=client[0] if client else "",
+            is_encrypted=scope["scheme"] == "https",
+            user_agent=headers.get(b"user-agent", b"").decode("latin-1"),
+            region=region,
+            referer=headers.get(b"referer", b"").decode("latin-1"),
+        )
 
 
 _NOWHERE: Final = Origin()
@@ -57,6 +70,8 @@ class IamCall(Struct, frozen=True):
     parameters: Parameters
     now: Instant
     origin: Origin = _NOWHERE
+    resolved: dict[tuple[Kind, str], Held[Any] | None] = field(default_factory=dict)
+    """Records that this request has looked up. Authorization and the action use the same ones (`lookup.py`)."""
 
     @property
     def account(self) -> CanonicalId:

@@ -22,7 +22,14 @@ from objstore.cluster.control.view import ControlView
 from objstore.model.names import AccountId, CanonicalId, ObjectKey
 from objstore.model.objects import Identity, Quota
 from objstore.model.versioned import RecordCodec
-from objstore.policy.caller import Caller, account_caller, in_session, role_caller, user_caller
+from objstore.policy.caller import (
+    Caller,
+    Temporary,
+    account_caller,
+    in_session,
+    role_caller,
+    user_caller,
+)
 from objstore.policy.document import compile_identity_policy
 from objstore.policy.statement import Policy
 from objstore.service.iam.ready_made import READY_MADE
@@ -48,13 +55,14 @@ from objstore.service.iam.records import (
 from objstore.service.iam.refusals import ConcurrentModification, LimitExceeded
 from objstore.service.iam.sealing import Sealer
 
-__all__ = ["Directory", "Held", "PolicyUses", "Role", "compiled_policy"]
+__all__ = ["Directory", "Held", "PolicyUses", "Role", "compiled_policy", "link_caller"]
 
 Record: TypeAlias = Entity | ManagedPolicy | Provider | Account | Share
 Thing = TypeVar("Thing", Entity, ManagedPolicy, Provider, Account, Share)
 
 
 _ARN_PARTS: Final = 6
+_FINGERPRINT_DIGITS: Final = 16
 _CODECS: Final[Mapping[Kind, RecordCodec[Any]]] = {
     **dict.fromkeys((Kind.USER, Kind.GROUP, Kind.ROLE), ENTITIES),
     Kind.POLICY: POLICIES,
@@ -85,6 +93,12 @@ class Role(NamedTuple):
     account: CanonicalId
     record: Entity
 
+    @property
+    def arn(self) -> str:
+        """Its ARN, with its path."""
+        role = self.record
+        return f"arn:aws:iam::{account_id_of(self.account)}:role{role.path}{role.name}"
+
 
 class PolicyUses(NamedTuple):
     """How many users, groups and roles have each managed policy, by its ARN."""
@@ -109,13 +123,15 @@ class Directory:
         self._quotas: dict[CanonicalId, Quota] = {}
         self.fixed_account: Callable[[str], Caller | None] = lambda _: None
         """Returns root or a user of the settings by name; set where they are known."""
+        self.fixed_secret: Callable[[str], str | None] = lambda _: None
+        """Returns the secret of one of their access keys; set in the same place."""
 
     # --- what requests ask
 
     def secret_of(self, access_key: str) -> str | None:
         """Return the secret of a key that may be used now, or None."""
         holder = self._holders.get(access_key)
-        if holder is None or not holder.key.is_active or self._has_left(holder.record):
+        if holder is None or not self._is_usable(holder):
             return None
         secret = self._secrets.get(access_key)
         if secret is None:
@@ -123,27 +139,53 @@ class Directory:
         return secret
 
     def caller_of(self, access_key: str) -> Caller | None:
-        """Return the holder of a key with his rights, or None for an unknown key."""
+        """Return the owner of a key with its policies, or None for a key that may not be used now."""
         caller = self._callers.get(access_key)
         if caller is None and access_key in self._holders:
             holder = self._holders[access_key]
-            if self._has_left(holder.record):
+            if not self._is_usable(holder):
                 return None
             if isinstance(holder.record, Share):
                 return self._sharer(holder.account, holder.record)
             caller = self._callers[access_key] = self._caller(holder)
         return caller
 
-    def _has_left(self, record: Entity | Account | Share) -> bool:
-        """Tell whether the settings had an account, and have it no more."""
-        if not isinstance(record, Account) or not record.is_of_settings:
-            return False
-        return self.fixed_account(record.name) is None
+    def binding(self, access_key: str) -> str | None:
+        """Return a secret that changes when a long-term key is replaced or deactivated; None for a key that is not usable."""
+        secret = self.fixed_secret(access_key)
+        if secret is not None:
+            return secret
+        secret = self.secret_of(access_key)
+        if secret is None:
+            return None
+        deactivations = self._holders[access_key].key.deactivations
+        return f"{secret}:{deactivations}" if deactivations else secret
+
+    def fingerprint(self, access_key: str) -> str | None:
+        """Return a short keyed hash of `binding`, which sessions and share links store."""
+        binding = self.binding(access_key)
+        if binding is None:
+            return None
+        return self.sealer.derive(f"fingerprint {access_key} {binding}")[:_FINGERPRINT_DIGITS]
+
+    def _is_usable(self, holder: _Holder) -> bool:
+        """Tell whether a key is active, and the settings entry or the access key that it depends on is still there."""
+        record = holder.record
+        if isinstance(record, Share) and record.parent:
+            return self.fingerprint(record.parent) == record.parent_fingerprint
+        if isinstance(record, Account) and record.is_of_settings:
+            return holder.key.is_active and self.fixed_account(record.name) is not None
+        return holder.key.is_active
 
     def policy_text(self, arn: str) -> str | None:
         """Return the text in force of a managed policy, ready-made or of an account."""
         if arn in READY_MADE:
             return READY_MADE[arn]
+        policy = self.managed_policy(arn)
+        return None if policy is None else policy.text
+
+    def managed_policy(self, arn: str) -> ManagedPolicy | None:
+        """Return a customer managed policy of any account."""
         parts = arn.split(":", 5)
         account = self._accounts.get(AccountId(parts[4])) if len(parts) == _ARN_PARTS else None
         if account is None:
@@ -151,7 +193,7 @@ class Directory:
         record = self._records.get(item_key(account, Kind.POLICY, parts[5].rpartition("/")[2]))
         if not isinstance(record, ManagedPolicy):
             return None
-        return record.text if parts[5] == f"policy{record.path}{record.name}" else None
+        return record if parts[5] == f"policy{record.path}{record.name}" else None
 
     def entity(self, account: CanonicalId, kind: Kind, name: str) -> Entity | None:
         """Return a user, a group or a role."""
@@ -176,9 +218,10 @@ class Directory:
         if not isinstance(role, Entity):
             return None
         return role_caller(
-            Identity(f"{name}/{session}", "session", account, account_id_of(account)),
+            Identity(f"{role.name}/{session}", "session", account, account_id_of(account)),
             path=role.path,
             role_id=role.entity_id,
+            tags=role.tags,
             policies=tuple(map(compiled_policy, self._texts(role))),
             boundary=self._boundary(role),
         )
@@ -324,15 +367,7 @@ class Directory:
             owner = self.fixed_account(share.owner)
             if owner is None and isinstance(record, Account):
                 owner = self._caller(_Holder(account, record, share.keys[0]))
-        if owner is None:
-            return None
-        return in_session(
-            owner,
-            access_key=share.keys[0].access_key,
-            issued=share.created,
-            policies=(compiled_policy(reading_only(share.bucket, share.key)),),
-            tags=(),
-        )
+        return None if owner is None else link_caller(owner, share)
 
     def _caller(self, holder: _Holder) -> Caller:
         account, user, key = holder
@@ -447,6 +482,16 @@ _NOTHING = '{"Statement":{"Effect":"Deny","Action":"*","Resource":"*"}}'
 def _changed(name: str) -> ConcurrentModification:
     return ConcurrentModification(
         f"The request was rejected because multiple requests to change {name} were submitted simultaneously."
+    )
+
+
+def link_caller(owner: Caller, share: Share) -> Caller:
+    """Return the caller of a share link: its owner, limited to reading that object."""
+    return in_session(
+        owner,
+        access_key=share.keys[0].access_key,
+        temporary=Temporary(share.created, share.expires),
+        policies=(compiled_policy(reading_only(share.bucket, share.key)),),
     )
 
 

@@ -2,19 +2,29 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+
 from objstore.model.errors import MalformedPolicy
-from objstore.policy.document import compile_identity_policy
+from objstore.policy.document import compile_identity_policy, require_supported
 from objstore.service.iam.call import IamCall
 from objstore.service.iam.refusals import MalformedPolicyDocument
 
-__all__ = ["identity_policy_text"]
+__all__ = ["as_iam_error", "identity_policy_text"]
 
 
-def identity_policy_text(call: IamCall) -> str:
-    """Return the policy that a request brings. Raises `MalformedPolicyDocument` with the element that is wrong."""
-    text = call.parameters.text("PolicyDocument")
+@contextmanager
+def as_iam_error() -> Iterator[None]:
+    """Report S3's `MalformedPolicy` as IAM's `MalformedPolicyDocument`, with the element in the message."""
     try:
-        compile_identity_policy(text.encode())
+        yield
     except MalformedPolicy as error:
         raise MalformedPolicyDocument(f"{error.message} ({error.detail['detail']})") from error
+
+
+def identity_policy_text(call: IamCall, parameter: str = "PolicyDocument") -> str:
+    """Return the policy in a parameter. Raises `MalformedPolicyDocument` unless it can be enforced as written."""
+    text = call.parameters.text(parameter)
+    with as_iam_error():
+        require_supported(compile_identity_policy(text.encode()))
     return text

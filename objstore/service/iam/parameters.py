@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import unicodedata
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from objstore.model.objects import Tags
@@ -55,6 +55,10 @@ class Parameters:
     def get(self, name: str) -> str | None:
         """Return a value, or None where it was not sent."""
         return self._values.get(name)
+
+    def names(self) -> Iterable[str]:
+        """Return the names of all parameters that were sent."""
+        return self._values.keys()
 
     def text(self, name: str) -> str:
         """Return a value that has to be there."""

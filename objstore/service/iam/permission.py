@@ -1,125 +1,101 @@
-"""Whether a caller may do what he asks of IAM: on which resource, and what conditions can ask about the request."""
+"""Authorization of IAM requests, and the condition keys of requests to IAM, STS and the admin API."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Final
 
 from objstore.model.instant import MS_PER_SECOND
 from objstore.model.objects import Tags
-from objstore.policy.decision import Rights, decide
+from objstore.policy.condition_keys import is_carried_by
+from objstore.policy.decision import decide
 from objstore.policy.statement import Question
 from objstore.s3.dates import iso_date
 from objstore.service.iam.call import IamCall
 from objstore.service.iam.directory import Directory
-from objstore.service.iam.records import Entity, Kind
-from objstore.service.iam.refusals import Denied
+from objstore.service.iam.refusals import Denied, ValidationError
+from objstore.service.iam.resources import ANY_RESOURCE, RESOLVERS, Resource
 
-__all__ = ["fact_of", "require"]
+__all__ = ["question_of", "require"]
 
-
-class _Subject(NamedTuple):
-    """What an action is about."""
-
-    arn: str
-    entity: Entity | None = None
-    """None for what is not there yet, and for what has no tags and no boundary."""
-
-
-_FREE: Final = frozenset(
-    {"sts:getcalleridentity", "sts:getsessiontoken", "sts:assumerole"}
-    | {"sts:assumerolewithwebidentity"}
-)
-"""Anybody who signs may ask who he is; who may take a role is judged with the role."""
-_NAMES: Final = {"UserName": Kind.USER, "GroupName": Kind.GROUP, "RoleName": Kind.ROLE}
-"""The parameter that names what an action is about; the first that is there counts."""
-_ON_GROUPS: Final = frozenset({"iam:addusertogroup", "iam:removeuserfromgroup"})
-"""They name a user, too, and need a right on the group."""
-_ON_ONESELF: Final = frozenset(
-    {"iam:getuser", "iam:createaccesskey", "iam:listaccesskeys"}
-    | {"iam:updateaccesskey", "iam:deleteaccesskey"}
-)
-"""Without a name they mean the caller."""
+_TAGGING_AT_CREATION: Final = {
+    f"iam:Create{word}": f"iam:Tag{word}"
+    for word in ("User", "Role", "Policy", "OpenIDConnectProvider")
+}
+"""Tags can grant permissions, so creating something with tags also needs the permission to tag it."""
+_SETS_BOUNDARY: Final = ("iam:putuserpermissionsboundary", "iam:putrolepermissionsboundary")
 
 
-def require(call: IamCall, directory: Directory, action: str) -> None:
-    """Raise `Denied` unless the caller may do that with what the request names; `action` is `iam:CreateUser`."""
-    name = action.lower()
-    if name in _FREE:
-        return
-    subject = _subject(call, directory, name)
+async def require(call: IamCall, directory: Directory, action: str) -> None:
+    """Raise `Denied` unless the caller may perform an action, such as `iam:CreateUser`, on what the request names."""
+    service, _, name = action.partition(":")
+    if service == "sts":
+        return  # the trust policy decides who may assume a role; the other actions need no permission
+    try:
+        resources = await RESOLVERS[name](directory, call)
+    except ValidationError:
+        _require_on(call, action, ANY_RESOURCE)
+        raise
+    for resource in resources:
+        _require_on(call, action, resource)
+        if action in _TAGGING_AT_CREATION and call.parameters.tags():
+            _require_on(call, _TAGGING_AT_CREATION[action], resource)
+
+
+def _require_on(call: IamCall, action: str, resource: Resource) -> None:
     caller = call.caller
-    question = Question(
-        caller.principal, name, subject.arn, partial(fact_of, call, entity=subject.entity)
-    )
-    rights = Rights(
-        owner_account=call.account,
-        identity=caller.policies,
-        boundary=caller.boundary,
-        session=caller.session,
-    )
-    if not decide(question, rights).is_allowed:
+    if not decide(question_of(call, action, resource), caller.rights(call.account)).is_allowed:
         raise Denied(
-            f"User: {caller.arn} is not authorized to perform: {action} on resource: {subject.arn} because no identity-based "
-            f"policy allows the {action} action"
+            f"User: {caller.arn} is not authorized to perform: {action} on resource: {resource.shown} because no "
+            f"identity-based policy allows the {action} action"
         )
 
 
-def _subject(call: IamCall, directory: Directory, action: str) -> _Subject:
-    parameters = call.parameters
-    for parameter, kind in _NAMES.items():
-        name = parameters.get(parameter)
-        if not name or (kind is Kind.USER and action in _ON_GROUPS):
-            continue
-        found = directory.entity(call.account, kind, name)
-        if found is None:
-            return _Subject(call.arn(kind, parameters.get("Path") or "/", name))
-        return _Subject(call.arn(kind, found.path, found.name), found)
-    if action in _ON_ONESELF:
-        return _Subject(call.caller.facts["aws:principalarn"][0])
-    if name := parameters.get("PolicyName"):
-        return _Subject(call.arn(Kind.POLICY, parameters.get("Path") or "/", name))
-    arn = parameters.get("PolicyArn") or parameters.get("OpenIDConnectProviderArn")
-    return _Subject(arn or "*")
+def question_of(call: IamCall, action: str, resource: Resource) -> Question:
+    """Return the question whether a request may perform an action on a resource."""
+    action = action.lower()
+    lookup = partial(_values, call, action, resource)
+    return Question(call.caller.principal, action, resource.arn, lookup)
 
 
-# --- what conditions ask --------------------------------------------------------------------------------------------
-
-
-def fact_of(call: IamCall, name: str, entity: Entity | None = None) -> tuple[str, ...] | None:
-    """Return what a request says under the lower-case name of a key; `entity` is what it is about."""
-    found = call.caller.facts.get(name)
-    if found is not None:
+def _values(call: IamCall, action: str, resource: Resource, key: str) -> tuple[str, ...] | None:
+    """Return the request's values for a lower-case condition key."""
+    found = call.caller.facts.get(key)
+    if found is not None or not is_carried_by(key, action):
         return found
-    if name == "iam:permissionsboundary":
-        boundary = call.parameters.get("PermissionsBoundary") or (entity and entity.boundary)
-        return (boundary,) if boundary else None
-    if name == "aws:tagkeys":
-        return (
-            *(key for key, _ in call.parameters.tags()),
-            *call.parameters.members("TagKeys"),
-        )
-    group, slash, tag = name.partition("/")
+    parameters = call.parameters
+    if key == "aws:tagkeys":
+        is_removal = action.startswith("iam:untag")
+        return tuple(parameters.members("TagKeys") if is_removal else dict(parameters.tags()))
+    if key == "sts:transitivetagkeys":
+        return tuple(parameters.members("TransitiveTagKeys"))
+    group, slash, tag = key.partition("/")
     if slash:
-        tags: Tags = call.parameters.tags() if group == "aws:requesttag" else ()
-        if group in _RESOURCE_TAGS and entity is not None:
-            tags = entity.tags
-        return next(((value,) for key, value in tags if key.lower() == tag), None)
-    read = _FACTS.get(name)
-    value = None if read is None else read(call)
-    return None if value is None else (value,)
+        tags: Tags = parameters.tags() if group == "aws:requesttag" else ()
+        if group in {"aws:resourcetag", "iam:resourcetag"}:
+            tags = resource.tags
+        return tuple(value for name, value in tags if name.lower() == tag) or None
+    if key == "iam:permissionsboundary":
+        value = (
+            parameters.get("PermissionsBoundary") if action in _SETS_BOUNDARY else resource.boundary
+        )
+    elif key == "aws:resourceaccount":
+        value = resource.arn.split(":")[4] if action.startswith("sts:") else call.account_id
+    else:
+        value = _FACTS[key](call) if key in _FACTS else None
+    return (value,) if value else None
 
 
-_RESOURCE_TAGS: Final = frozenset({"aws:resourcetag", "iam:resourcetag"})
 _FACTS: Final[Mapping[str, Callable[[IamCall], str | None]]] = {
     "aws:currenttime": lambda call: iso_date(call.now),
     "aws:epochtime": lambda call: str(call.now // MS_PER_SECOND),
     "aws:principalisawsservice": lambda _: "false",
-    "aws:requestedregion": lambda call: call.origin.region or None,
+    "aws:referer": lambda call: call.origin.referer,
+    "aws:requestedregion": lambda call: call.origin.region,
     "aws:securetransport": lambda call: "true" if call.origin.is_encrypted else "false",
-    "aws:sourceip": lambda call: call.origin.peer or None,
-    "aws:useragent": lambda call: call.origin.user_agent or None,
+    "aws:sourceip": lambda call: call.origin.peer,
+    "aws:useragent": lambda call: call.origin.user_agent,
     "aws:viaawsservice": lambda _: "false",
     "iam:policyarn": lambda call: call.parameters.get("PolicyArn"),
     "sts:externalid": lambda call: call.parameters.get("ExternalId"),

@@ -62,6 +62,8 @@ class AccessKey(msgspec.Struct, frozen=True, array_like=True):
     secret: bytes
     created: Instant
     is_active: bool = True
+    deactivations: int = 0
+    """Sessions and share links are bound to this count, so activating the key again does not revive them."""
 
 
 class Entity(msgspec.Struct, frozen=True, array_like=True):
@@ -161,6 +163,10 @@ class Share(msgspec.Struct, frozen=True, array_like=True):
     """The id of that user; empty for the account itself."""
     keys: tuple[AccessKey, ...]
     """The one that the link is signed with. Nobody sees its secret."""
+    parent: str = ""
+    """The access key that created the link; empty in links of older versions."""
+    parent_fingerprint: str = ""
+    """`Directory.fingerprint` of that key when the link was created."""
 
 
 ENTITIES: Final = RecordCodec(Entity, version=1)

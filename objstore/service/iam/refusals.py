@@ -15,6 +15,7 @@ __all__ = [
     "LimitExceeded",
     "MalformedPolicyDocument",
     "NoSuchEntity",
+    "PackedPolicyTooLarge",
     "QueryRefusal",
     "ValidationError",
 ]
@@ -43,6 +44,12 @@ class MalformedPolicyDocument(QueryRefusal):
     """A policy does not fit its language."""
 
     code = "MalformedPolicyDocument"
+
+
+class PackedPolicyTooLarge(QueryRefusal):
+    """The policies and tags of a session do not fit into its token."""
+
+    code = "PackedPolicyTooLarge"
 
 
 class NoSuchEntity(QueryRefusal):

@@ -6,8 +6,7 @@ from typing import Any, Final
 
 import msgspec
 
-from objstore.model.errors import MalformedPolicy
-from objstore.policy.document import compile_trust_policy
+from objstore.policy.document import compile_trust_policy, require_supported
 from objstore.s3.dates import iso_date
 from objstore.service.iam.call import (
     Answer,
@@ -18,6 +17,7 @@ from objstore.service.iam.call import (
     tag_elements,
 )
 from objstore.service.iam.directory import Directory
+from objstore.service.iam.documents import as_iam_error
 from objstore.service.iam.lookup import find_role
 from objstore.service.iam.paging import entities_of
 from objstore.service.iam.principals import PrincipalIds
@@ -25,7 +25,6 @@ from objstore.service.iam.records import Entity, Kind
 from objstore.service.iam.refusals import (
     DeleteConflict,
     EntityAlreadyExists,
-    MalformedPolicyDocument,
     ValidationError,
 )
 from objstore.service.iam.users import new_id
@@ -79,6 +78,14 @@ class RoleActions:
 
     async def update_role(self, call: IamCall) -> Answer:
         """Describe a role otherwise, or let its sessions be longer or shorter."""
+        await self._update(call)
+        return {}
+
+    async def update_role_description(self, call: IamCall) -> Answer:
+        """Describe a role otherwise, and show it."""
+        return {"Role": _element(call, await self._shown(call, await self._update(call)))}
+
+    async def _update(self, call: IamCall) -> Entity:
         held = await find_role(self._directory, call)
         role, text = held.record, call.parameters.get("Description")
         changed = msgspec.structs.replace(
@@ -87,12 +94,7 @@ class RoleActions:
             session_s_max=duration_s(call, "MaxSessionDuration", role.session_s_max, 12 * HOUR_S),
         )
         await self._directory.save(call.account, Kind.ROLE, changed, held.revision)
-        return {}
-
-    async def update_role_description(self, call: IamCall) -> Answer:
-        """Describe a role otherwise, and show it."""
-        await self.update_role(call)
-        return await self.get_role(call)
+        return changed
 
     async def update_assume_role_policy(self, call: IamCall) -> Answer:
         """Say anew who may take the role."""
@@ -115,12 +117,9 @@ class RoleActions:
     ) -> tuple[str, tuple[tuple[str, str], ...]]:
         """Return a trust policy with the ids of those whom it names."""
         text = call.parameters.text(parameter)
-        try:
-            return text, await self._principals.of(
-                compile_trust_policy(text.encode()), call.account
-            )
-        except MalformedPolicy as error:
-            raise MalformedPolicyDocument(f"{error.message} ({error.detail['detail']})") from error
+        with as_iam_error():
+            policy = require_supported(compile_trust_policy(text.encode()))
+            return text, await self._principals.of(policy, call.account)
 
     async def _shown(self, call: IamCall, role: Entity) -> Entity:
         """Return a role whose trust policy calls everybody as he is called now."""
@@ -132,7 +131,8 @@ def duration_s(call: IamCall, parameter: str, default_s: int, longest_s: int) ->
     """Return how long a session may be, or shall be."""
     text = call.parameters.get(parameter) or str(default_s)
     shortest_s = HOUR_S if parameter == "MaxSessionDuration" else 900
-    if not text.isdecimal() or not shortest_s <= int(text) <= longest_s:
+    is_number = text.isascii() and text.isdecimal() and len(text) < 10
+    if not is_number or not shortest_s <= int(text) <= longest_s:
         raise ValidationError(f"{parameter} must be a number from {shortest_s} to {longest_s}.")
     return int(text)
 

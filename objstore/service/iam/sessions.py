@@ -1,8 +1,8 @@
-"""Temporary credentials: nothing is stored of them.
+"""Temporary credentials. The server stores nothing about them.
 
-The secret follows from the access key and the key of the store. Everything else - whose rights, narrowed by what, until when - is
-sealed in the token that the client sends with every request. So every process knows a session at once, and nothing is left to
-clean up. Rights are those that the user or the role has when the request comes: a session ends with the key or role behind it.
+The secret is derived from the access key and the store key. Everything else is sealed in the session token that the client sends
+with every request, so every process knows a session at once and nothing needs cleaning up. Permissions are those that the user or
+role has when the request arrives. A session ends when it expires or when one of its anchors is revoked (`anchors.py`).
 """
 
 from __future__ import annotations
@@ -19,8 +19,11 @@ from objstore.model.errors import CorruptRecord, ExpiredToken, InvalidAccessKeyI
 from objstore.model.instant import Instant
 from objstore.model.names import CanonicalId
 from objstore.model.objects import Tags
-from objstore.policy.caller import Caller, in_session
+from objstore.policy.caller import Caller, Temporary, in_session
+from objstore.policy.statement import Policy
+from objstore.service.iam.anchors import is_intact
 from objstore.service.iam.directory import Directory, compiled_policy
+from objstore.service.iam.refusals import PackedPolicyTooLarge
 from objstore.service.iam.sealing import Sealer
 
 __all__ = ["Credentials", "Session", "Sessions"]
@@ -29,6 +32,8 @@ _PREFIX: Final = "ASIA"
 _RANDOM_LETTERS: Final = 10
 _TAG_LETTERS: Final = 6
 """By these a made-up key is told from one of ours without asking anybody."""
+_TOKEN_CHARACTERS_MAX: Final = 6000
+"""All headers of a request share 8 KiB. This leaves room for the signature and the other headers."""
 
 
 class Session(msgspec.Struct, frozen=True, array_like=True):
@@ -48,6 +53,11 @@ class Session(msgspec.Struct, frozen=True, array_like=True):
     tags: Tags = ()
     role_id: str = ""
     """Another role may have got the name since; empty in tokens of older versions."""
+    anchors: tuple[str, ...] = ()
+    policy_arns: tuple[str, ...] = ()
+    """Managed session policies, in addition to `policies`. Their current text applies."""
+    transitive_tags: Tags = ()
+    """The part of `tags` that chained sessions inherit."""
 
 
 class Credentials(NamedTuple):
@@ -70,11 +80,16 @@ class Sessions:
         self._parent_of = parent_of
 
     def issue(self, session: Session) -> Credentials:
-        """Return credentials; `session.access_key` is chosen here."""
+        """Return credentials; `session.access_key` is chosen here. Raises `PackedPolicyTooLarge`."""
         random = _letters(secrets.token_bytes(8))[:_RANDOM_LETTERS]
         access_key = f"{_PREFIX}{random}{self._tag(random)}"
         text = msgspec.json.encode(msgspec.structs.replace(session, access_key=access_key)).decode()
         token = base64.urlsafe_b64encode(self._sealer.seal(text, access_key)).decode()
+        if len(token) > _TOKEN_CHARACTERS_MAX:
+            raise PackedPolicyTooLarge(
+                f"The session token would have {len(token)} characters, and the limit is {_TOKEN_CHARACTERS_MAX}. "
+                "Send fewer session tags, or name a managed policy in PolicyArns instead of an inline policy."
+            )
         return Credentials(access_key, self._sealer.derive(access_key), token)
 
     def secret_of(self, access_key: str) -> str | None:
@@ -96,18 +111,36 @@ class Sessions:
         session = msgspec.json.decode(text, type=Session)
         if now >= session.expires:
             raise ExpiredToken
-        if session.role:
-            caller = self._directory.role_caller(session.account, session.role, session.name)
-            is_gone = session.role_id and self._directory.entity_with(session.role_id) is None
-            if caller is None or is_gone:
-                raise InvalidAccessKeyId(aws_access_key_id=access_key)
-        else:
-            caller = self._parent_of(session.parent)
-        policies = session.policies
-        limits = None if policies is None else tuple(map(compiled_policy, policies))
-        return in_session(
-            caller, access_key=access_key, issued=session.issued, policies=limits, tags=session.tags
+        caller = self._owner(session)
+        if caller is None or not all(is_intact(self._directory, one) for one in session.anchors):
+            raise InvalidAccessKeyId(aws_access_key_id=access_key)
+        temporary = Temporary(
+            session.issued, session.expires, session.anchors, session.transitive_tags
         )
+        return in_session(
+            caller,
+            access_key=access_key,
+            temporary=temporary,
+            policies=self._policies(session),
+            tags=session.tags,
+        )
+
+    def _owner(self, session: Session) -> Caller | None:
+        """Return the user, account or role whose permissions the session has."""
+        if not session.role:
+            try:
+                return self._parent_of(session.parent)
+            except InvalidAccessKeyId:  # names the parent key, which the client need not know
+                return None
+        if session.role_id and self._directory.entity_with(session.role_id) is None:
+            return None
+        return self._directory.role_caller(session.account, session.role, session.name)
+
+    def _policies(self, session: Session) -> tuple[Policy, ...] | None:
+        if session.policies is None:
+            return None
+        managed = filter(None, map(self._directory.policy_text, session.policy_arns))
+        return tuple(map(compiled_policy, (*session.policies, *managed)))
 
     def _tag(self, random: str) -> str:
         return _letters(self._sealer.derive(f"{_PREFIX}{random}").encode())[:_TAG_LETTERS]

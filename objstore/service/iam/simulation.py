@@ -5,26 +5,28 @@ AWS lets the caller send the policy of the bucket along. Here the bucket's own i
 
 from __future__ import annotations
 
+import re
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, TypeAlias
 
 from objstore.model.names import ObjectKey
 from objstore.model.objects import BucketRecord, ObjectVersion
 from objstore.policy.caller import Caller
-from objstore.policy.decision import decide
+from objstore.policy.decision import Source, decide
 from objstore.policy.statement import Question
 from objstore.s3.access import rights_of, rights_on
 from objstore.s3.acl import takes_acls
 from objstore.service.iam.call import Answer, IamCall
 from objstore.service.iam.directory import Directory
 from objstore.service.iam.parameters import PAGE_ITEMS_MAX
-from objstore.service.iam.refusals import NoSuchEntity, ValidationError
+from objstore.service.iam.refusals import InvalidInput, NoSuchEntity, ValidationError
 from objstore.service.iam.refused import POLICY_TYPES, statement_name
 
 __all__ = ["FindVersion", "SimulationActions"]
 
 _BUCKET_ARN: Final = "arn:aws:s3:::"
 _ARN_COLONS: Final = 5
+_ACCOUNT_ID: Final = re.compile(r"arn:aws:iam::([0-9]{12}):")
 _OF_WRITER: Final = "the object belongs to the account that wrote it"
 FindVersion: TypeAlias = Callable[
     [BucketRecord, ObjectKey, str | None], Awaitable[ObjectVersion | None]
@@ -68,6 +70,8 @@ class SimulationActions:
 
     def _caller(self, call: IamCall, arn: str) -> Caller:
         """Return whose rights are asked for: a user of the caller's account; where root asks, a user of any, or an account."""
+        if ":role/" in arn or ":group/" in arn or ":assumed-role/" in arn:
+            raise InvalidInput("PolicySourceArn must be the ARN of a user.")
         account, name = call.account, arn.rpartition("/")[2]
         is_root = call.caller.principal.is_administrator
         if is_root and arn.count(":") == _ARN_COLONS:
@@ -75,7 +79,10 @@ class SimulationActions:
         caller = self._directory.user_caller(account, name)
         if caller is None and is_root:
             caller = self._account_named(name) or self._directory.account_caller(name)
-        if caller is None:
+        named = _ACCOUNT_ID.match(arn)
+        if caller is None or (
+            named and named[1] not in {call.account_id, caller.identity.account_id}
+        ):
             raise NoSuchEntity(f"The user with name {name} cannot be found.")
         return caller
 
@@ -93,7 +100,7 @@ class SimulationActions:
         """Return an object that may have an owner and a list of its own. Other accounts do not learn what a bucket has."""
         if bucket is None or not key or not takes_acls(bucket):
             return None
-        if not (call.caller.principal.is_administrator or bucket.owner == call.account):
+        if not _may_inspect(call, bucket):
             return None
         return await self._find_version(bucket, ObjectKey(key.encode()), None)
 
@@ -122,8 +129,10 @@ class SimulationActions:
             "EvalDecision": "allowed" if decision.is_allowed else denial,
         }
         if statement is not None:
+            is_hidden = decision.source is Source.RESOURCE and not _may_inspect(call, bucket)
+            named = name if is_hidden else statement_name(self._directory, caller, bucket, decision)
             matched = {
-                "SourcePolicyId": statement_name(self._directory, caller, bucket, decision),
+                "SourcePolicyId": named,
                 "SourcePolicyType": POLICY_TYPES[decision.source],
             }
             element["MatchedStatements"] = [matched]
@@ -133,3 +142,8 @@ class SimulationActions:
             reason = {"key": "reason", "value": why}
             element["EvalDecisionDetails"] = {"entry": reason}
         return element
+
+
+def _may_inspect(call: IamCall, bucket: BucketRecord | None) -> bool:
+    """Tell whether the result may depend on a bucket's objects and name statements of its policy."""
+    return bucket is None or call.caller.principal.is_administrator or bucket.owner == call.account

@@ -1,33 +1,25 @@
-"""The actions of STS: who am I, and rights for a while (s3 rule 7.2)."""
+"""The STS actions: caller identity and temporary credentials (s3 rule 7.2)."""
 
 from __future__ import annotations
 
 import re
-from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
 
-from objstore.model.errors import MalformedPolicy
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.objects import Tags
-from objstore.policy.decision import Rights, decide
-from objstore.policy.document import compile_identity_policy, compile_trust_policy
-from objstore.policy.principals import meaning
-from objstore.policy.statement import Policy, Question
 from objstore.s3.dates import iso_date
+from objstore.service.iam.anchors import anchor
 from objstore.service.iam.call import Answer, IamCall, attachable
 from objstore.service.iam.directory import Directory, Role
-from objstore.service.iam.permission import fact_of
+from objstore.service.iam.documents import identity_policy_text
+from objstore.service.iam.ready_made import READY_MADE
 from objstore.service.iam.records import account_id_of
-from objstore.service.iam.refusals import (
-    Denied,
-    MalformedPolicyDocument,
-    QueryRefusal,
-    ValidationError,
-)
+from objstore.service.iam.refusals import Denied, PackedPolicyTooLarge, ValidationError
 from objstore.service.iam.roles import HOUR_S, duration_s
 from objstore.service.iam.sessions import Session, Sessions
+from objstore.service.iam.trust import trusts_caller, trusts_provider
 from objstore.service.iam.web_identity import WebIdentities
 
 __all__ = ["TokenActions"]
@@ -36,16 +28,15 @@ _POLICY_CHARACTERS_MAX: Final = 2048
 _POLICIES_MAX: Final = 10
 _SESSION_NAME: Final = re.compile(r"[\w+=,.@-]{2,64}", re.ASCII)
 _ROLE: Final = re.compile(r"arn:aws:iam::([0-9]{12}):role/(?:[!-~]+/)?([\w+=,.@-]+)", re.ASCII)
-_ASSUME: Final = "sts:assumerole"
-_ASSUME_UNSIGNED: Final = "sts:assumerolewithwebidentity"
-
-
-class _PackedPolicyTooLarge(QueryRefusal):
-    code = "PackedPolicyTooLarge"
+_PLACEHOLDER: Final = re.compile(r"arn(?::x+)+|arn:x:ignored:by:minio:", re.IGNORECASE)
+"""What MinIO's documentation tells clients to send when their SDK requires a role ARN."""
+_LIMITING: Final = re.compile(r"polic|role|scope", re.IGNORECASE)
+"""In the name of a parameter that is probably meant to limit a session."""
+_LIMITS: Final = frozenset({"Policy", "RoleArn", "RoleSessionName"})
 
 
 class TokenActions:
-    """The actions that everybody may send; all but one have to be signed."""
+    """The STS actions. All but AssumeRoleWithWebIdentity need a signature."""
 
     def __init__(
         self, directory: Directory, sessions: Sessions, web_identities: WebIdentities
@@ -55,7 +46,7 @@ class TokenActions:
         self._web_identities = web_identities
 
     async def get_caller_identity(self, call: IamCall) -> Answer:
-        """Tell who asks; needs no permission."""
+        """Return the caller's ARN, account and user ID; needs no permission."""
         return {
             "UserId": call.caller.facts["aws:userid"][0],
             "Account": call.account_id,
@@ -63,82 +54,117 @@ class TokenActions:
         }
 
     async def get_session_token(self, call: IamCall) -> Answer:
-        """Give the caller's own rights for a while."""
+        """Issue temporary credentials with the caller's own permissions."""
         _refuse_in_session(call, "GetSessionToken")
-        length_s = duration_s(call, "DurationSeconds", 12 * HOUR_S, 36 * HOUR_S)
-        return self._credentials(self._own(call, length_s, policies=None))
+        _refuse_unread_limits(call, frozenset())
+        session = self._new(call, duration_s(call, "DurationSeconds", 12 * HOUR_S, 36 * HOUR_S))
+        return self._credentials(replace(session, parent=call.caller.identity.access_key))
 
     async def assume_role(self, call: IamCall) -> Answer:
-        """Give the rights of a role; without one those of the caller, narrowed by the policy (s3 rule 7.2.1)."""
-        name = _session_name(call) if call.parameters.get("RoleArn") else "session"
-        policies = self._session_policies(call)
-        found = _ROLE.fullmatch(call.parameters.get("RoleArn") or "")
-        if found is None:
-            _refuse_in_session(call, "AssumeRole")
-            length_s = duration_s(call, "DurationSeconds", HOUR_S, 12 * HOUR_S)
-            session = self._own(call, length_s, policies)
-            user = {"AssumedRoleId": f"{call.account_id}:{name}", "Arn": call.caller.arn}
-            return {**self._credentials(session), "AssumedRoleUser": user}
-        role = self._directory.role(*found.groups())
-        if role is None or not self._trusts(call, role, found[0]):
-            raise Denied(
-                f"User: {call.caller.arn} is not authorized to perform: sts:AssumeRole on resource: "
-                f"{found[0]}"
-            )
-        tags = call.parameters.tags()
-        return self._role_session(call, role, name, policies=policies, tags=tags)
+        """Issue credentials of a role. Without a role they have the caller's permissions, limited by the session policy."""
+        arn = call.parameters.get("RoleArn")
+        name = _session_name(call) if arn else "session"
+        if not arn or _PLACEHOLDER.fullmatch(arn):
+            return self._assume_own_permissions(call, name)
+        role, tags = self._role(arn), call.parameters.tags()
+        if role is None or not trusts_caller(call, role, "sts:AssumeRole"):
+            raise _denied(call, "sts:AssumeRole", arn)
+        if tags and not trusts_caller(call, role, "sts:TagSession"):
+            raise _denied(call, "sts:TagSession", arn)
+        transitive = call.parameters.members("TransitiveTagKeys")
+        session = _tagged(call, self._role_session(call, role, name), tags, transitive)
+        return self._role_credentials(session)
 
     async def assume_role_with_web_identity(self, call: IamCall) -> Answer:
-        """Give the rights of a role to whom an issuer of tokens vouches for. Nobody signs this."""
+        """Issue credentials of a role for a token of an OIDC provider. The request is not signed."""
         name, arn = _session_name(call), call.parameters.text("RoleArn")
-        found = _ROLE.fullmatch(arn)
-        if found is None:
-            raise ValidationError(f"{arn} is invalid")
+        account_id, _ = _parse_role(arn)
         token = call.parameters.text("WebIdentityToken")
-        identity = await self._web_identities.verify(found[1], token, call.now)
+        identity = await self._web_identities.verify(account_id, token, call.now)
         call = replace(call, caller=identity.caller)
-        role = self._directory.role(*found.groups())
-        if role is None or not _trusts_provider(call, role, arn, identity.provider):
-            raise Denied("Not authorized to perform sts:AssumeRoleWithWebIdentity")
-        policies = self._session_policies(call)
+        role, action = self._role(arn), "sts:AssumeRoleWithWebIdentity"
+        if role is None or not trusts_provider(call, role, action, identity.provider):
+            raise Denied(f"Not authorized to perform {action}")
         return {
-            **self._role_session(call, role, name, policies=policies, tags=()),
+            **self._role_credentials(self._role_session(call, role, name)),
             "SubjectFromWebIdentityToken": identity.subject,
             "Audience": identity.audience,
             "Provider": identity.provider,
         }
 
-    def _role_session(
-        self,
-        call: IamCall,
-        role: Role,
-        name: str,
-        *,
-        policies: tuple[str, ...] | None,
-        tags: Tags,
-    ) -> Answer:
-        length_s = duration_s(call, "DurationSeconds", HOUR_S, role.record.session_s_max)
-        role_name = role.record.name
-        session = Session(
-            "",
-            call.now,
-            _end(call, length_s),
-            account=role.account,
-            role=role_name,
-            role_id=role.record.entity_id,
-            name=name,
-            policies=policies,
-            tags=tags,
-        )
-        user = {
-            "AssumedRoleId": f"{role.record.entity_id}:{name}",
-            "Arn": f"arn:aws:sts::{account_id_of(role.account)}:assumed-role/{role_name}/{name}",
-        }
+    def _assume_own_permissions(self, call: IamCall, name: str) -> Answer:
+        """Serve AssumeRole without a role, as MinIO does (s3 rule 7.2.1)."""
+        _refuse_in_session(call, "AssumeRole")
+        if call.parameters.tags():
+            raise ValidationError(
+                "Session tags need a role whose trust policy allows sts:TagSession."
+            )
+        session = self._new(call, duration_s(call, "DurationSeconds", HOUR_S, 12 * HOUR_S))
+        session = replace(self._limited(call, session), parent=call.caller.identity.access_key)
+        user = {"AssumedRoleId": f"{call.account_id}:{name}", "Arn": call.caller.arn}
         return {**self._credentials(session), "AssumedRoleUser": user}
 
-    def _own(self, call: IamCall, length_s: int, policies: tuple[str, ...] | None) -> Session:
-        parent = call.caller.identity.access_key
-        return Session("", call.now, _end(call, length_s), parent=parent, policies=policies)
+    def _role(self, arn: str) -> Role | None:
+        """Return the role with this ARN. As in IAM, the case of its name does not matter, but its path does."""
+        account_id, name = _parse_role(arn)
+        role = self._directory.role(account_id, name)
+        if role is None or role.arn.rpartition("/")[0] != arn.rpartition("/")[0]:
+            return None
+        return role
+
+    def _new(self, call: IamCall, length_s: int) -> Session:
+        """Return a session that cannot outlast the credentials that signed the request."""
+        expires, caller = Instant(call.now + length_s * MS_PER_SECOND), call.caller
+        if caller.temporary is not None:
+            expires, anchors = min(expires, caller.temporary.expires), caller.temporary.anchors
+        elif caller.identity.access_key:
+            anchors = (anchor(self._directory, "key", caller.identity.access_key),)
+        else:
+            anchors = ()  # a web identity
+        return Session("", call.now, expires, anchors=anchors)
+
+    def _role_session(self, call: IamCall, role: Role, name: str) -> Session:
+        record = role.record
+        session = self._new(call, duration_s(call, "DurationSeconds", HOUR_S, record.session_s_max))
+        return replace(
+            self._anchored(self._limited(call, session), "role", record.entity_id),
+            account=role.account,
+            role=record.name,
+            role_id=record.entity_id,
+            name=name,
+        )
+
+    def _anchored(self, session: Session, kind: str, name: str) -> Session:
+        anchors = dict.fromkeys((*session.anchors, anchor(self._directory, kind, name)))
+        return replace(session, anchors=tuple(anchors))
+
+    def _limited(self, call: IamCall, session: Session) -> Session:
+        """Add the request's session policies: an inline one, managed ones, or none."""
+        text, arns = call.parameters.get("Policy"), call.parameters.nested("PolicyArns", "arn")
+        members = {f"PolicyArns.member.{number + 1}.arn" for number in range(len(arns))}
+        _refuse_unread_limits(call, _LIMITS | members)
+        if text is None and not arns:
+            return session
+        if text is not None and len(text) > _POLICY_CHARACTERS_MAX:
+            raise PackedPolicyTooLarge(
+                f"A session policy can have up to {_POLICY_CHARACTERS_MAX} characters."
+            )
+        if len(arns) > _POLICIES_MAX:
+            raise ValidationError(f"PolicyArns can name up to {_POLICIES_MAX} policies.")
+        for arn in arns:
+            attachable(call, self._directory, arn)
+            if arn not in READY_MADE:
+                session = self._anchored(session, "policy", arn)
+        inline = () if text is None else (identity_policy_text(call, "Policy"),)
+        return replace(session, policies=inline, policy_arns=tuple(arns))
+
+    def _role_credentials(self, session: Session) -> Answer:
+        account_id = account_id_of(session.account)
+        user = {
+            "AssumedRoleId": f"{session.role_id}:{session.name}",
+            "Arn": f"arn:aws:sts::{account_id}:assumed-role/{session.role}/{session.name}",
+        }
+        return {**self._credentials(session), "AssumedRoleUser": user}
 
     def _credentials(self, session: Session) -> Answer:
         issued = self._sessions.issue(session)
@@ -151,68 +177,46 @@ class TokenActions:
             }
         }
 
-    def _session_policies(self, call: IamCall) -> tuple[str, ...] | None:
-        """Return what narrows the session: a text of the request, managed policies, or nothing."""
-        text = call.parameters.get("Policy")
-        arns = call.parameters.nested("PolicyArns", "arn")
-        if text is not None:
-            if len(text) > _POLICY_CHARACTERS_MAX:
-                raise _PackedPolicyTooLarge(
-                    f"The policy of a session may have {_POLICY_CHARACTERS_MAX} characters."
-                )
-            try:
-                compile_identity_policy(text.encode())
-            except MalformedPolicy as error:
-                raise MalformedPolicyDocument(
-                    f"{error.message} ({error.detail['detail']})"
-                ) from error
-        if len(arns) > _POLICIES_MAX:
-            raise ValidationError(f"PolicyArns can name up to {_POLICIES_MAX} policies.")
-        texts = [attachable(call, self._directory, arn) for arn in arns]
-        return (*(() if text is None else (text,)), *texts) or None
 
-    @staticmethod
-    def _trusts(call: IamCall, role: Role, arn: str) -> bool:
-        """Tell whether the caller may take a role: both sides must allow it, unless a role of his account names him."""
-        caller = call.caller
-        question = Question(caller.principal, _ASSUME, arn, partial(fact_of, call))
-        resource = _trust_of(role)
-        both = Rights(
-            owner_account="",
-            identity=caller.policies,
-            boundary=caller.boundary,
-            session=caller.session,
-            resource=resource,
-        )
-        decision = decide(question, both)
-        is_elsewhere = role.account != call.account
-        if decision.is_allowed or decision.statement or caller.principal.is_account or is_elsewhere:
-            return decision.is_allowed
-        named = Rights(
-            owner_account=call.account,
-            boundary=caller.boundary,
-            session=caller.session,
-            resource=resource,
-        )
-        return decide(question, named).is_allowed
-
-
-def _trusts_provider(call: IamCall, role: Role, arn: str, provider: str) -> bool:
-    """Tell whether a role is for those whom a provider vouches for: its trust policy has to name the provider."""
-    caller = call.caller
-    question = Question(caller.principal, _ASSUME_UNSIGNED, arn, partial(fact_of, call))
-    rights = Rights(owner_account=role.account, resource=_trust_of(role))
-    statement = decide(question, rights).statement
-    return (
-        statement is not None
-        and statement.is_allow
-        and not statement.excludes_principals
-        and provider in (statement.principals or ())
+def _denied(call: IamCall, action: str, arn: str) -> Denied:
+    return Denied(
+        f"User: {call.caller.arn} is not authorized to perform: {action} on resource: {arn}"
     )
 
 
-def _trust_of(role: Role) -> Policy:
-    return meaning(compile_trust_policy(role.record.trust.encode()), role.record.trust_ids)
+def _parse_role(arn: str) -> tuple[str, str]:
+    """Return account ID and name of a role ARN."""
+    found = _ROLE.fullmatch(arn)
+    if found is None:
+        raise ValidationError(
+            f"{arn!r} is invalid. A role ARN has the form arn:aws:iam::123456789012:role/NAME; "
+            "`aws iam get-role` shows it."
+        )
+    return found[1], found[2]
+
+
+def _tagged(call: IamCall, session: Session, tags: Tags, transitive_keys: list[str]) -> Session:
+    """Add session tags, and the transitive tags of the calling session, which cannot be overridden."""
+    inherited = () if call.caller.temporary is None else call.caller.temporary.transitive_tags
+    fixed, passed_on = (
+        {key.lower() for key, _ in inherited},
+        {key.lower() for key in transitive_keys},
+    )
+    for key, _ in tags:
+        if key.lower() in fixed:
+            raise ValidationError(f"The session tag {key} is inherited and cannot be set again.")
+    transitive = tuple(tag for tag in tags if tag[0].lower() in passed_on)
+    return replace(session, tags=inherited + tags, transitive_tags=inherited + transitive)
+
+
+def _refuse_unread_limits(call: IamCall, read: frozenset[str]) -> None:
+    """Reject a mistyped role or policy parameter. Ignoring it would issue more permissions than the client asked for."""
+    for name in call.parameters.names():
+        if _LIMITING.search(name) and name not in read and call.parameters.get(name):
+            raise ValidationError(
+                f"The parameter {name[:100]!r} is not valid here. AssumeRole takes RoleArn, Policy (JSON in a string) and "
+                "PolicyArns.member.N.arn."
+            )
 
 
 def _session_name(call: IamCall) -> str:
@@ -222,10 +226,6 @@ def _session_name(call: IamCall) -> str:
     return name
 
 
-def _end(call: IamCall, length_s: int) -> Instant:
-    return Instant(call.now + length_s * MS_PER_SECOND)
-
-
 def _refuse_in_session(call: IamCall, action: str) -> None:
-    if "aws:tokenissuetime" in call.caller.facts:
+    if call.caller.temporary is not None:
         raise Denied(f"Cannot call {action} with session credentials")

@@ -164,7 +164,9 @@ class UserActions:
         if status not in _STATUS:
             raise ValidationError("Status must be Active or Inactive.")
         wanted = self._named_key(call, held.record)
-        changed = msgspec.structs.replace(wanted, is_active=_STATUS[status])
+        is_active = _STATUS[status]
+        deactivations = wanted.deactivations + (not is_active)
+        changed = msgspec.structs.replace(wanted, is_active=is_active, deactivations=deactivations)
         keys = tuple(changed if key is wanted else key for key in held.record.keys)
         await self._save_keys(call, held, keys)
         return {}
@@ -182,7 +184,7 @@ class UserActions:
         caller = call.caller
         if call.parameters.get("UserName") or not caller.principal.is_account:
             return await find_user(self._directory, call)
-        if "aws:tokenissuetime" in caller.facts:
+        if caller.temporary is not None:
             raise Denied("The keys of an account are not managed with session credentials.")
         name = caller.identity.name
         return await self._directory.load_account(name) or Held(Account(name, call.now), 0)

@@ -32,6 +32,7 @@ class Browser:
         body: Any = b"",
         query: tuple[tuple[str, str], ...] = (),
         cookie: str | None = None,
+        app: Any = None,
     ) -> Any:
         """Return the answer to a request; a mapping is sent as JSON."""
         if isinstance(body, dict):
@@ -40,7 +41,7 @@ class Browser:
         own = (("host", self.host), ("cookie", sent if cookie is None else cookie))
         length = (("content-length", str(len(body))),) if body or method in ("PUT", "POST") else ()
         call = RawCall(method, path, tuple(query), (*own, *length, *headers), body)
-        answer = await self.web.send(call, app=self.web.node.console)
+        answer = await self.web.send(call, app=app or self.web.node.console)
         if found := answer.headers.get("set-cookie"):
             name, _, text = found.partition(";")[0].partition("=")
             self.cookies[name] = text

@@ -7,7 +7,6 @@ import asyncio
 import msgspec
 import pytest
 
-from objstore.api import rules
 from objstore.api.edge import Edge
 from objstore.api.fast_path import FastPath, Taken
 from objstore.metadata.state_machine.commands import Written
@@ -15,6 +14,7 @@ from objstore.model.cors import CORS_CODEC, CorsConfiguration, CorsRule
 from objstore.model.errors import AccessDenied, DriveUnavailable, NoSuchBucket, SlowDown
 from objstore.model.names import VersionId
 from objstore.model.objects import ObjectVersion, Versioning
+from objstore.s3 import rules
 from objstore.s3.request import Transport
 from objstore.s3.signature import Authenticator, SigningKeyCache
 from objstore.server.process.clock import SystemClock

@@ -33,7 +33,9 @@ def test_a_role_made_again_has_nothing_of_the_old_one():
             ("AROANEW", ((name, bearer),), False),
             ("AROANEW", (), True),
         ):
-            caller = role_caller(identity, path="/", role_id=role_id, policies=(), boundary=None)
+            caller = role_caller(
+                identity, path="/", role_id=role_id, tags=(), policies=(), boundary=None
+            )
             question = Question(caller.principal, "s3:listbucket", "arn:aws:s3:::box", {}.get)
             rights = Rights(owner_account=account, resource=meaning(policy, ids))
             assert decide(question, rights).is_allowed is is_allowed

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from objstore.policy.vocabulary import BUCKET_ACTIONS, OBJECT_ACTIONS, is_known_key
+from objstore.policy.vocabulary import BUCKET_ACTIONS, OBJECT_ACTIONS, SERVED_ACTIONS
 from objstore.s3.operations import OPERATIONS
 
 WITHOUT_BUCKET = {"s3:listallmybuckets", "s3:createbucket", "s3:preflightrequest"}
@@ -17,7 +17,7 @@ def test_policies_can_speak_of_every_operation() -> None:
     assert not BUCKET_ACTIONS & OBJECT_ACTIONS
 
 
-def test_tags_are_keys_of_their_own() -> None:
-    """Their names are anybody's."""
-    assert is_known_key("s3:existingobjecttag/colour")
-    assert not is_known_key("s3:existingobjecttag")
+def test_every_action_of_an_operation_counts_as_served() -> None:
+    """The conditions of a statement are only validated if it is about a served action."""
+    asked = {right.lower() for row in OPERATIONS if row.handler for right in row.actions}
+    assert asked - SERVED_ACTIONS == {"s3:preflightrequest"}

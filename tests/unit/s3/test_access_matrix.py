@@ -19,6 +19,7 @@ from objstore.model.names import AccountId, BucketId, BucketName, CanonicalId, O
 from objstore.model.objects import BucketRecord, Identity
 from objstore.policy.caller import (
     Caller,
+    Temporary,
     account_caller,
     federated_caller,
     in_session,
@@ -78,11 +79,15 @@ def user(account: Identity, *policies: Policy, boundary: Policy | None = None) -
 
 def role(*policies: Policy) -> Caller:
     identity = Identity("job/one", "ASIA", OWNER.canonical_id, OWNER.account_id)
-    return role_caller(identity, path="/", role_id="AROA", policies=policies, boundary=None)
+    return role_caller(
+        identity, path="/", role_id="AROA", tags=(), policies=policies, boundary=None
+    )
 
 
 def session(caller: Caller, *policies: Policy) -> Caller:
-    return in_session(caller, access_key="ASIA", issued=Instant(0), policies=policies, tags=())
+    return in_session(
+        caller, access_key="ASIA", temporary=Temporary(Instant(0), Instant(1)), policies=policies
+    )
 
 
 def federated(_: Operation) -> Caller:

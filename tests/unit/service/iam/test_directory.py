@@ -283,7 +283,7 @@ def test_a_user_may_not_change_others_without_a_policy(run):
         user = place.directory.caller_of(await place.make("ann"))
         call = IamCall(user, Parameters({"UserName": "ann"}), Instant(1))
         with pytest.raises(Denied, match="iam:DeleteUser"):
-            require(call, place.directory, "iam:DeleteUser")
+            await require(call, place.directory, "iam:DeleteUser")
         arn = "arn:aws:iam::123456789012:role/r"
         with pytest.raises(Denied):
             await place.do("AssumeRole", user, RoleArn=arn, RoleSessionName="me")

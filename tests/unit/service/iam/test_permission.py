@@ -8,8 +8,9 @@ from objstore.model.objects import Identity
 from objstore.policy.caller import account_caller
 from objstore.service.iam.call import IamCall, Origin
 from objstore.service.iam.parameters import Parameters
-from objstore.service.iam.permission import fact_of
-from objstore.service.iam.records import Entity, account_id_of
+from objstore.service.iam.permission import question_of
+from objstore.service.iam.records import account_id_of
+from objstore.service.iam.resources import Resource
 
 OWNER = CanonicalId("ab" * 32)
 CALLER = account_caller(Identity("root", "AKROOT", OWNER, account_id_of(OWNER)))
@@ -20,31 +21,37 @@ SENT = {
     "Tags.member.1.Value": "web",
     "TagKeys.member.1": "old",
 }
-ANN = Entity("ann", "AIDA", Instant(0), tags=(("cost", "7"),), boundary="arn:b")
+SENT["PermissionsBoundary"] = "arn:sent"
+ANN = Resource("arn:aws:iam::123456789012:user/ann", "user ann", (("cost", "7"),), "arn:b")
 
 
 @pytest.mark.parametrize(
-    ("key", "value"),
+    ("action", "key", "value"),
     [
-        ("aws:username", ("root",)),
-        ("aws:sourceip", ("10.0.0.1",)),
-        ("aws:securetransport", ("true",)),
-        ("aws:currenttime", ("1970-01-01T00:00:01.000Z",)),
-        ("aws:epochtime", ("1",)),
-        ("aws:requestedregion", ("eu-west-1",)),
-        ("aws:useragent", None),
-        ("aws:requesttag/team", ("web",)),
-        ("aws:requesttag/cost", None),
-        ("aws:resourcetag/cost", ("7",)),
-        ("aws:tagkeys", ("Team", "old")),
-        ("iam:policyarn", ("arn:p",)),
-        ("iam:permissionsboundary", ("arn:b",)),
-        ("sts:externalid", ("x",)),
-        ("s3:prefix", None),
+        ("iam:GetUser", "aws:username", ("root",)),
+        ("iam:GetUser", "aws:sourceip", ("10.0.0.1",)),
+        ("iam:GetUser", "aws:securetransport", ("true",)),
+        ("iam:GetUser", "aws:currenttime", ("1970-01-01T00:00:01.000Z",)),
+        ("iam:GetUser", "aws:epochtime", ("1",)),
+        ("iam:GetUser", "aws:requestedregion", ("eu-west-1",)),
+        ("iam:GetUser", "aws:useragent", None),
+        ("iam:GetUser", "aws:resourcetag/cost", ("7",)),
+        ("iam:GetUser", "s3:prefix", None),
+        ("iam:TagUser", "aws:requesttag/team", ("web",)),
+        ("iam:TagUser", "aws:requesttag/cost", None),
+        ("iam:TagUser", "aws:tagkeys", ("Team",)),
+        ("iam:UntagUser", "aws:tagkeys", ("old",)),
+        ("iam:DeleteUser", "aws:requesttag/team", None),
+        ("iam:AttachUserPolicy", "iam:policyarn", ("arn:p",)),
+        ("iam:PutUserPolicy", "iam:policyarn", None),
+        ("iam:PutUserPolicy", "iam:permissionsboundary", ("arn:b",)),
+        ("iam:PutUserPermissionsBoundary", "iam:permissionsboundary", ("arn:sent",)),
+        ("sts:AssumeRole", "sts:externalid", ("x",)),
+        ("sts:AssumeRole", "aws:resourceaccount", ("123456789012",)),
     ],
 )
-def test_a_condition_sees_the_request(key, value):
-    """What is not seen makes an Allow useless, and a Deny that nobody misses."""
+def test_a_condition_sees_what_the_action_uses(action, key, value):
+    """A missing value disables a Deny, and a parameter that the action ignores must not satisfy an Allow."""
     origin = Origin("10.0.0.1", is_encrypted=True, region="eu-west-1")
     call = IamCall(CALLER, Parameters(SENT), Instant(1000), origin)
-    assert fact_of(call, key, ANN) == value
+    assert question_of(call, action, ANN).lookup(key) == value

@@ -10,13 +10,13 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Final
 
-from objstore.api.rules import judge
 from objstore.model.errors import AccessDenied, InvariantError, NoSuchKey
 from objstore.model.names import ObjectKey, VersionId
 from objstore.model.objects import BucketRecord, ObjectVersion, Tags
 from objstore.s3.access import authorise, require
 from objstore.s3.acl import owner_of, takes_acls
 from objstore.s3.asked import Asked, Fact, FactAway, action_of
+from objstore.s3.rules import judge
 
 __all__ = ["FindVersion", "Permits"]
 
@@ -46,12 +46,17 @@ class Permits:
     async def to_go_on(self, typed: Any) -> None:
         """Judge what only the document says."""
         tags: Tags = getattr(typed, "tags", ())
-        asked = self._asked._replace(request_tags=tags)
+        location = getattr(typed, "location_constraint", None) or ""
+        asked = self._asked = self._asked._replace(request_tags=tags, location=location)
         if self._waits_for_document:
             await self._ask(judge, asked)
         for further in asked.operation.further:
             if further.is_in_document and tags:
-                require(asked, further.action.lower())
+                await self.to_perform(further.action.lower())
+
+    async def to_perform(self, action: str) -> None:
+        """Authorize one lower-case action on the request's target."""
+        await self._ask(partial(require, action=action), self._asked)
 
     async def to_touch(self, key: ObjectKey, version_id: str | None) -> None:
         """See `Permission`."""

@@ -8,7 +8,6 @@ import json
 import msgspec
 import pytest
 
-from objstore.api.permits import Permits
 from objstore.model.errors import AccessDenied
 from objstore.model.instant import Instant
 from objstore.model.names import ObjectKey, VersionId
@@ -18,6 +17,7 @@ from objstore.s3.inputs import PutObjectTaggingInput
 from objstore.s3.operations import OPERATIONS_BY_NAME
 from objstore.s3.request import Query, RawRequest, S3Request
 from objstore.service.identities import NOBODY
+from objstore.service.permits import Permits
 from tests.kit.catalogues.commands import bucket_record
 
 TAGGED = {"yes": (("for", "all"),), "no": ()}

@@ -1,0 +1,130 @@
+"""The condition keys that this server evaluates, and the actions whose requests carry them (s3 rules 6.3.7 and 6.3.8).
+
+Policy validation and request evaluation read the same table. A key that is not in it is rejected when a policy is saved. A key
+has no value for other actions than its own, so a client cannot satisfy a condition with a parameter that the operation ignores.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Final
+
+from objstore.policy.vocabulary import BUCKET_ACTIONS, OBJECT_ACTIONS, SERVED_ACTIONS
+
+__all__ = ["GLOBAL_KEYS", "MULTIVALUED_KEYS", "actions_with", "is_carried_by"]
+
+
+def _actions(service: str, names: str) -> frozenset[str]:
+    return frozenset(f"{service}:{name}".lower() for name in names.split())
+
+
+def _keys(names: str, actions: frozenset[str]) -> dict[str, frozenset[str]]:
+    return dict.fromkeys(names.lower().split(), actions)
+
+
+def _of_service(service: str) -> frozenset[str]:
+    return frozenset(action for action in SERVED_ACTIONS if action.startswith(f"{service}:"))
+
+
+_S3: Final = _of_service("s3") | _actions("objstore", "GetBucketQuota PutBucketQuota")
+_IAM: Final = _of_service("iam")
+_STS: Final = _of_service("sts")
+_WRITES: Final = _actions("s3", "PutObject")
+_OBJECT_TAGGING: Final = _WRITES | _actions("s3", "PutObjectTagging PutObjectVersionTagging")
+_TAGGING: Final = frozenset().union(
+    _OBJECT_TAGGING,
+    _actions("s3", "CreateBucket PutBucketTagging TagResource"),
+    _actions("iam", "CreateUser CreateRole CreatePolicy CreateOpenIDConnectProvider"),
+    _actions("iam", "TagUser TagRole TagPolicy TagOpenIDConnectProvider"),
+    _actions("sts", "AssumeRole AssumeRoleWithWebIdentity TagSession"),
+)
+_UNTAGGING: Final = _actions("s3", "UntagResource") | _actions(
+    "iam", "UntagUser UntagRole UntagPolicy UntagOpenIDConnectProvider"
+)
+
+GLOBAL_KEYS: Final = _keys(
+    """
+    aws:CurrentTime aws:EpochTime aws:FederatedProvider aws:MultiFactorAuthPresent aws:PrincipalAccount aws:PrincipalArn
+    aws:PrincipalIsAWSService aws:PrincipalTag/ aws:PrincipalType aws:Referer aws:RequestedRegion aws:ResourceAccount
+    aws:SecureTransport aws:SourceIp aws:TokenIssueTime aws:UserAgent aws:userid aws:username aws:ViaAWSService
+    """,
+    SERVED_ACTIONS,
+)
+"""Evaluated for every request. A name that ends with a slash is followed by a tag key."""
+
+_KEYS: Final[Mapping[str, frozenset[str]]] = {
+    **GLOBAL_KEYS,
+    **_keys("aws:RequestTag/", _TAGGING),
+    **_keys("aws:TagKeys", _TAGGING | _UNTAGGING),
+    **_keys("aws:ResourceTag/", OBJECT_ACTIONS | BUCKET_ACTIONS | _IAM | _STS),
+    **_keys("s3:BucketTag/", OBJECT_ACTIONS | BUCKET_ACTIONS),
+    **_keys(
+        "s3:authType s3:ResourceAccount s3:signatureAge s3:signatureversion s3:TlsVersion s3:x-amz-content-sha256",
+        _S3,
+    ),
+    **_keys(
+        "s3:delimiter s3:max-keys s3:prefix",
+        _actions("s3", "ListBucket ListBucketVersions ListBucketMultipartUploads"),
+    ),
+    **_keys("s3:ExistingObjectTag/", OBJECT_ACTIONS),
+    **_keys("s3:versionid", OBJECT_ACTIONS - _actions("s3", "GetObject DeleteObject")),
+    **_keys("s3:RequestObjectTag/ s3:RequestObjectTagKeys", _OBJECT_TAGGING),
+    **_keys("s3:if-match", _actions("s3", "GetObject PutObject DeleteObject")),
+    **_keys("s3:if-none-match", _actions("s3", "GetObject PutObject")),
+    **_keys("s3:LocationConstraint", _actions("s3", "CreateBucket")),
+    **_keys("s3:x-amz-object-ownership", _actions("s3", "CreateBucket")),
+    **_keys(
+        """
+        s3:x-amz-acl s3:x-amz-grant-full-control s3:x-amz-grant-read s3:x-amz-grant-read-acp s3:x-amz-grant-write
+        s3:x-amz-grant-write-acp
+        """,
+        _actions("s3", "CreateBucket PutBucketAcl PutObject PutObjectAcl PutObjectVersionAcl"),
+    ),
+    **_keys(
+        """
+        s3:ObjectCreationOperation s3:x-amz-copy-source s3:x-amz-metadata-directive s3:x-amz-server-side-encryption
+        s3:x-amz-server-side-encryption-aws-kms-key-id s3:x-amz-server-side-encryption-customer-algorithm
+        s3:x-amz-storage-class s3:x-amz-website-redirect-location
+        """,
+        _WRITES,
+    ),
+    **_keys(
+        "s3:object-lock-legal-hold s3:object-lock-mode s3:object-lock-retain-until-date",
+        _actions("s3", "PutObject PutObjectLegalHold PutObjectRetention"),
+    ),
+    **_keys("iam:PermissionsBoundary", _IAM),
+    **_keys("iam:ResourceTag/", _IAM | _STS),
+    **_keys(
+        "iam:PolicyARN",
+        _actions("iam", "AttachUserPolicy AttachGroupPolicy AttachRolePolicy")
+        | _actions("iam", "DetachUserPolicy DetachGroupPolicy DetachRolePolicy"),
+    ),
+    **_keys("sts:ExternalId", _actions("sts", "AssumeRole TagSession")),
+    **_keys(
+        "sts:RoleSessionName sts:TransitiveTagKeys",
+        _actions("sts", "AssumeRole AssumeRoleWithWebIdentity TagSession"),
+    ),
+}
+MULTIVALUED_KEYS: Final = frozenset(
+    {"aws:tagkeys", "s3:requestobjecttagkeys", "sts:transitivetagkeys"}
+)
+"""These cannot be policy variables."""
+
+_CLAIM: Final = re.compile(r"(?:[^:/]*\.[^:/]*|localhost|[^:/]+:[0-9]+|\[[0-9a-f:]+\])(?:/.*)?:.+")
+"""`<issuer>:<claim>` of an OIDC token. The issuer's host has a dot or a port, which no service prefix has."""
+
+
+def actions_with(key: str) -> frozenset[str] | None:
+    """Return the actions whose requests can carry a lower-case key, or None if this server does not evaluate the key."""
+    group, slash, tag = key.partition("/")
+    found = _KEYS.get(group + slash)
+    if found is not None:
+        return None if slash and not tag else found
+    return SERVED_ACTIONS if _CLAIM.fullmatch(key) else None
+
+
+def is_carried_by(key: str, action: str) -> bool:
+    """Tell whether a request for an action can have a value for a key; both are in lower case."""
+    actions = actions_with(key)
+    return actions is SERVED_ACTIONS or (actions is not None and action in actions)

@@ -1,0 +1,159 @@
+"""Checks that a well-formed statement can be enforced as it is written.
+
+Each check yields the element and a sentence for a part that this server would ignore: a condition key, variable or principal
+that it does not evaluate, or a Deny that no request can match. Such a policy is rejected when it is saved. Older versions stored
+some, and those still load.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from functools import lru_cache
+from typing import Any, Final, TypeAlias
+
+from objstore.policy.condition_keys import MULTIVALUED_KEYS, actions_with
+from objstore.policy.conditions import Condition
+from objstore.policy.patterns import Patterns, variables_in
+from objstore.policy.statement import ANYBODY, Statement
+from objstore.policy.vocabulary import BUCKET_ACTIONS, KNOWN_ACTIONS, OBJECT_ACTIONS, SERVED_ACTIONS
+
+__all__ = ["actions_matching", "fits", "listed", "unenforceable_parts"]
+
+_Finding: TypeAlias = tuple[str, str]
+_S3_ARN: Final = "arn:aws:s3:::"
+_STORAGE_ACTIONS: Final = BUCKET_ACTIONS | OBJECT_ACTIONS
+_SERVICES: Final = ("s3:", "iam:", "sts:", "objstore:")
+_NAMED_PRINCIPAL: Final = re.compile(
+    r"arn:aws:(?:iam::[0-9]{12}:(?:root|(?:user|role)/[^*?$]+)|sts::[0-9]{12}:assumed-role/[^*?$/]+/[^*?$/]+)"
+)
+_OIDC_PROVIDER: Final = re.compile(r"arn:aws:iam::[0-9]{12}:oidc-provider/[^*?$]+")
+
+
+def listed(value: Any) -> list[Any]:
+    """Return a value as a list: the policy language allows a single value in place of any list."""
+    return value if isinstance(value, list) else [value]
+
+
+@lru_cache(maxsize=1024)
+def actions_matching(pattern: str) -> frozenset[str]:
+    """Return the known actions that an action pattern matches."""
+    patterns = Patterns([pattern], folds_case=True)
+    return frozenset(action for action in KNOWN_ACTIONS if patterns.matches(action, _no_value))
+
+
+def fits(action: str, resources: Sequence[str]) -> bool:
+    """Tell whether an S3 action pattern has a resource of its kind: a bucket or an object."""
+    actions = actions_matching(action)
+    has_bucket = any("/" not in resource for resource in resources)
+    has_objects = any("/" in resource or resource.endswith("*") for resource in resources)
+    return (has_bucket and not actions.isdisjoint(BUCKET_ACTIONS)) or (
+        has_objects and not actions.isdisjoint(OBJECT_ACTIONS)
+    )
+
+
+def unenforceable_parts(
+    written: Mapping[str, Any], statement: Statement, *, has_variables: bool, is_trust: bool
+) -> Iterator[_Finding]:
+    """Check one statement, given as it was written and as it was compiled."""
+    yield from _principals(written, statement, is_trust=is_trust)
+    yield from _actions(written, statement)
+    named = frozenset().union(*map(actions_matching, _texts(written, "Action")))
+    actions = SERVED_ACTIONS - named if statement.excludes_actions else SERVED_ACTIONS & named
+    if not actions:
+        return  # about other services, such as KMS, which have their own keys
+    element = "NotResource" if statement.excludes_resources else "Resource"
+    yield from _variables(element, _texts(written, "Resource"), has_variables=has_variables)
+    if not (statement.is_allow or statement.excludes_actions or statement.excludes_resources):
+        yield from _denied_resources(written)
+    keys = [
+        (f"Condition.{operator}.{key}", key, listed(values))
+        for operator, block in written.get("Condition", {}).items()
+        for key, values in block.items()
+    ]
+    for (element, key, values), condition in zip(keys, statement.conditions, strict=True):
+        for problem in _key(key, condition, actions, is_allow=statement.is_allow):
+            yield element, problem
+        yield from _variables(element, values, has_variables=has_variables)
+
+
+def _texts(written: Mapping[str, Any], name: str) -> list[str]:
+    return listed(written[name] if name in written else written[f"Not{name}"])
+
+
+def _no_value(_key: str) -> None:
+    """Stand in for a request that has no value for any key."""
+
+
+def _principals(
+    written: Mapping[str, Any], statement: Statement, *, is_trust: bool
+) -> Iterator[_Finding]:
+    element = "NotPrincipal" if statement.excludes_principals else "Principal"
+    if statement.excludes_principals and (is_trust or statement.is_allow):
+        yield element, "NotPrincipal is only supported with Deny in a bucket policy"
+    principals = written.get(element)
+    for kind, values in principals.items() if isinstance(principals, dict) else ():
+        for value in listed(values):
+            if kind == "Service":
+                # No AWS service sends requests here, so an Allow or an exemption is correctly never used.
+                is_supported = statement.is_allow or statement.excludes_principals
+            elif kind == "Federated":
+                is_supported = is_trust and _OIDC_PROVIDER.fullmatch(value) is not None
+            else:
+                is_arn = value != ANYBODY and value.startswith("arn:")
+                is_supported = not is_arn or _NAMED_PRINCIPAL.fullmatch(value) is not None
+            if not is_supported:
+                yield f"{element}.{kind}", f"No request can come from the principal {value}"
+
+
+def _actions(written: Mapping[str, Any], statement: Statement) -> Iterator[_Finding]:
+    """Find mistyped actions where the mistake permits more than was meant."""
+    if statement.is_allow != statement.excludes_actions:
+        return
+    for action in _texts(written, "Action"):
+        if action.lower().startswith(_SERVICES) and not actions_matching(action):
+            element = "NotAction" if statement.excludes_actions else "Action"
+            yield element, f"There is no action {action}"
+
+
+def _denied_resources(written: Mapping[str, Any]) -> Iterator[_Finding]:
+    """Find S3 actions in a Deny that none of its resources can match."""
+    resources = [form for text in _texts(written, "Resource") for form in _s3_forms(text)]
+    for action in _texts(written, "Action"):
+        actions = actions_matching(action)
+        if actions and actions <= _STORAGE_ACTIONS and not fits(action, resources):
+            hint = f"Use {_S3_ARN}BUCKET for a bucket and {_S3_ARN}BUCKET/* for its objects"
+            yield "Resource", f"This Deny can never apply: no resource fits {action}. {hint}"
+
+
+def _s3_forms(resource: str) -> list[str]:
+    """Return what a resource pattern can stand for in S3. A wildcard or variable can also stand for a slash."""
+    literal, *rest = re.split(r"[*?$]", resource, maxsplit=1)
+    if not (literal.startswith(_S3_ARN) or (rest and _S3_ARN.startswith(literal))):
+        return []
+    if "/" in literal or not rest:
+        return [literal]
+    return [literal, f"{literal}/"]
+
+
+def _key(
+    key: str, condition: Condition, actions: frozenset[str], *, is_allow: bool
+) -> Iterator[str]:
+    carriers = actions_with(condition.key)
+    if carriers is None or "${" in key:
+        yield f"Policy has an invalid condition key: {key} is not supported"
+    elif not is_allow and carriers.isdisjoint(actions) and not condition.holds(_no_value):
+        yield f"This Deny can never apply: none of its actions has the condition key {key}"
+
+
+def _variables(element: str, values: Sequence[Any], *, has_variables: bool) -> Iterator[_Finding]:
+    for value in values:
+        for name in variables_in(value) if isinstance(value, str) else ():
+            is_known = actions_with(name) is not None and name not in MULTIVALUED_KEYS
+            if not has_variables:
+                if is_known:
+                    yield element, f'The variable ${{{name}}} needs "Version": "2012-10-17"'
+            elif name == "${":
+                yield element, f"A variable in {value} has no closing brace"
+            elif not is_known:
+                yield element, f"The policy variable ${{{name}}} is not supported"

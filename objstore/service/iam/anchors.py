@@ -1,0 +1,44 @@
+"""What temporary credentials depend on: an access key, roles and managed session policies.
+
+A session token lists its anchors, and every request checks them. A session passes its anchors on to the sessions that it creates,
+so revoking one of them ends the whole chain. An anchor includes an ID or a fingerprint: a new role, policy or secret under the
+old name does not satisfy it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from objstore.service.iam.directory import Directory
+
+__all__ = ["anchor", "is_intact"]
+
+
+def _role_id(directory: Directory, role_id: str) -> str | None:
+    return None if directory.entity_with(role_id) is None else ""
+
+
+def _policy_id(directory: Directory, arn: str) -> str | None:
+    policy = directory.managed_policy(arn)
+    return None if policy is None else policy.policy_id
+
+
+_VERSIONS: Final[Mapping[str, Callable[[Directory, str], str | None]]] = {
+    "key": Directory.fingerprint,
+    "role": _role_id,
+    "policy": _policy_id,
+}
+"""For each kind, what identifies the current bearer of a name; None if there is none."""
+
+
+def anchor(directory: Directory, kind: str, name: str) -> str:
+    """Return the anchor for an access key, a role ID or a policy ARN as it is now."""
+    version = _VERSIONS[kind](directory, name)
+    return f"{kind} {'revoked' if version is None else version} {name}"
+
+
+def is_intact(directory: Directory, held: str) -> bool:
+    """Tell whether an anchor still holds. A kind that only a newer version knows does not."""
+    kind, version, name = held.split(" ", 2)
+    return kind in _VERSIONS and _VERSIONS[kind](directory, name) == version
