@@ -120,8 +120,8 @@ def _denied_resources(written: Mapping[str, Any]) -> Iterator[_Finding]:
     """Find S3 actions in a Deny that none of its resources can match."""
     resources = [form for text in _texts(written, "Resource") for form in _s3_forms(text)]
     for action in _texts(written, "Action"):
-        actions = actions_matching(action)
-        if actions and actions <= _STORAGE_ACTIONS and not fits(action, resources):
+        is_storage = action != "*" and not actions_matching(action).isdisjoint(_STORAGE_ACTIONS)
+        if is_storage and not fits(action, resources):
             hint = f"Use {_S3_ARN}BUCKET for a bucket and {_S3_ARN}BUCKET/* for its objects"
             yield "Resource", f"This Deny can never apply: no resource fits {action}. {hint}"
 

@@ -191,3 +191,9 @@ def run(tmp_path):
 def opener():
     """Open a node over given directories, for stories with more than one start."""
     return open_web
+
+
+@pytest.fixture
+def settings_of():
+    """Return the settings of such a node, for stories that change them between starts."""
+    return settings_for

@@ -1,4 +1,7 @@
-"""Decisions against a twin that reads the documents themselves, rule by rule, as slowly as it likes."""
+"""The policy evaluator compared with a reference model that reads the JSON documents directly.
+
+The model follows the pages "Policy evaluation logic" and "NotPrincipal" of the AWS IAM User Guide.
+"""
 
 from __future__ import annotations
 
@@ -8,13 +11,15 @@ from collections import Counter
 
 from objstore.model.names import AccountId, CanonicalId
 from objstore.model.objects import Identity
-from objstore.policy.caller import user_caller
+from objstore.policy.caller import Temporary, account_caller, in_session, role_caller, user_caller
 from objstore.policy.decision import Rights, decide
 from objstore.policy.document import compile_bucket_policy, compile_identity_policy
-from objstore.policy.statement import Principal, Question, Reach
+from objstore.policy.statement import Question
 
 OWNER, OTHER = "111111111111", "222222222222"
 ANN = f"arn:aws:iam::{OWNER}:user/ann"
+ROLE = f"arn:aws:iam::{OWNER}:role/job"
+JOB = f"arn:aws:sts::{OWNER}:assumed-role/job/one"
 EVE = f"arn:aws:iam::{OTHER}:user/eve"
 
 
@@ -22,7 +27,7 @@ def root(account):
     return f"arn:aws:iam::{account}:root"
 
 
-# --- the twin ------------------------------------------------------------------------------------------------------
+# --- the reference model -------------------------------------------------------------------------------------------
 
 
 def listed(value):
@@ -66,8 +71,8 @@ def holds(operator, key, wanted, context):
     return not any(matching) if is_negated else any(matching)
 
 
-def speaks(statement, action, resource, context, names):
-    """Tell whether a statement is about the question; `names` is what its principal may be called."""
+def speaks(statement, action, resource, context, names, exempt_as):
+    """Tell whether a statement applies. `Principal` must have one of `names`, `NotPrincipal` none of `exempt_as`."""
     actions = listed(statement.get("Action", statement.get("NotAction")))
     resources = listed(statement.get("Resource", statement.get("NotResource")))
     if any(glob(one.lower(), action.lower()) for one in actions) != ("Action" in statement):
@@ -76,6 +81,8 @@ def speaks(statement, action, resource, context, names):
         return False
     if "Principal" in statement and not names & set(listed(statement["Principal"]["AWS"])):
         return False
+    if "NotPrincipal" in statement and exempt_as & set(statement["NotPrincipal"]["AWS"]):
+        return False
     return all(
         holds(operator, key.lower(), listed(wanted), context)
         for operator, keys in statement.get("Condition", {}).items()
@@ -83,29 +90,34 @@ def speaks(statement, action, resource, context, names):
     )
 
 
-def twin(who, action, resource, context, own, bucket, session):
-    """Rule 7.4, in its order."""
+def reference_model(who, action, resource, context, statements):
+    """Decide for a principal. `statements` has its own, bucket, boundary and session policies; None for an absent limit."""
     account, arn = who
-    statements = {"own": own, "bucket": bucket, "session": session or []}
-    names = {arn, "*", root(account)} if account else {"*"}
+    is_role = ":assumed-role/" in arn
+    names = {arn, "*", root(account), *([ROLE] if is_role else [])} if account else {"*"}
+    exempt_as = {"*"} if statements["boundary"] else {"*", arn}
 
     def any_says(effect, policy, called=names):
         return any(
-            statement["Effect"] == effect and speaks(statement, action, resource, context, called)
-            for statement in statements[policy]
+            statement["Effect"] == effect
+            and speaks(statement, action, resource, context, called, exempt_as)
+            for statement in statements[policy] or ()
         )
 
     if any(any_says("Deny", policy) for policy in statements):
         return False
     if not account:
         return any_says("Allow", "bucket")
-    is_within_session = session is None or any_says("Allow", "session")
+    is_within_limits = all(
+        statements[limit] is None or any_says("Allow", limit) for limit in ("boundary", "session")
+    )
     if account != OWNER:
-        return any_says("Allow", "bucket") and any_says("Allow", "own") and is_within_session
-    if any_says("Allow", "bucket", {arn}):
+        return any_says("Allow", "bucket") and any_says("Allow", "own") and is_within_limits
+    # A session that a user scoped down is a principal of its own, like AWS's federated user.
+    if (is_role or statements["session"] is None) and any_says("Allow", "bucket", {arn}):
         return True
-    allows = any_says("Allow", "own") or any_says("Allow", "bucket", {"*"})
-    return allows and is_within_session
+    allows = any_says("Allow", "own") or any_says("Allow", "bucket", names - {root(account)})
+    return allows and is_within_limits
 
 
 # --- what is asked -------------------------------------------------------------------------------------------------
@@ -117,7 +129,7 @@ RESOURCES = [
     ["arn:aws:s3:::box", "arn:aws:s3:::box/*b?"],
 ]
 TEXTS = ["a", "b", "ab", "a*", "*b", "?", "a?b"]
-NAMES = ["*", "*", ANN, root(OWNER), EVE, root(OTHER)]
+NAMES = ["*", "*", ANN, ANN, ROLE, JOB, root(OWNER), EVE, root(OTHER)]
 
 
 def some(draw, values):
@@ -146,7 +158,8 @@ def drawn_policy(draw, *, of_bucket=False):
             draw.choice(["Resource", "Resource", "NotResource"]): draw.choice(RESOURCES),
         }
         if of_bucket:
-            statement["Principal"] = {"AWS": some(draw, NAMES)}
+            is_inverse = statement["Effect"] == "Deny" and draw.random() < 0.5
+            statement["NotPrincipal" if is_inverse else "Principal"] = {"AWS": some(draw, NAMES)}
         for _ in range(draw.choice([0, 0, 1, 2])):
             statement.setdefault("Condition", {}).update(drawn_condition(draw))
         policy.append(statement)
@@ -167,37 +180,60 @@ def compiled(document, bucket=None):
     return compile_bucket_policy(text, bucket) if bucket else compile_identity_policy(text)
 
 
+def caller_of(who, statements):
+    """Build the caller as the server does."""
+    account, arn = who
+    name = arn.partition("/")[2]
+    identity = Identity(name, name, CanonicalId(account), AccountId(account))
+    if not account:
+        return account_caller(identity)
+    boundary, session = (
+        statements[name] and compiled(statements[name]) for name in ("boundary", "session")
+    )
+    common = {
+        "path": "/",
+        "tags": (),
+        "policies": (compiled(statements["own"]),),
+        "boundary": boundary,
+    }
+    if arn == JOB:
+        caller = role_caller(identity, role_id="AROA", **common)
+    else:
+        caller = user_caller(identity, user_id="AIDA", **common)
+    if session is None:
+        return caller
+    return in_session(caller, access_key="ASIA", temporary=Temporary(0, 1), policies=(session,))
+
+
 def test_decides_as_the_rules_say() -> None:
     """A compiled form that reads one statement differently lets somebody in, or locks everybody out."""
     outcomes = Counter()
-    for seed in range(600):
+    for seed in range(2000):
         draw = random.Random(seed)
-        who = account, arn = draw.choice([(OWNER, ANN), (OWNER, ANN), (OTHER, EVE), ("", "")])
-        names = {"*": Reach.ANYBODY}
-        if account:
-            names |= {root(account): Reach.ACCOUNT, arn: Reach.ITSELF}
-        own = drawn_policy(draw) if account else []
-        bucket = drawn_policy(draw, of_bucket=True)
-        session = draw.choice([None, None, drawn_policy(draw)]) if account else None
-        rights = Rights(
-            owner_account=OWNER,
-            identity=(compiled(own),) if own else (),
-            resource=compiled(bucket, "box"),
-            session=None if session is None else (compiled(session),),
+        who = account, _ = draw.choice(
+            [(OWNER, ANN), (OWNER, ANN), (OWNER, JOB), (OTHER, EVE), ("", "")]
         )
+        statements = {
+            "bucket": drawn_policy(draw, of_bucket=True),
+            "own": drawn_policy(draw) if account else None,
+            "boundary": drawn_policy(draw) if account and draw.random() < 0.3 else None,
+            "session": drawn_policy(draw) if account and draw.random() < 0.4 else None,
+        }
+        caller = caller_of(who, statements)
+        rights = caller.rights(OWNER, compiled(statements["bucket"], "box"))
         for _ in range(3):
             context = drawn_context(draw)
             action = draw.choice(ACTIONS)
             resource = "arn:aws:s3:::box" + draw.choice(["", "/a", "/ab", "/abc", "/b"])
             said = {name: tuple(values) for name, values in context.items()}
-            question = Question(Principal(account, names), action.lower(), resource, said.get)
-            decision = decide(question, rights)
-            expected = twin(who, action, resource, context, own, bucket, session)
+            decision = decide(
+                Question(caller.principal, action.lower(), resource, said.get), rights
+            )
+            expected = reference_model(who, action, resource, context, statements)
             assert decision.is_allowed == expected, f"seed {seed}: {decision}"
             outcomes[decision.is_allowed, decision.source] += 1
-    assert len(outcomes) == 5, (
-        outcomes
-    )  # allowed by user and bucket, refused by them and by the session
+    # Allowed by the user's or the bucket's policy; denied by these, the boundary or the session policy.
+    assert len(outcomes) == 6, outcomes
 
 
 def test_what_is_surely_allowed_is_allowed_whatever_a_request_says() -> None:
