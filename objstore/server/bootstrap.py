@@ -57,6 +57,7 @@ from objstore.server.stores.data_rings import DataRings, open_rings
 from objstore.server.stores.file_owners import foreign_files, refuse_foreign
 from objstore.server.stores.home_watch import HomeWatch
 from objstore.server.stores.shortfall import Reach, shortfall, why_none
+from objstore.server.stores.store_key import open_store_key
 from objstore.server.stores.watched_drives import DriveSites
 from objstore.server.workers.owned import Methods, Owned
 from objstore.service.growth import GrowthSampler
@@ -276,9 +277,11 @@ async def _open_stores(
         )
     )
     repairer.serve(data)
+    store_key = await open_store_key(files.control, directories)
     if not sites.is_replicated:
         del directories[1:]
     root_keys = find_root_keys_on(settings.access, directories, is_dev=settings.dev)
+    root_keys = replace(root_keys, store_key=store_key)
     files.keep_root_keys(root_keys)
     return _Stores(files, sites, rings, data, repairer, ids, root_keys)
 

@@ -20,9 +20,11 @@ from objstore.model.errors import Corrupt, DriveUnavailable, ObjstoreError
 from objstore.server.backup.manifest import BackupManifest, read_manifest
 from objstore.server.backup.shards import copy_shard, is_full
 from objstore.server.settings.refusal import StartRefused
+from objstore.server.settings.root_keys import STORE_KEY_FILE
 from objstore.server.settings.text import printable
 from objstore.server.stores.copy_check import missing_objects
 from objstore.server.stores.reading import read_layout
+from objstore.server.stores.store_key import RESET_FILE, inspect_store_key
 from objstore.storage.format import parse_name
 from objstore.storage.layout import SHARDS_NAME, complete_drive, read_identity, renew_identity
 from objstore.storage.store_mark import StoreMark, write_mark
@@ -121,6 +123,11 @@ def _verified(restored: Restored, directories: Sequence[Path]) -> Restored:
         warnings.append(
             f"{manifest.shards - restored.shards:,} of {manifest.shards:,} shard files are missing from the backup: "
             "if it was copied, the copy is incomplete"
+        )
+    if inspect_store_key(layout.control_file, directories).is_lost:
+        warnings.append(
+            f"the backup has no intact {STORE_KEY_FILE}: copy that file from another backup into {directories[0]}, "
+            f"or create {directories[0] / RESET_FILE} to start without the existing access keys"
         )
     places = list(zip(manifest.drives, directories, strict=True))
     try:

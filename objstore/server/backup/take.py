@@ -33,8 +33,9 @@ from objstore.server.settings.root_keys import ROOT_KEYS_FILE, STORE_KEY_FILE
 from objstore.server.settings.text import printable
 from objstore.server.stores.drive_records import slot_of
 from objstore.server.stores.reading import StoreLayout, catalog_walks, read_layout
+from objstore.server.stores.store_key import inspect_store_key
 from objstore.storage.layout import TRASH_NAME, read_identity
-from objstore.storage.publish import sync_directory
+from objstore.storage.publish import create_file, sync_directory
 from objstore.storage.trash_lock import suspend_purge
 
 __all__ = ["Backup", "Progress", "take_backup"]
@@ -44,6 +45,10 @@ Progress = Callable[[int, int, int], None]
 _UNFINISHED: Final = ".part"
 _LEFTOVERS: Final = f"????-??-??T??-??-??Z{_UNFINISHED}"
 """Matches unfinished backups only: the folder may hold files of others."""
+_KEY_LOST: Final = (
+    f"no directory has an intact {STORE_KEY_FILE}, so the access keys in this backup cannot be used, and --keep removes "
+    "nothing: copy that file from an earlier backup into the store's directories"
+)
 
 
 class Backup(NamedTuple):
@@ -156,13 +161,19 @@ def _take(
     for drive, target in targets.items():
         target.mkdir()
         for name in (ROOT_KEYS_FILE, STORE_KEY_FILE):
-            if (keys := drives[drive] / name).exists():
-                shutil.copy2(keys, target)
+            try:
+                content = (drives[drive] / name).read_bytes()
+            except OSError:
+                if name == ROOT_KEYS_FILE and (drives[drive] / name).exists():
+                    raise
+                continue  # the copies of the store key are verified below
+            create_file(target / name, content)
     copy_databases({drive.drive_id: (path, targets[drive]) for drive, path in drives.items()})
     # Read from the copies: buckets, rings and the run number may have changed since the backup began.
     layout = read_layout(list(targets.values()))
     if layout is None:
         raise StartRefused("the copy of the control store cannot be read", next_step="try again")
+    is_key_lost = inspect_store_key(layout.control_file, list(targets.values())).is_lost
     saver = ShardSaver(
         {drive.slot: path for drive, path in drives.items()},
         {drive.slot: target for drive, target in targets.items()},
@@ -182,7 +193,8 @@ def _take(
     write_manifest(part, manifest)
     part.rename(folder)
     sync_directory(to)
-    return Backup(folder, manifest, saver.copied_bytes, tuple(_left_out(layout, drives)))
+    warnings = (*_left_out(layout, drives), *([_KEY_LOST] if is_key_lost else []))
+    return Backup(folder, manifest, saver.copied_bytes, warnings)
 
 
 def _left_out(layout: StoreLayout, drives: Iterable[SavedDrive]) -> Iterator[str]:
@@ -231,7 +243,7 @@ def _save_shards(
 
 def _forget_old(to: Path, new: Backup, keep: int) -> None:
     """Remove the store's backups beyond the newest `keep`, except the last ones to hold objects that the new one lacks."""
-    if not keep:
+    if not keep or _KEY_LOST in new.warnings:
         return
     lacking = set(map(printable, new.manifest.unreadable))
     others = [

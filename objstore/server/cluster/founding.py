@@ -177,7 +177,7 @@ async def found_cluster(control: ControlStore, founder: Founder) -> None:
         raise Unavailable("the cluster is about to begin anew with what its nodes know")
     if before is not None:
         fresh = before.store_id
-        keys = await asyncio.to_thread(seal_keys_of, before.directories, founder.secret)
+        keys = await seal_keys_of(before.control, before.directories, founder.secret)
         content = await before.content() | {ROOT_KEYS: keys}
     await _bring(control, content)
     if before is not None:

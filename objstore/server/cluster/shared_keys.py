@@ -1,6 +1,8 @@
 """The root keys of a cluster: whoever is first makes them, all others take them over.
 
 They are in the control store, sealed with the cluster secret: whoever has that is a node, and finds them on any drive anyway.
+That item is authenticated, so it decides which store key is right, and the copies in a node's directories are repaired from it.
+If the item is lost, it is made again from those copies.
 """
 
 from __future__ import annotations
@@ -27,9 +29,18 @@ from objstore.server.settings.root_keys import (
     KeyOrigin,
     RootKeys,
     copy_root_keys,
+    find_root_keys,
     find_root_keys_on,
+    stored_root_keys,
 )
 from objstore.server.settings.tree import AccessSettings, Secret
+from objstore.server.stores.store_key import (
+    RESET_FILE,
+    adopt_store_key,
+    find_store_key,
+    is_reset_requested,
+    open_store_key,
+)
 from objstore.service.iam.sealing import Sealer
 
 __all__ = ["KEY", "other_root_key", "seal_keys_of", "shared_root_keys"]
@@ -50,8 +61,13 @@ async def shared_root_keys(
     directories: Sequence[Path],
 ) -> RootKeys:
     """Return the keys that this node works with; the settings win, where they name some. Raises `StartRefused`."""
-    if await control.get(KEY) is None:
-        await control.put(KEY, await asyncio.to_thread(_make, secrets[0]), expected_revision=0)
+    item = await control.get(KEY)
+    if item is None or (
+        is_reset_requested(directories) and not _opening(await _sealed(control, secrets), secrets)
+    ):
+        store_key = await find_store_key(control, directories)
+        sealed = await asyncio.to_thread(_make, directories, store_key, secrets[0])
+        await control.put(KEY, sealed, expected_revision=0 if item is None else item.revision)
     keys = await _opened(control, secrets)
     shared = RootKeys(
         keys.access_key,
@@ -60,6 +76,7 @@ async def shared_root_keys(
         directories[0] / ROOT_KEYS_FILE if directories else None,
         Secret(keys.store_key),
     )
+    await adopt_store_key(control, directories, shared.store_key)
     await asyncio.to_thread(copy_root_keys, shared, directories)
     if access.root_access_key:
         return replace(
@@ -86,31 +103,39 @@ async def other_root_key(control: ControlStore, node: NodeId, access_key: str) -
     return ""
 
 
-def seal_keys_of(directories: Sequence[Path], secret: ClusterSecret) -> bytes:
-    """Return the item for the keys that a store has in its directories; blocks. Raises `StartRefused`."""
-    found = find_root_keys_on(AccessSettings(), directories, is_dev=False)
-    keys = _Keys(found.access_key, found.secret_key.reveal(), found.store_key.reveal())
+async def seal_keys_of(
+    control: ControlStore, directories: Sequence[Path], secret: ClusterSecret
+) -> bytes:
+    """Return the item for the keys of a standalone store that becomes a cluster. Raises `StartRefused`."""
+    store_key = await open_store_key(control, directories)
+    root = await asyncio.to_thread(find_root_keys_on, AccessSettings(), directories, is_dev=False)
+    return _seal_keys(root, store_key, secret)
+
+
+def _make(directories: Sequence[Path], store_key: Secret, secret: ClusterSecret) -> bytes:
+    """Return the item for the stored root keys, or for new ones. These are not stored yet: another node may be first."""
+    root = stored_root_keys(AccessSettings(), directories)
+    if root is None:
+        with tempfile.TemporaryDirectory(prefix="objstore-keys-") as folder:
+            root = find_root_keys(AccessSettings(), Path(folder), is_dev=False)
+    return _seal_keys(root, store_key, secret)
+
+
+def _seal_keys(root: RootKeys, store_key: Secret, secret: ClusterSecret) -> bytes:
+    keys = _Keys(root.access_key, root.secret_key.reveal(), store_key.reveal())
     return _seal(msgspec.json.encode(keys).decode(), secret)
-
-
-def _make(secret: ClusterSecret) -> bytes:
-    with tempfile.TemporaryDirectory(prefix="objstore-keys-") as folder:
-        return seal_keys_of([Path(folder)], secret)
 
 
 async def _opened(control: ControlStore, secrets: Sequence[ClusterSecret]) -> _Keys:
     """Return the keys, and see to it that each of the secrets opens them from now on, and none that is out of use."""
     items = await _sealed(control, secrets)
-    opening = {
-        secret: (item.key, text)
-        for item in items
-        for secret in secrets
-        if (text := _open(item.value, secret))
-    }
+    opening = _opening(items, secrets)
     if not opening:
         raise StartRefused(
             "the root keys of the cluster were sealed with another cluster secret",
-            next_step="put the secret of before beside the new one in the file, on all nodes, and start them so once",
+            next_step="put the secret of before beside the new one in the file, on all nodes, and start them so once. "
+            f"If that secret is lost, create the empty file {RESET_FILE} in a data directory of every node and start them "
+            "all: they restore the keys from the copies in their directories",
         )
     text = next(iter(opening.values()))[1]
     for secret in secrets:
@@ -123,6 +148,18 @@ async def _opened(control: ControlStore, secrets: Sequence[ClusterSecret]) -> _K
             if item.key != KEY:
                 await control.delete(item.key)
     return msgspec.json.decode(text, type=_Keys)
+
+
+def _opening(
+    items: Collection[Item], secrets: Sequence[ClusterSecret]
+) -> dict[ClusterSecret, tuple[str, str]]:
+    """Return name and content of an item for each secret that opens one."""
+    return {
+        secret: (item.key, text)
+        for item in items
+        for secret in secrets
+        if (text := _open(item.value, secret))
+    }
 
 
 async def _sealed(control: ControlStore, secrets: Sequence[ClusterSecret]) -> Collection[Item]:

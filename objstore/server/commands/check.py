@@ -27,6 +27,7 @@ from objstore.server.settings.refusal import StartRefused
 from objstore.server.stores.data_rings import DataRings
 from objstore.server.stores.drive_records import DriveRecord, slot_of
 from objstore.server.stores.reading import StoreLayout, catalog_walks, read_layout
+from objstore.server.stores.store_key import inspect_store_key
 from objstore.storage.layout import read_identity
 from objstore.storage.shard_directory import ShardDirectory
 from objstore.storage.system import SYSTEM
@@ -60,14 +61,16 @@ class StoreCheck:
     """Replicas that are not the same."""
     unreadable: list[str] = field(default_factory=list)
     """Objects of which too little is left."""
+    key_problems: list[str] = field(default_factory=list)
+    """Copies of the store key that are damaged or missing."""
 
     @property
     def is_whole(self) -> bool:
         """Tell whether nothing is wrong; replicas that are behind are not wrong."""
         faults = (Agreement.JOINING, Agreement.DIFFERENT, Agreement.MISSING, Agreement.DAMAGED)
-        return not (self.unreadable or any(self.partitions[kind] for kind in faults)) and not any(
-            d.problem or d.missing or d.damaged for d in self.directories
-        )
+        return not (
+            self.unreadable or self.key_problems or any(self.partitions[kind] for kind in faults)
+        ) and not any(d.problem or d.missing or d.damaged for d in self.directories)
 
     def lines(self) -> Iterator[str]:
         """Yield the outcome as text."""
@@ -82,6 +85,7 @@ class StoreCheck:
         counts = ", ".join(f"{self.partitions[kind]} {kind.value}" for kind in Agreement)
         yield f"partitions of the catalogue by their replicas: {counts}"
         yield from (f"  {finding}" for finding in self.findings[:_FINDINGS_SHOWN])
+        yield from self.key_problems
         if self.unreadable:
             yield f"objects that cannot be read: {len(self.unreadable)}"
             yield from (f"  {name}" for name in self.unreadable[:_FINDINGS_SHOWN])
@@ -113,6 +117,8 @@ def check_store(directories: Sequence[Path]) -> StoreCheck:
                 files[record.drive_id] = checked
         except (ObjstoreError, apsw.Error, OSError) as error:
             checked.problem = str(error)
+    present = [checked.directory for checked, _ in by_slot.values()]
+    result.key_problems = inspect_store_key(layout.control_file, present).problems
     result.directories += _not_named(layout, directories, by_slot.keys())
     for partition, agreement, text in judge(_homes(layout.metadata, readings), readings):
         result.partitions[agreement] += 1

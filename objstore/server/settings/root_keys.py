@@ -12,12 +12,13 @@ import secrets
 import stat
 import string
 import tomllib
-from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from enum import Enum
 from pathlib import Path
 
 from objstore.server.settings.refusal import StartRefused
+from objstore.server.settings.text import decode
 from objstore.server.settings.tree import AccessSettings, Secret
 from objstore.storage.publish import create_file
 
@@ -29,7 +30,6 @@ __all__ = [
     "copy_root_keys",
     "find_root_keys",
     "find_root_keys_on",
-    "find_store_key",
     "stored_root_keys",
 ]
 
@@ -42,7 +42,6 @@ STORE_KEY_FILE = "store-key"
 DEV_ACCESS_KEY = "objstore"
 DEV_SECRET_KEY = "objstore-dev"  # noqa: S105 - public by design: development mode listens on loopback only
 
-_STORE_KEY_BYTES = 32
 _ACCESS_KEY_LENGTH = 20
 _SECRET_KEY_LENGTH = 40
 _ACCESS_KEY_LETTERS = string.ascii_uppercase + string.digits
@@ -112,7 +111,6 @@ def find_root_keys_on(
     """
     holders = [d for d in directories if (d / ROOT_KEYS_FILE).exists()]
     keys = find_root_keys(access, (holders or list(directories))[0], is_dev=is_dev)
-    keys = replace(keys, store_key=find_store_key(directories))
     copy_root_keys(keys, directories)
     return keys
 
@@ -127,32 +125,9 @@ def stored_root_keys(access: AccessSettings, directories: Sequence[Path]) -> Roo
     return None
 
 
-def find_store_key(directories: Sequence[Path]) -> Secret:
-    """Return the key that seals secrets; makes and keeps one where no directory has it. Raises `StartRefused`."""
-    for directory in directories:
-        try:
-            return Secret((directory / STORE_KEY_FILE).read_text(encoding="ascii").strip())
-        except FileNotFoundError:
-            continue
-        except OSError as error:
-            shown = directory / STORE_KEY_FILE
-            raise StartRefused(
-                f"cannot read the key of the store in {shown}: {error.strerror}"
-            ) from error
-    file = directories[0] / STORE_KEY_FILE
-    key = secrets.token_hex(_STORE_KEY_BYTES)
-    try:
-        create_file(file, f"{key}\n".encode())
-    except OSError as error:
-        raise StartRefused(
-            f"cannot keep the key of the store in {file}: {error.strerror}"
-        ) from error
-    return Secret(key)
-
-
 def copy_root_keys(keys: RootKeys, directories: Sequence[Path]) -> None:
     """Put copies of the files into each directory that has none and can take them."""
-    files = {STORE_KEY_FILE: f"{keys.store_key.reveal()}\n"}
+    files = {STORE_KEY_FILE: f"{keys.store_key.reveal()}\n"} if keys.store_key else {}
     if keys.file is not None:
         pair = {"access_key": keys.access_key, "secret_key": keys.secret_key.reveal()}
         files[ROOT_KEYS_FILE] = _FILE_TEXT.format(**pair)
@@ -165,14 +140,21 @@ def copy_root_keys(keys: RootKeys, directories: Sequence[Path]) -> None:
 
 def _read(file: Path) -> RootKeys:
     try:
-        pair = tomllib.loads(file.read_text(encoding="utf-8"))
-        access_key, secret_key = str(pair["access_key"]), str(pair["secret_key"])
-    except (ValueError, KeyError) as error:
+        pair = tomllib.loads(decode(file.read_bytes()))
+        access_key, secret_key = _value(pair, "access_key"), _value(pair, "secret_key")
+    except ValueError as error:
         raise StartRefused(
             f"the root keys in {file} cannot be used: {error}",
             next_step="restore the file, or give root_access_key and root_secret_key as settings",
         ) from error
     return RootKeys(access_key, Secret(secret_key), KeyOrigin.STORED, file)
+
+
+def _value(pair: Mapping[str, object], name: str) -> str:
+    if value := str(pair.get(name, "")):
+        return value
+    msg = f"{name} is missing or empty"
+    raise ValueError(msg)
 
 
 def _make(file: Path) -> RootKeys:

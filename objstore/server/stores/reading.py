@@ -50,6 +50,8 @@ class StoreLayout:
     """Names by id."""
     run: int
     """The last start."""
+    control_file: Path
+    """The copy that this was read from."""
 
 
 def read_layout(directories: Sequence[Path]) -> StoreLayout | None:
@@ -69,11 +71,11 @@ def read_layout(directories: Sequence[Path]) -> StoreLayout | None:
             term = reader.get("control/term")
             age = (0 if term is None else int(term.value), reader.revision())
             if age > newest:
-                newest, found = age, _decode(reader)
+                newest, found = age, _decode(reader, path)
     return found
 
 
-def _decode(reader: ControlReader) -> StoreLayout:
+def _decode(reader: ControlReader, path: Path) -> StoreLayout:
     metadata = [Ring.decode(i.value) for i in reader.list(METADATA_RINGS, after="", limit=0)]
     data = [Ring.decode(i.value) for i in reader.list(DATA_RINGS, after="", limit=0)]
     records = [
@@ -87,6 +89,7 @@ def _decode(reader: ControlReader) -> StoreLayout:
         {record.drive_id: record for record in records},
         read_buckets(reader),
         0 if runs is None else msgspec.json.decode(runs.value, type=Runs).last,
+        path,
     )
 
 

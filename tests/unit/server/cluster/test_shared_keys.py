@@ -10,10 +10,12 @@ import pytest
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.cluster.peers.secret import new_secret
 from objstore.model.names import NodeId
-from objstore.server.cluster.shared_keys import other_root_key, shared_root_keys
+from objstore.server.cluster.shared_keys import KEY, other_root_key, shared_root_keys
 from objstore.server.settings.refusal import StartRefused
-from objstore.server.settings.root_keys import ROOT_KEYS_FILE
+from objstore.server.settings.root_keys import ROOT_KEYS_FILE, STORE_KEY_FILE
 from objstore.server.settings.tree import AccessSettings, Secret
+from objstore.server.stores.store_key import RESET_FILE
+from tests.kit.fakes.sealed_users import add_user, secret_of
 
 OLD, NEW = new_secret(bytes(32)), new_secret(bytes(range(32)))
 
@@ -91,6 +93,39 @@ def test_a_new_cluster_secret_opens_the_keys_and_the_old_one_no_more(tmp_path, b
                 await start(NEW)
             for secrets in (both, both, [NEW], both, [NEW]):
                 assert (await start(*secrets)).store_key.reveal() == keys.store_key.reveal()
+            with pytest.raises(StartRefused, match="another cluster secret"):
+                await start(OLD)
+
+    asyncio.run(scenario())
+
+
+def test_the_shared_keys_and_the_copies_of_a_node_repair_each_other(tmp_path):
+    """A cluster with sealed secrets never gets a new store key unasked, whichever of the two is lost."""
+    file = tmp_path / STORE_KEY_FILE
+
+    async def scenario():
+        async with SqliteControlStore.open(tmp_path / "control.sqlite") as control:
+
+            async def start(secret=OLD):
+                return await shared_root_keys(control, [secret], AccessSettings(), [tmp_path])
+
+            keys, intact = await start(), file.read_bytes()
+            await add_user(control, "app", bytes.fromhex(keys.store_key.reveal()))
+            file.write_text("0" * 64)
+            assert (await start(), file.read_bytes()) == (keys, intact)
+
+            await control.delete(KEY)
+            file.unlink()
+            with pytest.raises(StartRefused, match="no intact copy of the store key"):
+                await start()
+            file.write_bytes(intact)
+            assert await start() == keys
+
+            with pytest.raises(StartRefused, match=RESET_FILE):
+                await start(NEW)
+            (tmp_path / RESET_FILE).touch()
+            assert await start(NEW) == keys
+            assert await secret_of(control, "app", bytes.fromhex(intact.decode())) == "of app"
             with pytest.raises(StartRefused, match="another cluster secret"):
                 await start(OLD)
 
