@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
+from objstore.server.settings.text import decode, plain
+
 __all__ = ["secret_for"]
 
 
@@ -12,9 +14,13 @@ async def secret_for(file: Path | None, issuer: str) -> str:
     """Return the secret for the URL of an issuer; empty where the file names none. Raises `OSError`."""
     if file is None:
         return ""
-    text = await asyncio.to_thread(file.read_text, encoding="utf-8")
+    try:
+        text = decode(await asyncio.to_thread(file.read_bytes))
+    except ValueError as error:
+        msg = f"issuer_secrets_file: {file}: {error}"
+        raise OSError(msg) from error
     for line in text.splitlines():
-        url, _, secret = line.strip().partition(" ")
+        url, *secret = plain(line).split(maxsplit=1) or [""]
         if url.rstrip("/") == issuer.rstrip("/"):
-            return secret.strip()
+            return plain("".join(secret))
     return ""
