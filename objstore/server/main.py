@@ -20,6 +20,7 @@ import click
 from objstore import machine
 from objstore.server.settings.refusal import StartRefused, tell_refusal
 from objstore.server.settings.tree import Kind, SettingRow, Settings, setting_rows
+from objstore.server.terminal import echo
 
 __all__ = ["announce", "cli", "main", "read_settings", "run_command", "serve_command"]
 
@@ -313,7 +314,7 @@ def check_command(dirs: tuple[Path, ...]) -> int:
     except StartRefused as refusal:
         return tell_refusal(refusal, "objstore-node check finds no store:")
     for line in result.lines():
-        click.echo(line)
+        echo(line)
     return 0 if result.is_whole else 1
 
 

@@ -10,7 +10,9 @@ from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec
 
 import click
 
+from objstore.server.administration.quota import update_quota
 from objstore.server.settings.refusal import StartRefused, tell_refusal
+from objstore.server.terminal import echo, echo_json
 
 if TYPE_CHECKING:
     from xml.etree.ElementTree import Element
@@ -21,7 +23,6 @@ __all__ = ["access", "account", "asking_command", "bucket", "key", "policy", "us
 
 P = ParamSpec("P")
 
-_READY_MADE: Final = "arn:aws:iam::aws:policy/"
 _SHARED: Final = """
 
 Works beside the running server and without it. The store is the one that the server's settings name; --data names another.
@@ -77,24 +78,16 @@ def _run(
             try:
                 return await work(ask) or 0
             except Refused as refusal:
-                click.echo(f"{refusal.code}: {refusal}", err=True)
+                echo(f"{refusal.code}: {refusal}", err=True)
+                return 1
+            except UnicodeEncodeError:
+                echo("InvalidArgument: An argument is not valid UTF-8.", err=True)
                 return 1
 
     try:
         return anyio.run(main)
     except StartRefused as refusal:
         return tell_refusal(refusal, "objstore-node cannot reach the store:")
-
-
-async def _arn_of(ask: Ask, name: str) -> str:
-    """Return the ARN of a policy: of a ready-made one, or of one of the account."""
-    if name.startswith("arn:"):
-        return name
-    listed = await ask("iam", "ListPolicies", MaxItems="1000")
-    for found in listed.iter("member"):
-        if found.findtext("PolicyName") == name:
-            return found.findtext("Arn", "")
-    return f"{_READY_MADE}{name}"
 
 
 @click.group(short_help="Users with keys and policies of their own.")
@@ -121,7 +114,9 @@ def key() -> None:
 
 @click.group(short_help="Policies, and who has them.")
 def policy() -> None:
-    """Manage policies, in the language of IAM. Ready-made: readonly, readwrite, writeonly, consoleAdmin, and those of AWS.
+    """Manage policies, in the language of IAM. Built in: readonly, readwrite, writeonly, consoleAdmin, and those of AWS.
+
+    Commands take a policy's name or its ARN. A name that both a built-in policy and one of yours have needs the ARN.
 
     \b
     Examples:
@@ -160,27 +155,42 @@ def access() -> None:
 )
 @click.argument("name")
 @click.option(
-    "--policy", "policies", multiple=True, metavar="NAME", help="What he may; repeatable."
+    "--policy",
+    "policies",
+    multiple=True,
+    metavar="NAME",
+    help="Name or ARN of a policy; repeatable.",
 )
 async def add_user(ask: Ask, name: str, policies: tuple[str, ...]) -> None:
     """See the help."""
-    arns = [await _arn_of(ask, one) for one in policies]
+    from objstore.server.administration.policy_names import all_policies, resolve  # noqa: PLC0415
+
+    known = await all_policies(ask) if policies else []
+    arns = [resolve(one, known) for one in policies]
     await ask("iam", "CreateUser", UserName=name)
-    for arn in arns:
-        await ask("iam", "AttachUserPolicy", UserName=name, PolicyArn=arn)
-    await _show_new_key(ask, name)
+    try:
+        for arn in arns:
+            await ask("iam", "AttachUserPolicy", UserName=name, PolicyArn=arn)
+        made = await ask("iam", "CreateAccessKey", UserName=name)
+    except Exception:
+        await _delete_user(ask, name)  # all or nothing, so that the corrected command works
+        raise
+    _show_key(made)
 
 
 @asking_command(user, "list", "List users and what they may.", "  objstore-node user list")
 async def list_users(ask: Ask) -> None:
     """See the help."""
-    users = await ask("iam", "ListUsers", MaxItems="1000")
-    for name in [found.text or "" for found in users.iter("UserName")]:
-        attached = await ask("iam", "ListAttachedUserPolicies", UserName=name)
-        inline = await ask("iam", "ListUserPolicies", UserName=name)
-        policies = [found.text or "" for found in attached.iter("PolicyName")]
-        policies += [found.text or "" for found in inline.iter("member")]
-        click.echo(f"{name:<20} {', '.join(policies) or 'no policy'}")
+    from objstore.server.administration import policy_names  # noqa: PLC0415
+
+    for found in await ask.members("ListUsers", "Users"):
+        name = found.findtext("UserName", "")
+        policies = list(map(policy_names.label, await policy_names.attached_policies(ask, name)))
+        for member in await ask.members("ListUserPolicies", "PolicyNames", UserName=name):
+            inline = member.text or ""
+            is_ambiguous = inline in policies or policy_names.built_in_named(inline)
+            policies.append(f"{inline} (inline)" if is_ambiguous else inline)
+        echo(f"{name:<20} {', '.join(policies) or 'no policy'}")
 
 
 @asking_command(
@@ -192,15 +202,19 @@ async def list_users(ask: Ask) -> None:
 @click.argument("name")
 async def remove_user(ask: Ask, name: str) -> None:
     """See the help."""
+    await _delete_user(ask, name)
+
+
+async def _delete_user(ask: Ask, name: str) -> None:
     for listing, element, action, parameter in (
-        ("ListAccessKeys", "AccessKeyId", "DeleteAccessKey", "AccessKeyId"),
-        ("ListAttachedUserPolicies", "PolicyArn", "DetachUserPolicy", "PolicyArn"),
-        ("ListUserPolicies", "member", "DeleteUserPolicy", "PolicyName"),
-        ("ListGroupsForUser", "GroupName", "RemoveUserFromGroup", "GroupName"),
+        ("ListAccessKeys", "AccessKeyMetadata", "DeleteAccessKey", "AccessKeyId"),
+        ("ListAttachedUserPolicies", "AttachedPolicies", "DetachUserPolicy", "PolicyArn"),
+        ("ListUserPolicies", "PolicyNames", "DeleteUserPolicy", "PolicyName"),
+        ("ListGroupsForUser", "Groups", "RemoveUserFromGroup", "GroupName"),
     ):
-        found = await ask("iam", listing, UserName=name)
-        for one in [item.text or "" for item in found.iter(element)]:
-            await ask("iam", action, UserName=name, **{parameter: one})
+        for member in await ask.members(listing, element, UserName=name):
+            value = member.findtext(parameter) or member.text or ""
+            await ask("iam", action, UserName=name, **{parameter: value})
     await ask("iam", "DeleteUser", UserName=name)
 
 
@@ -213,17 +227,16 @@ async def remove_user(ask: Ask, name: str) -> None:
 @click.argument("user_name", metavar="USER")
 async def add_key(ask: Ask, user_name: str) -> None:
     """See the help."""
-    await _show_new_key(ask, user_name)
+    _show_key(await ask("iam", "CreateAccessKey", UserName=user_name))
 
 
 @asking_command(key, "list", "List the keys of a user.", "  objstore-node key list backup")
 @click.argument("user_name", metavar="USER")
 async def list_keys(ask: Ask, user_name: str) -> None:
     """See the help."""
-    keys = await ask("iam", "ListAccessKeys", UserName=user_name)
-    for found in keys.iter("member"):
+    for found in await ask.members("ListAccessKeys", "AccessKeyMetadata", UserName=user_name):
         parts = [found.findtext(name, "") for name in ("AccessKeyId", "Status", "CreateDate")]
-        click.echo("  ".join(parts))
+        echo("  ".join(parts))
 
 
 @asking_command(
@@ -242,9 +255,8 @@ async def remove_key(ask: Ask, user_name: str, access_key: str) -> None:
 @asking_command(policy, "list", "List all policies.", "  objstore-node policy list")
 async def list_policies(ask: Ask) -> None:
     """See the help."""
-    policies = await ask("iam", "ListPolicies", MaxItems="1000")
-    for found in policies.iter("member"):
-        click.echo(f"{found.findtext('PolicyName', ''):<24} {found.findtext('Arn')}")
+    for found in await ask.members("ListPolicies", "Policies"):
+        echo(f"{found.findtext('PolicyName', ''):<24} {found.findtext('Arn')}")
 
 
 @asking_command(
@@ -254,10 +266,17 @@ async def list_policies(ask: Ask) -> None:
     "  objstore-node policy add photos policy.json",
 )
 @click.argument("name")
-@click.argument("file", type=click.File(encoding="utf-8"))
+@click.argument("file", type=click.File("rb"))
 async def add_policy(ask: Ask, name: str, file: Any) -> None:
     """See the help."""
-    await ask("iam", "CreatePolicy", PolicyName=name, PolicyDocument=file.read())
+    from objstore.server.administration.policy_file import send_policy  # noqa: PLC0415
+    from objstore.server.administration.policy_names import built_in_named  # noqa: PLC0415
+
+    await send_policy(
+        file, lambda text: ask("iam", "CreatePolicy", PolicyName=name, PolicyDocument=text)
+    )
+    if built_in := built_in_named(name):
+        echo(f"Note: {built_in} has the same name. Attach either one by its ARN.", err=True)
 
 
 @asking_command(
@@ -267,7 +286,9 @@ async def add_policy(ask: Ask, name: str, file: Any) -> None:
 @click.argument("name", metavar="POLICY")
 async def attach_policy(ask: Ask, user_name: str, name: str) -> None:
     """See the help."""
-    arn = await _arn_of(ask, name)
+    from objstore.server.administration.policy_names import all_policies, resolve  # noqa: PLC0415
+
+    arn = resolve(name, await all_policies(ask))
     await ask("iam", "AttachUserPolicy", UserName=user_name, PolicyArn=arn)
 
 
@@ -281,30 +302,32 @@ async def attach_policy(ask: Ask, user_name: str, name: str) -> None:
 @click.argument("name", metavar="POLICY")
 async def detach_policy(ask: Ask, user_name: str, name: str) -> None:
     """See the help."""
-    arn = await _arn_of(ask, name)
+    from objstore.server.administration.policy_names import attached_policies, resolve  # noqa: PLC0415
+
+    attached = await attached_policies(ask, user_name)
+    arn = resolve(name, attached, missing=f"is not attached to user {user_name}")
     await ask("iam", "DetachUserPolicy", UserName=user_name, PolicyArn=arn)
 
 
 @asking_command(bucket, "list", "List buckets.", "  objstore-node bucket list")
 async def list_buckets(ask: Ask) -> None:
     """See the help."""
-    listed = (await ask.s3("GET", "/")).decode()
-    for name in re.findall(r"<Name>([^<]+)</Name>", listed):
-        click.echo(name)
+    for name in await ask.bucket_names():
+        echo(name)
 
 
 @asking_command(bucket, "add", "Make a bucket.", "  objstore-node bucket add photos")
 @click.argument("name")
 async def add_bucket(ask: Ask, name: str) -> None:
     """See the help."""
-    await ask.s3("PUT", f"/{name}")
+    await ask.bucket("PUT", name)
 
 
 @asking_command(bucket, "remove", "Remove an empty bucket.", "  objstore-node bucket remove photos")
 @click.argument("name")
 async def remove_bucket(ask: Ask, name: str) -> None:
     """See the help."""
-    await ask.s3("DELETE", f"/{name}")
+    await ask.bucket("DELETE", name)
 
 
 @asking_command(
@@ -319,21 +342,33 @@ async def remove_bucket(ask: Ask, name: str) -> None:
 @click.option("--remove", "removes", is_flag=True, help="Let nobody in but the owner.")
 async def bucket_policy(ask: Ask, name: str, file: Any, *, removes: bool) -> None:
     """See the help."""
+    from objstore.server.administration.policy_file import send_policy  # noqa: PLC0415
+
+    if file is not None and removes:
+        raise click.UsageError("Give either FILE or --remove, not both.")
     if file is not None:
-        await ask.s3("PUT", f"/{name}", "policy", file.read())
+        await send_policy(file, lambda text: ask.bucket("PUT", name, "policy", text.encode()))
     elif removes:
-        await ask.s3("DELETE", f"/{name}", "policy")
+        await ask.bucket("DELETE", name, "policy")
     else:
-        click.echo(await ask.s3("GET", f"/{name}", "policy"))
+        echo_json((await ask.bucket("GET", name, "policy")).decode())
 
 
 def _quota_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add the options of a quota, which buckets and accounts have alike."""
     for option in (
-        click.option("--remove", "removes", is_flag=True, help="Only the drives are a limit."),
-        click.option("--objects", "objects_max", type=click.IntRange(0), help="Of all versions."),
+        click.option("--remove", "removes", is_flag=True, help="Remove both limits."),
         click.option(
-            "--bytes", "bytes_max", metavar="SIZE", help="Of all versions and open uploads."
+            "--objects",
+            "objects_max",
+            metavar="COUNT",
+            help="Limit on all object versions, or 'none'. The size limit is kept.",
+        ),
+        click.option(
+            "--bytes",
+            "bytes_max",
+            metavar="SIZE",
+            help="Limit on all versions and incomplete uploads, or 'none'. The object limit is kept.",
         ),
     ):
         command = option(command)
@@ -345,35 +380,24 @@ def _quota_options(command: Callable[..., Any]) -> Callable[..., Any]:
     "quota",
     "Show how much a bucket holds and may hold, or change that.",
     "  objstore-node bucket quota photos\n  objstore-node bucket quota photos --bytes 10GiB --objects 100000\n"
-    "  objstore-node bucket quota photos --remove",
+    "  objstore-node bucket quota photos --objects none\n  objstore-node bucket quota photos --remove",
 )
 @click.argument("name")
 @_quota_options
 async def bucket_quota(
-    ask: Ask, name: str, bytes_max: str | None, objects_max: int | None, *, removes: bool
+    ask: Ask, name: str, bytes_max: str | None, objects_max: str | None, *, removes: bool
 ) -> None:
     """See the help."""
-    limits = {
-        "Bytes": None if bytes_max is None else _size_of(bytes_max),
-        "Objects": objects_max,
-    }
-    given = "".join(f"<{one}>{limit}</{one}>" for one, limit in limits.items() if limit is not None)
-    if given or removes:
-        document = f"<QuotaConfiguration>{given}</QuotaConfiguration>"
-        await ask.s3("PUT", f"/{name}", "quota", document.encode())
-    shown = dict(re.findall(r"<(\w+)>(\d+)<", (await ask.s3("GET", f"/{name}", "quota")).decode()))
-    for one in ("Bytes", "Objects"):
-        limit = shown.get(one, "no limit")
-        click.echo(f"{one:<8} {shown[f'Used{one}']} of {limit}")
 
+    async def read() -> dict[str, str]:
+        return dict(re.findall(r"<(\w+)>(\d+)<", (await ask.bucket("GET", name, "quota")).decode()))
 
-def _size_of(text: str) -> int:
-    from objstore.server.settings.sources import parse_bytes  # noqa: PLC0415 - see the module docstring
+    async def write(limits: dict[str, str]) -> None:
+        elements = "".join(f"<{one}>{limit}</{one}>" for one, limit in limits.items())
+        document = f"<QuotaConfiguration>{elements}</QuotaConfiguration>"
+        await ask.bucket("PUT", name, "quota", document.encode())
 
-    try:
-        return parse_bytes(text)
-    except ValueError as error:
-        raise click.BadParameter(str(error)) from error
+    await update_quota(read, write, bytes_max, objects_max, removes=removes)
 
 
 @asking_command(
@@ -407,7 +431,7 @@ async def explain(ask: Ask, user_name: str, action: str, resource: str) -> int:
     )
     if not (is_allowed or kind):
         reason = f"nothing allows it ({reason})"
-    click.echo(f"{'yes' if is_allowed else 'no'}: {reason}")
+    echo(f"{'yes' if is_allowed else 'no'}: {reason}")
     return 0 if is_allowed else 1
 
 
@@ -419,12 +443,12 @@ async def explain(ask: Ask, user_name: str, action: str, resource: str) -> int:
 )
 async def refused(ask: Ask) -> None:
     """See the help."""
-    answer = await ask("iam", "ListRefusedRequests", MaxItems="1000")
-    for one in answer.iter("member"):
+    found = await ask.members("ListRefusedRequests", "RefusedRequests")
+    for one in found:
         said = (one.findtext(name, "") for name in _OF_REFUSAL)
-        click.echo("  ".join(said))
-    if answer.find(".//member") is None:
-        click.echo("nobody was refused anything since the server started", err=True)
+        echo("  ".join(said))
+    if not found:
+        echo("nobody was refused anything since the server started", err=True)
 
 
 _OF_REFUSAL: Final = (
@@ -462,10 +486,9 @@ async def add_account(ask: Ask, name: str) -> None:
 @asking_command(account, "list", "List accounts and their keys.", "  objstore-node account list")
 async def list_accounts(ask: Ask) -> None:
     """See the help."""
-    listed = await ask("iam", "ListAccounts", MaxItems="1000")
-    for found in listed.iterfind(".//Accounts/member"):
+    for found in await ask.members("ListAccounts", "Accounts"):
         keys = " ".join(item.text or "" for item in found.iterfind("AccessKeyIds/member"))
-        click.echo(f"{found.findtext('Name', ''):<20} {found.findtext('Id')}  {keys}")
+        echo(f"{found.findtext('Name', ''):<20} {found.findtext('Id')}  {keys}")
 
 
 @asking_command(
@@ -511,25 +534,21 @@ async def remove_account_key(ask: Ask, name: str, access_key: str) -> None:
 @click.argument("name")
 @_quota_options
 async def account_quota(
-    ask: Ask, name: str, bytes_max: str | None, objects_max: int | None, *, removes: bool
+    ask: Ask, name: str, bytes_max: str | None, objects_max: str | None, *, removes: bool
 ) -> None:
     """See the help."""
-    limits = {} if bytes_max is None else {"Bytes": str(_size_of(bytes_max))}
-    if objects_max is not None:
-        limits["Objects"] = str(objects_max)
-    if limits or removes:
+
+    async def read() -> dict[str, str]:
+        answer = await ask("iam", "GetAccountQuota", AccountName=name)
+        return {one.tag: one.text or "" for one in answer.iterfind("GetAccountQuotaResult/*")}
+
+    async def write(limits: dict[str, str]) -> None:
         await ask("iam", "PutAccountQuota", AccountName=name, **limits)
-    shown = await ask("iam", "GetAccountQuota", AccountName=name)
-    for one in ("Bytes", "Objects"):
-        limit = shown.findtext(f".//{one}", "no limit")
-        click.echo(f"{one:<8} {shown.findtext(f'.//Used{one}')} of {limit}")
 
-
-async def _show_new_key(ask: Ask, user_name: str) -> None:
-    _show_key(await ask("iam", "CreateAccessKey", UserName=user_name))
+    await update_quota(read, write, bytes_max, objects_max, removes=removes)
 
 
 def _show_key(made: Element) -> None:
-    click.echo(f"Access key    {made.findtext('.//AccessKeyId')}")
-    click.echo(f"Secret key    {made.findtext('.//SecretAccessKey')}")
-    click.echo("The secret is not shown again.", err=True)
+    echo(f"Access key    {made.findtext('.//AccessKeyId')}")
+    echo(f"Secret key    {made.findtext('.//SecretAccessKey')}")
+    echo("The secret is not shown again.", err=True)

@@ -9,13 +9,14 @@ import hashlib
 import http.client
 import json
 import os
+import re
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final, NamedTuple
-from urllib.parse import urlencode, urlsplit
+from urllib.parse import quote, urlencode, urlsplit
 from xml.etree import ElementTree as ET
 
 from objstore.api.app import NodeApp
@@ -31,6 +32,7 @@ from objstore.server.process.clock import SystemClock
 from objstore.server.settings.refusal import StartRefused
 from objstore.server.settings.root_keys import RootKeys, stored_root_keys
 from objstore.server.settings.sources import load_settings
+from objstore.server.settings.text import printable
 from objstore.server.settings.tree import ClusterSettings, Settings
 from objstore.storage.layout import IDENTITY_NAME
 from objstore.storage.posix_drive import is_served
@@ -55,7 +57,11 @@ _REGION: Final = "us-east-1"
 _TYPE: Final = "application/x-www-form-urlencoded"
 _HOST: Final = "localhost"
 _TIMEOUT_S: Final = 30.0
+_PAGE_ITEMS: Final = 1000
 _UNKNOWN_KEY: Final = "InvalidClientTokenId"
+_BUCKET_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
+_CONTROL_REFERENCE: Final = re.compile(rb"&#([12]?\d|3[01]|6553[45]);")
+"""The server writes control characters as references, most of which XML 1.0 parsers reject."""
 _KEYS_IN_ENVIRONMENT: Final = "OBJSTORE_ROOT_ACCESS_KEY and OBJSTORE_ROOT_SECRET_KEY"
 
 
@@ -147,9 +153,33 @@ class Ask:
         body = urlencode({"Action": action, **parameters}).encode()
         return _document(await self._signed(service, "POST", "/", "", body))
 
-    async def s3(self, method: str, path: str, query: str = "", body: bytes = b"") -> bytes:
-        """Send a request of S3; return the body of its answer. `query` is one bare name."""
-        status, answer = await self._signed("s3", method, path, query, body)
+    async def members(self, action: str, element: str, **parameters: str) -> list[ET.Element]:
+        """Return the members of a list element of an IAM action, from all pages."""
+        found: list[ET.Element] = []
+        while True:
+            page = await self("iam", action, MaxItems=str(_PAGE_ITEMS), **parameters)
+            found += page.iterfind(f"*/{element}/member")
+            if page.findtext("*/IsTruncated") != "true":
+                return found
+            parameters["Marker"] = page.findtext("*/Marker", "")
+
+    async def bucket_names(self) -> list[str]:
+        """Return the names of all buckets, from all pages."""
+        names: list[str] = []
+        query = first = f"max-buckets={_PAGE_ITEMS}"
+        while True:
+            page = _document(await self._signed("s3", "GET", "/", query, b""))
+            names += [one.text or "" for one in page.iterfind("Buckets/Bucket/Name")]
+            token = page.findtext("ContinuationToken")
+            if not token:
+                return names
+            query = f"continuation-token={quote(token, safe='')}&{first}"
+
+    async def bucket(self, method: str, name: str, query: str = "", body: bytes = b"") -> bytes:
+        """Send an S3 request for a bucket. A name such as `photos/cat.jpg` must not become a request for an object."""
+        if _BUCKET_NAME.fullmatch(name) is None:
+            raise Refused("InvalidBucketName", f"'{name}' is not a valid bucket name.")
+        status, answer = await self._signed("s3", method, f"/{name}", query, body)
         if status >= http.client.BAD_REQUEST:
             _document((status, answer))
         return answer
@@ -191,6 +221,7 @@ class Ask:
 def _document(answer: tuple[int, bytes]) -> ET.Element:
     """Read a document without its namespaces. Raises `Refused` for the one of a refusal."""
     status, text = answer
+    text = _CONTROL_REFERENCE.sub(lambda found: printable(chr(int(found[1]))).encode(), text)
     try:
         document = ET.fromstring(text)  # noqa: S314 - what the own server answers
     except ET.ParseError as error:
@@ -199,7 +230,8 @@ def _document(answer: tuple[int, bytes]) -> ET.Element:
         element.tag = element.tag.rpartition("}")[2]
     if status < http.client.BAD_REQUEST:
         return document
-    raise Refused(document.findtext(".//Code", ""), document.findtext(".//Message", ""))
+    message, detail = document.findtext(".//Message", ""), document.findtext("Detail")
+    raise Refused(document.findtext(".//Code", ""), f"{message} ({detail})" if detail else message)
 
 
 def signed_headers(

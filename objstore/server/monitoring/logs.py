@@ -20,6 +20,7 @@ import structlog
 
 from objstore.server.process.lasting_output import LastingOutput
 from objstore.server.settings.refusal import EXIT_REFUSED, StartRefused
+from objstore.server.settings.text import printable
 from objstore.server.settings.tree import LogSettings
 
 __all__ = ["configure_logs", "hide_secrets", "refusals_told"]
@@ -40,6 +41,7 @@ _SECRET_WORDS = (
     "credential",
 )
 _HIDDEN = "***"
+_MULTILINE = frozenset({"event", "exception", "stack"})
 ALIKE_MAX = 100
 _ALIKE_S = 60.0
 
@@ -60,11 +62,12 @@ def configure_logs(settings: LogSettings, stream: IO[str] | None = None) -> None
             structlog.processors.JSONRenderer(default=str),
         ]
     else:
-        render.append(
+        render += [
+            _escape_values,
             structlog.dev.ConsoleRenderer(
                 colors=target.isatty(), exception_formatter=structlog.dev.plain_traceback
-            )
-        )
+            ),
+        ]
     structlog.configure(
         processors=render,
         wrapper_class=structlog.make_filtering_bound_logger(_LEVELS[settings.log_level]),
@@ -93,6 +96,14 @@ def hide_secrets(_: Any, __: str, event: MutableMapping[str, Any]) -> MutableMap
     for name in event:
         if name != "event" and any(word in name.lower() for word in _SECRET_WORDS):
             event[name] = _HIDDEN
+    return event
+
+
+def _escape_values(_: Any, __: str, event: MutableMapping[str, Any]) -> MutableMapping[str, Any]:
+    """Escape control characters in fields, which may hold object keys; a processor for structlog."""
+    for name, value in event.items():
+        if isinstance(value, str) and name not in _MULTILINE and not value.isprintable():
+            event[name] = printable(value)
     return event
 
 

@@ -108,3 +108,8 @@ def test_warnings_of_libraries_come_the_same_way() -> None:
     """A library's complaint on another stream in another format gets lost."""
     text = written("json", lambda _: logging.getLogger("asyncio").warning("slow %s", "task"))
     assert json.loads(text)["text"] == "slow task"
+
+
+def test_text_logs_escape_control_characters() -> None:
+    """A field can hold an object key, and the log goes to a terminal."""
+    assert r"a\x1b[2J\u202e" in written("text", lambda log: log.info("seen", key="a\x1b[2J\u202e"))
