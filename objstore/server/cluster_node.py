@@ -58,6 +58,7 @@ from objstore.server.cluster.own_drives import (
     record_gateway,
 )
 from objstore.server.cluster.own_replicas import OwnReplicas
+from objstore.server.cluster.policy_warnings import policy_warning_methods
 from objstore.server.cluster.safety import SafetyDesk
 from objstore.server.cluster.shared_keys import other_root_key, shared_root_keys
 from objstore.server.console.inside import Inside
@@ -155,6 +156,7 @@ async def open_cluster_node(
             etcd_missing=place.kept.missing,
         )
         place.peers.methods |= safety.methods
+        place.peers.methods |= policy_warning_methods(place.control, gateway.registry)
         gather = None if workers is None else workers.gather
         history = History(metrics, clock, place.control, place.sites.node_id, gather=gather)
         inside = _inside(place, stores, readiness, others, jobs, history)

@@ -28,6 +28,7 @@ from objstore.cluster.peers.secret import new_secret
 from objstore.metadata.nodes.holdings import HOLDINGS, Holdings, can_spare
 from objstore.server.administration.store import Ask, _over_http
 from objstore.server.cluster.changing import ask_for_change
+from objstore.server.cluster.policy_warnings import POLICY_WARNINGS
 from objstore.server.cluster.saving import ask_for_recovery
 from objstore.server.cluster.status import ask_node
 from objstore.server.commands.cluster_check import check_cluster
@@ -229,6 +230,11 @@ def test_a_changed_setting_and_a_made_user_are_known_at_once(pair):
             assert other.client().get_bucket_tagging(Bucket=bucket)["TagSet"] == tags["TagSet"]
             one.client("iam").create_user(UserName="made-there")
             other.client("iam").delete_user(UserName="made-there")
+
+
+def test_any_node_answers_the_policy_warnings_rpc(gateway):
+    """`cluster status` treats a failed call as an older node, so a missing handler would go unnoticed."""
+    assert msgspec.msgpack.decode(ask_node(gateway.given, {}, None, POLICY_WARNINGS)) == []
 
 
 def ask_console(server, method, path, *, body=None, cookie=""):

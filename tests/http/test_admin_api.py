@@ -95,9 +95,12 @@ def test_who_may_nothing_gets_nothing_and_is_told_what_is_missing(run):
         for path, methods in document["paths"].items():
             for method in methods:
                 is_own = (path, method) in {("/shares", "get"), ("/shares/{id}", "delete")}
-                if is_own or path in {"/may", "/buckets"} or path.startswith("/sts/"):
+                is_filtered = path in {"/may", "/buckets", "/policy-warnings"}
+                if is_own or is_filtered or path.startswith("/sts/"):
                     continue  # about himself, and what is his
-                query = {"bucket": "box"} if path in {"/search", "/explain"} else {}
+                query = (
+                    {"bucket": "box"} if path in {"/search", "/explain", "/bucket-access"} else {}
+                )
                 name = path.strip("/")
                 body = asked if path == "/shares" and method == "post" else {}
                 status, answer = await eve.api(method.upper(), name, body or b"", **query)

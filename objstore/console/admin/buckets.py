@@ -9,14 +9,13 @@ import anyio.lowlevel
 import msgspec
 
 from objstore.cluster.control.store import ControlStore
+from objstore.console.admin.public_access import honors_public_object_acls, public_grants
 from objstore.console.asker import Asker
 from objstore.console.rights import may
 from objstore.metadata.catalog import Catalog
 from objstore.model.limits import BUCKETS_PER_PAGE_MAX
 from objstore.model.names import BucketId
 from objstore.model.objects import BucketRecord, Quota, Usage
-from objstore.s3.access import policy_of
-from objstore.s3.acl import lists_of
 from objstore.s3.dates import iso_date
 from objstore.s3.inputs import ListBucketsInput
 from objstore.service.buckets import BucketService
@@ -71,7 +70,9 @@ class Bucket(msgspec.Struct, frozen=True, kw_only=True):
     quota_bytes: int | None
     quota_objects: int | None
     is_public: bool
-    """A policy or a list of access lets in everybody."""
+    """The bucket policy or the bucket ACL grants public access, possibly under conditions."""
+    honors_object_acls: bool = False
+    """Individual objects can be public through their own ACLs."""
     growth: list[Growth] = []
     """Since about a day ago, and since about 30 days ago; one of them, or none, where nothing is known of then."""
 
@@ -152,6 +153,7 @@ class BucketViews:
             quota_bytes=quota.bytes_max,
             quota_objects=quota.objects_max,
             is_public=is_public(record),
+            honors_object_acls=honors_public_object_acls(record),
         )
         if not asker.may("s3:ListBucket", record):
             return shown
@@ -189,10 +191,5 @@ def _growth(samples: Sequence[Sample], bucket: BucketId, usage: Usage) -> Iterat
 
 
 def is_public(bucket: BucketRecord) -> bool:
-    """Tell whether a policy or a list of access lets in everybody."""
-    block = bucket.public_access_block
-    policy = policy_of(bucket)
-    lets_in = policy is not None and policy.is_public
-    if lets_in and not (block is not None and block.restrict_public_buckets):
-        return True
-    return any(one.is_public for one in lists_of(bucket, ""))
+    """Tell whether the bucket policy or the bucket ACL grants any public access."""
+    return bool(public_grants(bucket))

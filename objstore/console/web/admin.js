@@ -16,6 +16,7 @@ import { ask } from "./request.js";
  * @property {number | null} quota_bytes
  * @property {number | null} quota_objects
  * @property {boolean} is_public
+ * @property {boolean} honors_object_acls individual objects can be public through their own ACLs
  * @property {Growth[]} growth over a day and over a month, where that is known
  */
 
@@ -35,6 +36,32 @@ export const listBuckets = (query, signal) =>
   /** @type {Promise<{buckets: BucketRow[], next: string | null}>} */ (
     ask("GET", `api/v1/buckets?${asked(query)}`, undefined, signal)
   );
+
+/**
+ * @typedef {{audience: "anonymous" | "authenticated", statement: number | null, actions: string[], resources: string[],
+ *   is_limited: boolean}} PublicGrant `statement` is null for the bucket ACL
+ */
+/**
+ * @typedef {{policy: string, unsupported: string[], grants: PublicGrant[], honors_object_acls: boolean,
+ *   private_policy: string, public_policy: string}} BucketAccess an empty policy text means no policy
+ */
+
+/**
+ * @param {string} bucket
+ * @param {AbortSignal} [signal]
+ */
+export const readBucketAccess = (bucket, signal) =>
+  /** @type {Promise<BucketAccess>} */ (ask("GET", `api/v1/bucket-access?${asked({ bucket })}`, undefined, signal));
+
+/**
+ * @typedef {{kind: "bucket" | "managed" | "inline" | "trust", account_id: string, arn: string, policy_name: string,
+ *   unsupported: string[]}} PolicyWarning
+ */
+
+/** @param {AbortSignal} [signal] */
+export const listPolicyWarnings = async (signal) =>
+  /** @type {{policy_warnings: PolicyWarning[]}} */ (await ask("GET", "api/v1/policy-warnings", undefined, signal))
+    .policy_warnings;
 
 /**
  * Look at all objects below a prefix, and get the best of them with the sum of all.

@@ -1,14 +1,17 @@
 // What a bucket is set to, read and written in S3's own documents.
 
+import { compactJson } from "./json_text.js";
 import { RequestError, send } from "./request.js";
 import { address, XML_SPACE } from "./s3.js";
 
 /** @typedef {{Version?: string, Id?: string, Statement: Statement[]}} Policy */
 /** @typedef {Record<string, any> & {Sid?: string, Effect: string}} Statement */
 /** @typedef {{bytes: number | null, objects: number | null}} Quota */
-/** @typedef {{origins: string[], methods: string[], headers: string[], exposed: string[], seconds: string}} CorsRule */
+/** @typedef {Record<"origins" | "methods" | "headers" | "exposed", string[]> & {id: string, seconds: string}} CorsRule */
 
-const PUBLIC_READ = "PublicRead";
+const POLICY_BYTES_MAX = 20 * 1024;
+/** Any other error, such as a proxy's 404, says nothing about the setting. */
+const NOT_CONFIGURED = ["NoSuchCORSConfiguration", "NoSuchPublicAccessBlockConfiguration"];
 
 /**
  * @param {string} bucket
@@ -21,13 +24,13 @@ const place = (bucket, name) => address(bucket, "", { [name]: "" });
  *
  * @param {string} bucket
  * @param {string} name
- * @param {AbortSignal} signal
+ * @param {AbortSignal} [signal]
  */
 async function read(bucket, name, signal) {
   try {
     return await send({ method: "GET", path: place(bucket, name), signal });
   } catch (error) {
-    if (error instanceof RequestError && error.status === 404 && error.code !== "NoSuchBucket") return undefined;
+    if (error instanceof RequestError && NOT_CONFIGURED.includes(error.code)) return undefined;
     throw error;
   }
 }
@@ -44,53 +47,33 @@ export const writeVersioning = (bucket, status) =>
   });
 
 /**
- * @param {string} bucket
- * @param {AbortSignal} signal
- * @returns {Promise<Policy | undefined>}
- */
-export async function readPolicy(bucket, signal) {
-  const answer = await read(bucket, "policy", signal);
-  return answer && JSON.parse(answer.responseText);
-}
-
-/**
- * @param {string} bucket
- * @param {Policy | undefined} policy without statements the policy is deleted
- */
-export const writePolicy = (bucket, policy) =>
-  policy?.Statement.length
-    ? send({
-        method: "PUT",
-        path: place(bucket, "policy"),
-        body: JSON.stringify(policy),
-        headers: { "Content-Type": "application/json" },
-      })
-    : send({ method: "DELETE", path: place(bucket, "policy") });
-
-/**
- * Return a policy with or without the one statement that lets everybody read objects. All others stay.
+ * Store a policy as it was typed. Whitespace is dropped only if the text would otherwise exceed the size limit.
  *
  * @param {string} bucket
- * @param {Policy | undefined} policy
- * @param {boolean} isPublic
- * @returns {Policy}
+ * @param {string} text an empty text deletes the policy
  */
-export function withPublicRead(bucket, policy, isPublic) {
-  const others = (policy?.Statement ?? []).filter((statement) => !isPublicRead(statement));
-  const Resource = `arn:aws:s3:::${bucket}/*`;
-  const statement = { Sid: PUBLIC_READ, Effect: "Allow", Principal: "*", Action: "s3:GetObject", Resource };
-  return { Version: "2012-10-17", ...policy, Statement: isPublic ? [...others, statement] : others };
+export function writePolicy(bucket, text) {
+  const path = place(bucket, "policy");
+  if (!text.trim()) return send({ method: "DELETE", path });
+  const body = new Blob([text]).size > POLICY_BYTES_MAX ? compactJson(text) : text.trim();
+  return send({ method: "PUT", path, body, headers: { "Content-Type": "application/json" } });
 }
 
-/** @param {Statement} statement */
-const isPublicRead = ({ Effect, Principal, Action, Condition }) =>
-  Effect === "Allow" &&
-  [Principal, Principal?.AWS].flat().includes("*") &&
-  [Action].flat().includes("s3:GetObject") &&
-  !Condition;
-
-/** @param {Policy | undefined} policy */
-export const letsEverybodyRead = (policy) => policy?.Statement.some(isPublicRead) ?? false;
+/**
+ * Turn on `IgnorePublicAcls`, which disables the public grants of the bucket ACL and of every object ACL. The other switches
+ * of the public access block keep their values.
+ *
+ * @param {string} bucket
+ */
+export async function ignorePublicAcls(bucket) {
+  const xml = (await read(bucket, "publicAccessBlock"))?.responseXML;
+  const kept = ["BlockPublicAcls", "BlockPublicPolicy", "RestrictPublicBuckets"].filter(
+    (name) => xml?.getElementsByTagName(name)[0]?.textContent === "true",
+  );
+  const switches = ["IgnorePublicAcls", ...kept].map((name) => `<${name}>true</${name}>`).join("");
+  const body = `<PublicAccessBlockConfiguration xmlns="${XML_SPACE}">${switches}</PublicAccessBlockConfiguration>`;
+  return send({ method: "PUT", path: place(bucket, "publicAccessBlock"), body });
+}
 
 /**
  * @param {string} bucket
@@ -133,7 +116,7 @@ export async function readCors(bucket, signal) {
   return [...(xml?.getElementsByTagName("CORSRule") ?? [])].map((rule) => {
     const texts = (/** @type {string} */ name) => [...rule.getElementsByTagName(name)].map((node) => node.textContent ?? "");
     const lists = Object.fromEntries(CORS.map(([name, element]) => [name, texts(element)]));
-    return /** @type {CorsRule} */ ({ ...lists, seconds: texts("MaxAgeSeconds")[0] ?? "" });
+    return /** @type {CorsRule} */ ({ ...lists, id: texts("ID")[0] ?? "", seconds: texts("MaxAgeSeconds")[0] ?? "" });
   });
 }
 
@@ -152,6 +135,7 @@ export function writeCors(bucket, rules) {
   };
   for (const rule of rules) {
     const element = add(xml.documentElement, "CORSRule");
+    if (rule.id) add(element, "ID", rule.id);
     for (const [name, tag] of CORS) for (const value of rule[name]) add(element, tag, value);
     if (rule.seconds) add(element, "MaxAgeSeconds", rule.seconds);
   }

@@ -4,12 +4,22 @@ import { copy } from "./parts/clipboard.js";
 import { session } from "./state/session.js";
 import { t } from "./texts.js";
 
+/** Control and format characters would act on the terminal that a command is pasted into. */
+const UNPRINTABLE = /[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu;
+
+/** @param {string} character */
+const byteEscapes = (character) => encodeURIComponent(character).replaceAll("%", "\\x");
+
 /**
- * Return a word as a shell takes it, whatever is in it.
+ * Quote a word for a shell. A word with unprintable characters uses `$'...'`, which bash and zsh understand.
  *
  * @param {string} word
  */
-export const shellWord = (word) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
+export function shellWord(word) {
+  if (/^[\w@%+=:,./-]+$/.test(word)) return word;
+  if (word.search(UNPRINTABLE) < 0) return `'${word.replaceAll("'", "'\\''")}'`;
+  return `$'${word.replace(/['\\]/g, "\\$&").replace(UNPRINTABLE, byteEscapes)}'`;
+}
 
 /** @param {string[]} words */
 const aws = (...words) => ["aws", "--endpoint-url", session.get()?.server.s3_url ?? "", ...words].map(shellWord).join(" ");
@@ -22,7 +32,7 @@ const aws = (...words) => ["aws", "--endpoint-url", session.get()?.server.s3_url
  * @param {string} [version]
  */
 export function downloadCommand(bucket, key, version) {
-  const name = key.split("/").findLast(Boolean) ?? "objects";
+  const name = key.split("/").findLast((part) => !["", ".", ".."].includes(part)) ?? "objects";
   const file = name.startsWith("-") ? `./${name}` : name;
   if (version) return aws("s3api", "get-object", "--bucket", bucket, "--key", key, "--version-id", version, file);
   return aws("s3", "cp", ...(key.endsWith("/") ? ["--recursive"] : []), `s3://${bucket}/${key}`, file);

@@ -51,6 +51,25 @@ export async function listAll(action, member, parameters = {}, signal) {
   }
 }
 
+/** The start of the ARN of a built-in policy. An account's own policy may have the same name as a built-in one. */
+export const BUILT_IN = "arn:aws:iam::aws:policy/";
+
+/** @param {AbortSignal} [signal] */
+export const listPolicies = (signal) =>
+  /** @type {Promise<ManagedPolicy[]>} */ (listAll("ListPolicies", "Policies", { MaxItems: 1000 }, signal));
+
+/**
+ * Return the text in force of a managed policy.
+ *
+ * @param {string} PolicyArn
+ * @param {AbortSignal} [signal]
+ */
+export async function readManagedPolicy(PolicyArn, signal) {
+  const { Policy } = await iam("GetPolicy", { PolicyArn }, signal);
+  const { PolicyVersion } = await iam("GetPolicyVersion", { PolicyArn, VersionId: Policy.DefaultVersionId }, signal);
+  return documentOf(PolicyVersion.Document);
+}
+
 /**
  * Return the text of a document, which AWS's answers have encoded as in an address.
  *

@@ -110,7 +110,9 @@ function fromXml(request) {
   const root = xmlRoot(request);
   if (root?.localName !== "Error") return undefined;
   const read = (/** @type {string} */ name) => root.getElementsByTagName(name)[0]?.textContent ?? "";
-  return { code: read("Code"), message: read("Message"), requestId: read("RequestId") };
+  // S3's message for an invalid policy is fixed; `Detail` names the line or the element.
+  const message = read("Detail") ? `${read("Message")} (${read("Detail")})` : read("Message");
+  return { code: read("Code"), message, requestId: read("RequestId") };
 }
 
 /** @param {XMLHttpRequest} request */

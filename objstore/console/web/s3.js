@@ -254,14 +254,18 @@ export const createFolder = (bucket, key) => send({ method: "PUT", path: address
  * @returns {Promise<OpenUpload[]>} the first 1,000 uploads in parts that nobody has finished
  */
 export async function listUploads(bucket, prefix = "", signal) {
-  const xml = xmlOf(
-    await send({ method: "GET", path: address(bucket, "", { uploads: "", "encoding-type": "url", prefix }), signal }),
-  );
-  return all(xml, "Upload").map((node) => ({
-    key: decodeURIComponent(text(node, "Key")),
-    id: text(node, "UploadId"),
-    begun: new Date(text(node, "Initiated")),
-  }));
+  /** @type {OpenUpload[]} */
+  const uploads = [];
+  for (let after = {}; ;) {
+    const query = { uploads: "", "encoding-type": "url", prefix, ...after };
+    const xml = xmlOf(await send({ method: "GET", path: address(bucket, "", query), signal }));
+    for (const node of all(xml, "Upload")) {
+      const key = decodeURIComponent(text(node, "Key"));
+      uploads.push({ key, id: text(node, "UploadId"), begun: new Date(text(node, "Initiated")) });
+    }
+    if (text(xml, "IsTruncated") !== "true") return uploads;
+    after = { "key-marker": decodeURIComponent(text(xml, "NextKeyMarker")), "upload-id-marker": text(xml, "NextUploadIdMarker") };
+  }
 }
 
 /**

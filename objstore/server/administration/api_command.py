@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator, Mapping
+from itertools import chain
 from typing import TYPE_CHECKING, Any, Final
+from urllib.parse import quote
 
 import click
 
 from objstore.server.administration.command import asking_command
+from objstore.server.terminal import echo, echo_json
 
 if TYPE_CHECKING:
     from objstore.server.administration.store import Ask
@@ -30,10 +33,10 @@ def _size(size: float) -> str:
 
 def _tell(answer: Any, lines: Iterator[str], *, is_json: bool) -> None:
     if is_json:
-        click.echo(json.dumps(answer, indent=2, ensure_ascii=False))
+        echo_json(json.dumps(answer, indent=2, ensure_ascii=False))
         return
     for line in lines:
-        click.echo(line)
+        echo(line)
 
 
 @asking_command(
@@ -79,7 +82,7 @@ def _explained(found: Mapping[str, Any], places: Mapping[str, str]) -> Iterator[
 @asking_command(
     _top,
     "status",
-    "Show the drives of the store, what fails, and what is under way.",
+    "Show the drives, problems, background jobs and policy warnings of the store.",
     "  objstore-node status",
 )
 @_as_json
@@ -87,8 +90,28 @@ async def status(ask: Ask, *, is_json: bool) -> int:
     """Show how the store is; exit code 1 where something fails."""
     cluster = await ask.api("GET", "cluster")
     activity = await ask.api("GET", "activity")
-    _tell(cluster | activity, _told(cluster, activity["jobs"]), is_json=is_json)
+    warnings = await _policy_warnings(ask)
+    lines = chain(_told(cluster, activity["jobs"]), _warning_lines(warnings))
+    _tell(cluster | activity | {"policy_warnings": warnings}, lines, is_json=is_json)
     return int(bool(cluster["problems"]))
+
+
+async def _policy_warnings(ask: Ask) -> Any:
+    from objstore.server.administration.store import Refused  # noqa: PLC0415 - `--help` does not need it
+
+    try:
+        return (await ask.api("GET", "policy-warnings"))["policy_warnings"]
+    except Refused as refusal:
+        if refusal.code != "NoSuchPath":  # an older server
+            echo(f"Stored policies were not checked: {refusal}", err=True)
+        return []
+
+
+def _warning_lines(warnings: list[dict[str, Any]]) -> Iterator[str]:
+    from objstore.service.policy_warnings import PolicyWarning  # noqa: PLC0415
+
+    for warning in warnings:
+        yield from PolicyWarning(**warning).lines()
 
 
 def _told(cluster: Mapping[str, Any], jobs: list[dict[str, Any]]) -> Iterator[str]:
@@ -123,6 +146,8 @@ async def search(ask: Ask, /, *, is_json: bool, limit: int, **asked: str) -> Non
         f"{one['modified']}  {_size(one['size']):>10}  {one['key']}" for one in found["objects"]
     ]
     total = f"{found['found']} objects, {_size(found['bytes'])}"
+    if found["found"] > len(lines):
+        total += f"; the first {len(lines)} are shown (see --limit)"
     _tell(found, iter([*lines, total]), is_json=is_json)
 
 
@@ -146,7 +171,7 @@ def share() -> None:
 async def share_add(ask: Ask, bucket: str, key: str, hours: float) -> None:
     """Make a link."""
     asked = {"bucket": bucket, "key": key, "expires_s": round(hours * 3600)}
-    click.echo((await ask.api("POST", "shares", asked))["url"])
+    echo((await ask.api("POST", "shares", asked))["url"])
 
 
 @asking_command(share, "list", "List the links that work.", "  objstore-node share list")
@@ -165,4 +190,4 @@ async def share_list(ask: Ask, *, is_json: bool) -> None:
 @click.argument("name")
 async def share_remove(ask: Ask, name: str) -> None:
     """Revoke a link."""
-    await ask.api("DELETE", f"shares/{name}")
+    await ask.api("DELETE", f"shares/{quote(name, safe='')}")

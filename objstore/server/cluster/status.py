@@ -18,6 +18,7 @@ from objstore.cluster.peers.own_node import NodeRefused, OwnNode
 from objstore.cluster.peers.peer import NodeView
 from objstore.cluster.peers.peers import VIEWS
 from objstore.model.errors import InvalidArgument, ObjstoreError
+from objstore.server.cluster.policy_warnings import POLICY_WARNINGS
 from objstore.server.cluster.safety import SAFETY, Safety
 from objstore.server.process.clock import SystemClock
 from objstore.server.settings.cluster_secret import read_secret_file
@@ -25,10 +26,12 @@ from objstore.server.settings.nodes import own_node
 from objstore.server.settings.refusal import StartRefused
 from objstore.server.settings.sources import load_settings
 from objstore.server.settings.tree import ClusterSettings
+from objstore.service.policy_warnings import PolicyWarning
 
 __all__ = [
     "Given",
     "ask_for_nodes",
+    "ask_for_policy_warnings",
     "ask_for_safety",
     "ask_node",
     "json_of",
@@ -58,6 +61,17 @@ def ask_for_safety(given: Given, environ: Mapping[str, str], config: Path | None
     except StartRefused:
         return None
     return msgspec.msgpack.decode(answer, type=Safety)
+
+
+def ask_for_policy_warnings(
+    given: Given, environ: Mapping[str, str], config: Path | None
+) -> list[PolicyWarning]:
+    """Return warnings about stored policies. An older node, or one that is still starting, reports none."""
+    try:
+        answer = ask_node(given, environ, config, POLICY_WARNINGS)
+    except StartRefused:
+        return []
+    return msgspec.msgpack.decode(answer, type=list[PolicyWarning])
 
 
 def ask_node(
@@ -116,9 +130,11 @@ async def _talk(
         return await talk(answered.connection)
 
 
-def json_of(views: Sequence[NodeView], safety: Safety | None = None) -> str:
+def json_of(
+    views: Sequence[NodeView], safety: Safety | None = None, warnings: Sequence[PolicyWarning] = ()
+) -> str:
     """Return one document."""
-    told = {"nodes": views, "safety": safety}
+    told = {"nodes": views, "safety": safety, "policy_warnings": warnings}
     return msgspec.json.format(msgspec.json.encode(told), indent=2).decode()
 
 

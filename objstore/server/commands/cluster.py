@@ -11,6 +11,7 @@ from pathlib import Path
 import click
 
 from objstore.server.settings.refusal import StartRefused, tell_refusal
+from objstore.server.terminal import echo, echo_json
 
 __all__ = ["cluster"]
 
@@ -196,8 +197,12 @@ def status(config: Path | None, *, is_json: bool, **given: str | None) -> int:
         return tell_refusal(refusal, "objstore-node cluster status finds no node to ask:")
     safety = told.ask_for_safety(given, os.environ, config)
     lines = [*told.lines_of(views), *([line_of(safety)] if safety else [])]
-    for line in [told.json_of(views, safety)] if is_json else lines:
-        click.echo(line)
+    warnings = told.ask_for_policy_warnings(given, os.environ, config)
+    lines += [line for warning in warnings for line in warning.lines()]
+    if is_json:
+        echo_json(told.json_of(views, safety, warnings))
+    for line in [] if is_json else lines:
+        echo(line)
     return 0 if all(view.state in {"self", "alive"} for view in views) else 1
 
 
@@ -211,8 +216,10 @@ def check(config: Path | None, *, is_json: bool, **given: str | None) -> int:
         result = check_cluster(given, os.environ, config)
     except StartRefused as refusal:
         return tell_refusal(refusal, "objstore-node cluster check can say nothing:")
-    for line in [json_of(result)] if is_json else result.lines():
-        click.echo(line)
+    if is_json:
+        echo_json(json_of(result))
+    for line in [] if is_json else result.lines():
+        echo(line)
     return 0 if result.is_whole else 1
 
 

@@ -20,6 +20,7 @@ from objstore.console.admin.buckets import (
 )
 from objstore.console.admin.iam import iam_operations
 from objstore.console.admin.operation import Operation
+from objstore.console.admin.policies import PolicyViews
 from objstore.console.admin.shares import (
     NewShare,
     ShareNamed,
@@ -154,6 +155,7 @@ def _operations(parts: GatewayParts, gateway: Gateway) -> Iterator[Operation]:
         gives=Found,
         is_long=True,
     )
+    yield from PolicyViews(parts.control, registry, gateway.directory).operations()
     yield from _share_operations(parts, gateway)
     yield from iam_operations(gateway.actions, gateway.directory)
 

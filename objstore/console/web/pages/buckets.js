@@ -27,13 +27,39 @@ import { GrowthCell, spanOf } from "./growth.js";
 /** @typedef {import("../admin.js").BucketRow} BucketRow */
 
 const PAGE_ROWS = 200;
+const REQUEST_ROWS_MAX = 1000;
 const NAME = /^(?!.*\.\.)[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$/;
+
+/**
+ * Return the first `count` buckets, which may take several requests.
+ *
+ * @param {string} prefix
+ * @param {number} count
+ * @param {AbortSignal} signal
+ */
+async function firstBuckets(prefix, count, signal) {
+  /** @type {{buckets: BucketRow[], next: string | null}} */
+  const sum = { buckets: [], next: "" };
+  while (sum.next !== null && sum.buckets.length < count) {
+    const limit = Math.min(count - sum.buckets.length, REQUEST_ROWS_MAX);
+    const page = await listBuckets({ prefix, after: sum.next, limit }, signal);
+    sum.buckets.push(...page.buckets);
+    sum.next = page.next;
+  }
+  return sum;
+}
+
+/** @param {{bucket: BucketRow}} props */
+function AccessBadge({ bucket }) {
+  const text = bucket.is_public ? "access.public" : bucket.honors_object_acls ? "access.objects" : "access.private";
+  return h("span", { class: `state ${text === "access.private" ? "" : "warn"}` }, t(text));
+}
 
 /** @param {{place: import("../router.js").Place}} props */
 export function Page({ place }) {
   const prefix = place.query.find ?? "";
   const [limit, setLimit] = useState(PAGE_ROWS);
-  const loaded = useLoaded((signal) => listBuckets({ prefix, limit }, signal), [prefix, limit]);
+  const loaded = useLoaded((signal) => firstBuckets(prefix, limit, signal), [prefix, limit]);
   const create = () => openDialog((close) => h(CreateBucket, { close }));
   const seesAll = may("s3:ListAllMyBuckets");
   const isBare = loaded.data?.buckets.length === 0 && !prefix;
@@ -132,11 +158,7 @@ function Row({ bucket, spans, reload }) {
         key: since,
       }),
     ),
-    h(
-      "td",
-      null,
-      h("span", { class: `state ${bucket.is_public ? "warn" : ""}` }, t(bucket.is_public ? "access.public" : "access.private")),
-    ),
+    h("td", null, h(AccessBadge, { bucket })),
     h("td", { class: "wide-only" }, t(`versioning.${bucket.versioning || "Off"}`)),
     h("td", { class: "wide-only" }, formatTime(new Date(bucket.created))),
     h(

@@ -11,35 +11,57 @@ import { t } from "../texts.js";
 const READING = ["GET", "HEAD"];
 const WRITING = ["PUT", "POST", "DELETE"];
 
+/** @type {CorsRule} */
+const NEW_RULE = { id: "", origins: [], methods: READING, headers: ["*"], exposed: ["ETag"], seconds: "3600" };
+
+/** @param {CorsRule} rule */
+const formOf = (rule) => ({ origins: rule.origins.join("\n"), mayWrite: rule.methods.some((one) => WRITING.includes(one)) });
+
 /**
- * One rule for all origins covers what people need here; rules that say more are changed by programs, and shown before they go.
+ * Apply the fields that the user changed. Everything else in the rule stays as it is.
+ *
+ * @param {CorsRule} rule
+ * @param {ReturnType<typeof formOf>} form
+ */
+function edited(rule, { origins, mayWrite }) {
+  const before = formOf(rule);
+  const reading = rule.methods.filter((one) => !WRITING.includes(one));
+  return {
+    ...rule,
+    origins: origins === before.origins ? rule.origins : origins.split(/\s+/).filter(Boolean),
+    methods: mayWrite === before.mayWrite ? rule.methods : mayWrite ? [...reading, ...WRITING] : reading,
+  };
+}
+
+/**
+ * Edit the origins and the write access of each rule. A rule without origins or methods is removed.
  *
  * @param {{bucket: string, rules: CorsRule[], close: () => void, reload: () => Promise<void>}} props
  */
 export function CorsEditor({ bucket, rules, close, reload }) {
-  const [first] = rules;
-  const [origins, setOrigins] = useState(rules.flatMap((rule) => rule.origins).join("\n"));
-  const [mayWrite, setMayWrite] = useState(first?.methods.includes("PUT") ?? false);
-  const run = async () => {
-    const named = origins.split(/\s+/).filter(Boolean);
-    const methods = mayWrite ? [...READING, ...WRITING] : READING;
-    const rule = { origins: named, methods, headers: ["*"], exposed: ["ETag"], seconds: first?.seconds || "3600" };
-    await writeCors(bucket, named.length ? [rule] : []);
-    await reload();
-  };
+  const shown = rules.length ? rules : [NEW_RULE];
+  const [forms, setForms] = useState(shown.map(formOf));
+  const next = shown.map((rule, at) => edited(rule, forms[at])).filter((rule) => rule.origins.length && rule.methods.length);
+  const isUnchanged = JSON.stringify(next) === JSON.stringify(rules);
   return h(
     Dialog,
-    { title: t("cors"), action: t("save"), close, run },
-    h(Field, {
-      label: t("cors.origins"),
-      value: origins,
-      onInput: setOrigins,
-      rows: 4,
-      isCode: true,
-      hint: t("cors.hint"),
-      autofocus: true,
-    }),
-    h(Switch, { label: t("cors.write"), checked: mayWrite, onChange: setMayWrite }),
-    rules.length > 1 && h("p", { class: "note warn" }, t("cors.one")),
+    { title: t("cors"), action: t("save"), close, isUnchanged, run: () => writeCors(bucket, next).then(reload) },
+    forms.map((form, at) => [
+      forms.length > 1 && h("h3", null, t("cors.rule", { number: at + 1 })),
+      h(Field, {
+        label: t("cors.origins"),
+        value: form.origins,
+        onInput: (origins) => setForms(forms.with(at, { ...form, origins })),
+        rows: 4,
+        isCode: true,
+        hint: t("cors.hint"),
+        autofocus: at === 0,
+      }),
+      h(Switch, {
+        label: t("cors.write"),
+        checked: form.mayWrite,
+        onChange: (mayWrite) => setForms(forms.with(at, { ...form, mayWrite })),
+      }),
+    ]),
   );
 }

@@ -5,7 +5,7 @@ import { deleteGroup, deleteUser } from "../iam.js";
 import { Button } from "../parts/button.js";
 import { Dialog, openDialog } from "../parts/dialog.js";
 import { Name } from "../parts/name.js";
-import { Heading, showLoaded } from "../parts/page.js";
+import { Heading, showCurrent } from "../parts/page.js";
 import { say } from "../parts/toast.js";
 import { h } from "../preact.js";
 import { go, href } from "../router.js";
@@ -45,6 +45,6 @@ export function holderPage({ kind, name, loaded }, draw) {
       h("ol", null, h("li", null, h("a", { href: href("people") }, t("nav.people")))),
     ),
     h(Heading, { title: h(Name, null, name), name }, h(Button, { icon: "trash", onClick: remove }, t(text))),
-    h("div", { class: "settings" }, showLoaded(loaded, draw)),
+    h("div", { class: "settings" }, showCurrent(loaded, draw)),
   );
 }

@@ -1,15 +1,19 @@
 // A new user with rights and a key, in one go.
 
-import { iam } from "../iam.js";
+import { quoted } from "../format.js";
+import { BUILT_IN, deleteUser, iam, listPolicies } from "../iam.js";
 import { Dialog, openDialog } from "../parts/dialog.js";
+import { explain } from "../parts/failure.js";
 import { Choice, Field } from "../parts/field.js";
+import { say } from "../parts/toast.js";
 import { h, useState } from "../preact.js";
+import { useLoaded } from "../state/loading.js";
+import { may } from "../state/session.js";
 import { t } from "../texts.js";
 import { NewKey } from "./new_key.js";
 
-const MANAGED = "arn:aws:iam::aws:policy/";
-
-/** @typedef {"read" | "write" | "read-bucket" | "write-bucket" | "admin" | "none"} Rights */
+/** @typedef {"read" | "write" | "read-bucket" | "write-bucket" | "admin" | "none"} Preset */
+/** @typedef {Preset | `arn:${string}`} Rights a preset, or the ARN of a managed policy */
 
 /** @type {Partial<Record<Rights, string>>} */
 const READY_MADE = { read: "AmazonS3ReadOnlyAccess", write: "AmazonS3FullAccess", admin: "AdministratorAccess" };
@@ -43,6 +47,9 @@ export function bucketPolicy(bucket, mayWrite) {
   };
 }
 
+/** @param {Rights} rights */
+export const needsBucket = (rights) => rights === "read-bucket" || rights === "write-bucket";
+
 /**
  * Give rights to a user or a group.
  *
@@ -50,27 +57,35 @@ export function bucketPolicy(bucket, mayWrite) {
  * @param {string} name
  * @param {Rights} rights
  * @param {string} bucket where the rights are for one
+ * @param {{name: string, document: string}[]} [inline] existing inline policies; only one that a preset wrote is replaced
  */
-export async function allow(kind, name, rights, bucket) {
-  const managed = READY_MADE[rights];
+export async function allow(kind, name, rights, bucket, inline = []) {
   const holder = { [`${kind}Name`]: name };
-  if (managed) await iam(`Attach${kind}Policy`, { ...holder, PolicyArn: MANAGED + managed });
-  if (!rights.endsWith("-bucket")) return;
-  const document = JSON.stringify(bucketPolicy(bucket, rights === "write-bucket"));
-  await iam(`Put${kind}Policy`, { ...holder, PolicyName: `bucket-${bucket}`, PolicyDocument: document });
+  const arn = rights.startsWith("arn:") ? rights : READY_MADE[rights] && BUILT_IN + READY_MADE[rights];
+  if (arn) await iam(`Attach${kind}Policy`, { ...holder, PolicyArn: arn });
+  if (!needsBucket(rights)) return;
+  const [read, write] = [false, true].map((mayWrite) => JSON.stringify(bucketPolicy(bucket, mayWrite)));
+  const taken = inline.filter(({ document }) => document !== read && document !== write).map((policy) => policy.name);
+  let PolicyName = `bucket-${bucket}`;
+  while (taken.includes(PolicyName)) PolicyName += "_";
+  await iam(`Put${kind}Policy`, { ...holder, PolicyName, PolicyDocument: rights === "write-bucket" ? write : read });
 }
 
 /** @param {{rights: Rights, setRights: (rights: Rights) => void, bucket: string, setBucket: (bucket: string) => void}} props */
 export function RightsFields({ rights, setRights, bucket, setBucket }) {
-  const options = /** @type {[Rights, string][]} */ (
-    /** @type {const} */ (["read-bucket", "write-bucket", "read", "write", "admin", "none"]).map((name) => [
-      name,
-      t(`rights.${name}`),
-    ])
-  );
+  const { data: policies = [], error } = useLoaded(async (signal) => (may("iam:ListPolicies") ? listPolicies(signal) : []), []);
+  const presets = /** @type {const} */ (["read-bucket", "write-bucket", "read", "write", "admin", "none"]);
+  const options = /** @type {[string, string][]} */ ([
+    ...presets.map((name) => [name, t(`rights.${name}`)]),
+    ...policies.map(({ Arn, PolicyName: name }) => [
+      Arn,
+      t(Arn.startsWith(BUILT_IN) ? "rights.attach-built-in" : "rights.attach-custom", { name }),
+    ]),
+  ]);
   return [
     h(Choice, { label: t("rights"), value: rights, options, onChange: setRights }),
-    rights.endsWith("-bucket") && h(Field, { label: t("bucket"), value: bucket, onInput: setBucket, required: true }),
+    error && h("p", { class: "note warn" }, t("rights.no-policies", { message: explain(error) })),
+    needsBucket(rights) && h(Field, { label: t("bucket"), value: bucket, onInput: setBucket, required: true }),
   ];
 }
 
@@ -87,6 +102,10 @@ export function CreateUser({ close, changed }) {
       await allow("User", name, rights, bucket.trim());
       const { AccessKey: key } = await iam("CreateAccessKey", { UserName: name });
       openDialog((end) => h(NewKey, { newKey: key, name, close: end }));
+    } catch (error) {
+      // All or nothing, so that the corrected form can be sent again.
+      await deleteUser(name).catch(() => say(t("user.incomplete", { name: quoted(name) }), { isError: true }));
+      throw error;
     } finally {
       await changed();
     }
@@ -98,7 +117,7 @@ export function CreateUser({ close, changed }) {
       action: t("create"),
       close,
       run,
-      isReady: NAME.test(name) && (!rights.endsWith("-bucket") || Boolean(bucket.trim())),
+      isReady: NAME.test(name) && (!needsBucket(rights) || Boolean(bucket.trim())),
     },
     h(Field, {
       label: t("name"),

@@ -3,7 +3,7 @@
 import { baseName, formatBytes, formatFullTime, quoted } from "../format.js";
 import { Button, LinkButton } from "../parts/button.js";
 import { Name } from "../parts/name.js";
-import { Heading, showLoaded } from "../parts/page.js";
+import { Heading, showCurrent, showLoaded } from "../parts/page.js";
 import { h } from "../preact.js";
 import { RequestError } from "../request.js";
 import { go, href } from "../router.js";
@@ -126,7 +126,7 @@ function Facts({ headers, bucket, keyName, version }) {
         "section",
         null,
         h("h2", null, t("tags")),
-        showLoaded(tags, (found) => h(Tags, { tags: found, bucket, keyName, version, changed: tags.reload })),
+        showCurrent(tags, (found) => h(Tags, { tags: found, bucket, keyName, version, changed: tags.reload })),
       ),
   );
 }

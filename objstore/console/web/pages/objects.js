@@ -47,8 +47,9 @@ async function load({ bucket, key: folder, query }, limit, signal) {
   if (at) return loadPast(bucket, new Date(at), { prefix, signal });
   if (has || order) {
     const wanted = /** @type {"name" | "newest" | "largest"} */ (order ?? "name");
-    const { objects } = await search({ bucket, prefix, contains: has, order: wanted, limit }, signal);
-    return { folders: [], objects: objects.map((one) => ({ ...one, modified: new Date(one.modified) })), next: undefined };
+    const { objects, found } = await search({ bucket, prefix, contains: has, order: wanted, limit }, signal);
+    const next = found > objects.length ? {} : undefined;
+    return { folders: [], objects: objects.map((one) => ({ ...one, modified: new Date(one.modified) })), next };
   }
   if (deleted) return loadLatest(bucket, prefix, limit, signal);
   const page = await listObjects(bucket, { prefix, limit, after: after ? { "continuation-token": after } : {}, signal });

@@ -7,18 +7,19 @@ import { explain } from "../parts/failure.js";
 import { Name } from "../parts/name.js";
 import { showLoaded } from "../parts/page.js";
 import { say } from "../parts/toast.js";
-import { h } from "../preact.js";
+import { h, useState } from "../preact.js";
 import { abortUpload, abortUploads, listUploads } from "../s3.js";
 import { useLoaded } from "../state/loading.js";
 import { t } from "../texts.js";
 
-const ROWS_MAX = 20;
+const PAGE_ROWS = 20;
 
 /** @typedef {import("../s3.js").OpenUpload} OpenUpload */
 
 /** @param {{bucket: string, bytes: number | null, changed: () => Promise<void>}} props `bytes` of all their parts */
 export function OpenUploads({ bucket, bytes, changed }) {
   const loaded = useLoaded((signal) => listUploads(bucket, "", signal), [bucket]);
+  const [limit, setLimit] = useState(PAGE_ROWS);
   const again = () => Promise.all([loaded.reload(), changed()]);
   const discard = async (/** @type {OpenUpload} */ { key, id }) => {
     try {
@@ -53,9 +54,9 @@ export function OpenUploads({ bucket, bytes, changed }) {
       h(
         "ul",
         { class: "lines" },
-        uploads.slice(0, ROWS_MAX).map((upload) => h(Row, { upload, discard: () => void discard(upload), key: upload.id })),
+        uploads.slice(0, limit).map((upload) => h(Row, { upload, discard: () => void discard(upload), key: upload.id })),
       ),
-    uploads.length > ROWS_MAX && h("p", { class: "quiet" }, t("transfers.more", { count: uploads.length - ROWS_MAX })),
+    uploads.length > limit && h(Button, { kind: "quiet", onClick: () => setLimit(limit * 5) }, t("more")),
     uploads.length > 1 && h(Button, { icon: "trash", onClick: askFirst }, `${t("uploads.discard-all")}…`),
   ]);
 }

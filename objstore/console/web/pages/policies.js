@@ -1,7 +1,7 @@
 // Policies that many users can share: what they say, who has them, and new ones.
 
 import { quoted } from "../format.js";
-import { documentOf, iam, listAll } from "../iam.js";
+import { BUILT_IN, iam, listAll, listPolicies, readManagedPolicy } from "../iam.js";
 import { Button } from "../parts/button.js";
 import { Dialog, openDialog } from "../parts/dialog.js";
 import { Field } from "../parts/field.js";
@@ -10,40 +10,64 @@ import { Name } from "../parts/name.js";
 import { Heading, showLoaded } from "../parts/page.js";
 import { say } from "../parts/toast.js";
 import { h, useState } from "../preact.js";
+import { RequestError } from "../request.js";
 import { href } from "../router.js";
 import { useLoaded } from "../state/loading.js";
 import { t } from "../texts.js";
 import { bucketPolicy } from "./new_user.js";
 import { PolicyEditor, Sentences } from "./policy_text.js";
+import { PolicyWarnings, Unsupported, usePolicyWarnings } from "./policy_warnings.js";
 
 /** @typedef {import("../iam.js").ManagedPolicy} ManagedPolicy */
-/** @typedef {{document: string, users: string[], groups: string[]}} Details */
+/** @typedef {{users: string[], groups: string[], roles: string[]}} HolderNames */
+/** @typedef {{VersionId: string, IsDefaultVersion: boolean}} Version */
 
-const OURS = ":aws:policy/";
 const EXAMPLE = JSON.stringify(bucketPolicy("photos", true), null, 2);
+const VERSIONS_MAX = 5;
 
 /**
- * @param {ManagedPolicy} policy
+ * @param {string} PolicyArn
  * @param {AbortSignal} [signal]
- * @returns {Promise<Details>}
+ * @returns {Promise<HolderNames>}
  */
-async function readDetails({ Arn, DefaultVersionId }, signal) {
-  const [{ PolicyVersion }, entities] = await Promise.all([
-    iam("GetPolicyVersion", { PolicyArn: Arn, VersionId: DefaultVersionId }, signal),
-    iam("ListEntitiesForPolicy", { PolicyArn: Arn }, signal),
-  ]);
-  return {
-    document: documentOf(PolicyVersion.Document),
-    users: entities.PolicyUsers.map((/** @type {{UserName: string}} */ row) => row.UserName),
-    groups: entities.PolicyGroups.map((/** @type {{GroupName: string}} */ row) => row.GroupName),
+async function readHolders(PolicyArn, signal) {
+  const names = async (/** @type {string} */ kind) => {
+    const rows = await listAll("ListEntitiesForPolicy", `Policy${kind}s`, { PolicyArn, EntityFilter: kind }, signal);
+    return rows.map((row) => /** @type {Record<string, string>} */ (row)[`${kind}Name`]);
   };
+  const [users, groups, roles] = await Promise.all(["User", "Group", "Role"].map(names));
+  return { users, groups, roles };
+}
+
+/** @param {string} PolicyArn */
+const oldVersions = async (PolicyArn) =>
+  /** @type {Version[]} */ (await listAll("ListPolicyVersions", "Versions", { PolicyArn })).filter(
+    (one) => !one.IsDefaultVersion,
+  );
+
+/**
+ * Make a text the default version. The oldest version is deleted only once the server has accepted the text itself.
+ *
+ * @param {string} PolicyArn
+ * @param {string} PolicyDocument
+ */
+async function saveVersion(PolicyArn, PolicyDocument) {
+  const create = () => iam("CreatePolicyVersion", { PolicyArn, PolicyDocument, SetAsDefault: true });
+  try {
+    await create();
+  } catch (error) {
+    if (!(error instanceof RequestError) || error.code !== "LimitExceeded" || error.message.includes("PolicySize")) throw error;
+    const old = await oldVersions(PolicyArn);
+    if (old.length + 1 < VERSIONS_MAX) throw error;
+    await iam("DeletePolicyVersion", { PolicyArn, VersionId: old[old.length - 1].VersionId });
+    await create();
+  }
 }
 
 export function Page() {
-  const loaded = useLoaded(
-    (signal) => /** @type {Promise<ManagedPolicy[]>} */ (listAll("ListPolicies", "Policies", {}, signal)),
-    [],
-  );
+  const loaded = useLoaded(listPolicies, []);
+  const warnings = usePolicyWarnings(loaded.data);
+  const partsOf = (/** @type {ManagedPolicy} */ { Arn }) => warnings.data?.find(({ arn }) => arn === Arn)?.unsupported;
   const create = () => openDialog((close) => h(CreatePolicy, { close, reload: loaded.reload }));
   return h(
     "div",
@@ -53,21 +77,22 @@ export function Page() {
       { title: t("nav.policies"), name: t("nav.policies"), about: t("policies.about") },
       h(Button, { kind: "main", icon: "plus", onClick: create }, t("policy.create")),
     ),
+    h(PolicyWarnings, { loaded: warnings }),
     showLoaded(loaded, (policies) =>
       h(
         "ul",
         { class: "lines" },
-        policies.map((policy) => h(Row, { policy, reload: loaded.reload, key: policy.Arn })),
+        policies.map((policy) => h(Row, { policy, unsupported: partsOf(policy), reload: loaded.reload, key: policy.Arn })),
       ),
     ),
   );
 }
 
-/** @param {{policy: ManagedPolicy, reload: () => Promise<void>}} props */
-function Row({ policy, reload }) {
+/** @param {{policy: ManagedPolicy, unsupported?: string[], reload: () => Promise<void>}} props */
+function Row({ policy, unsupported, reload }) {
   const { PolicyName: name, Arn, AttachmentCount: count = 0 } = policy;
-  const isOurs = Arn.includes(OURS);
-  const show = () => openDialog((close) => h(Details, { policy, close, reload }));
+  const isOurs = Arn.startsWith(BUILT_IN);
+  const show = () => openDialog((close) => h(Details, { policy, unsupported, close, reload }));
   const remove = () =>
     openDialog((close) =>
       h(
@@ -87,6 +112,7 @@ function Row({ policy, reload }) {
     null,
     h("button", { type: "button", class: "row-link plain-link", onClick: show }, h(Name, null, name)),
     isOurs && h("span", { class: "state" }, t("policy.ready")),
+    unsupported && h("span", { class: "state warn" }, t("unsupported.badge")),
     h("span", { class: "space" }),
     h("span", { class: "quiet" }, t("policy.uses", { count })),
     !isOurs &&
@@ -106,57 +132,46 @@ function Row({ policy, reload }) {
  * @param {ManagedPolicy} policy
  */
 async function deletePolicy({ Arn: PolicyArn, PolicyName }) {
-  const versions = /** @type {{VersionId: string, IsDefaultVersion: boolean}[]} */ (
-    await listAll("ListPolicyVersions", "Versions", { PolicyArn })
-  );
-  for (const { VersionId, IsDefaultVersion } of versions)
-    if (!IsDefaultVersion) await iam("DeletePolicyVersion", { PolicyArn, VersionId });
+  const { Policy } = await iam("GetPolicy", { PolicyArn });
+  // A policy in use keeps its versions, because deleting it will fail.
+  if (!Policy.AttachmentCount && !Policy.PermissionsBoundaryUsageCount)
+    for (const { VersionId } of await oldVersions(PolicyArn)) await iam("DeletePolicyVersion", { PolicyArn, VersionId });
   await iam("DeletePolicy", { PolicyArn });
   say(t("policy.deleted", { name: quoted(PolicyName) }));
 }
 
-/** @param {{policy: ManagedPolicy, close: () => void, reload: () => Promise<void>}} props */
-function Details({ policy, close, reload }) {
-  const loaded = useLoaded((signal) => readDetails(policy, signal), [policy.Arn]);
-  const { data } = loaded;
-  const { Arn: PolicyArn, PolicyName: name } = policy;
+/** @param {{policy: ManagedPolicy, unsupported?: string[], close: () => void, reload: () => Promise<void>}} props */
+function Details({ policy: { Arn: arn, PolicyName: name }, unsupported, close, reload }) {
+  const loaded = useLoaded((signal) => Promise.all([readManagedPolicy(arn, signal), readHolders(arn, signal)]), [arn]);
   const save = async (/** @type {string} */ text) => {
-    const versions = /** @type {{VersionId: string, IsDefaultVersion: boolean}[]} */ (
-      await listAll("ListPolicyVersions", "Versions", { PolicyArn })
-    );
-    // Five are kept: the oldest makes room.
-    const oldest = versions.filter((one) => !one.IsDefaultVersion).at(-1);
-    if (versions.length >= 5 && oldest) await iam("DeletePolicyVersion", { PolicyArn, VersionId: oldest.VersionId });
-    await iam("CreatePolicyVersion", { PolicyArn, PolicyDocument: text, SetAsDefault: true });
+    await saveVersion(arn, text);
     say(t("policy.saved"));
     await reload();
   };
-  if (!data)
+  if (!loaded.data)
     return h(
       Dialog,
       { title: name, close, isWide: true },
       showLoaded(loaded, () => null),
     );
-  const who = h(Holders, { users: data.users, groups: data.groups, close });
-  if (!PolicyArn.includes(OURS))
-    return h(
-      PolicyEditor,
-      { title: name, text: JSON.stringify(JSON.parse(data.document), null, 2), close, save, key: "editor" },
-      who,
-    );
-  return h(Dialog, { title: name, close, isWide: true }, who, h(Sentences, { policy: JSON.parse(data.document) }));
+  const [text, holders] = loaded.data;
+  const who = h(Holders, { ...holders, close });
+  if (!arn.startsWith(BUILT_IN))
+    return h(PolicyEditor, { title: name, text, close, save, key: "editor" }, who, h(Unsupported, { parts: unsupported }));
+  return h(Dialog, { title: name, close, isWide: true }, who, h(Sentences, { policy: JSON.parse(text) }));
 }
 
-/** @param {{users: string[], groups: string[], close: () => void}} props */
-function Holders({ users, groups, close }) {
-  if (!users.length && !groups.length) return h("p", { class: "quiet" }, t("policy.nobody"));
+/** @param {HolderNames & {close: () => void}} props */
+function Holders({ users, groups, roles, close }) {
+  if (!users.length && !groups.length && !roles.length) return h("p", { class: "quiet" }, t("policy.nobody"));
   return h(
     "p",
     null,
     t("policy.holders"),
     " ",
     users.map((name) => [h("a", { href: href("person", name), onClick: close, key: name }, h(Name, null, name)), " "]),
-    groups.map((name) => t("policy.group", { name: quoted(name) })).join(" "),
+    groups.map((name) => `${t("policy.group", { name: quoted(name) })} `),
+    roles.map((name) => `${t("policy.role", { name: quoted(name) })} `),
   );
 }
 
@@ -169,7 +184,7 @@ function CreatePolicy({ close, reload }) {
   };
   return h(
     PolicyEditor,
-    { title: t("policy.create"), text: EXAMPLE, close, save },
+    { title: t("policy.create"), text: EXAMPLE, isNew: true, close, save },
     h(Field, { label: t("name"), value: name, onInput: setName, autofocus: true, required: true }),
   );
 }

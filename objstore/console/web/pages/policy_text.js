@@ -1,5 +1,6 @@
 // Policies as sentences, and as the text that they are.
 
+import { indentJson } from "../json_text.js";
 import { Dialog } from "../parts/dialog.js";
 import { Field } from "../parts/field.js";
 import { Name } from "../parts/name.js";
@@ -12,8 +13,12 @@ import { hasText, locale, t } from "../texts.js";
 const ARN = "arn:aws:s3:::";
 const ACTIONS_SHOWN = 6;
 
-/** @param {unknown} value */
-const listOf = (value) => /** @type {string[]} */ (value === undefined ? [] : [value].flat());
+/**
+ * Return the strings of an element. While a policy is being typed, an element can hold anything.
+ *
+ * @param {unknown} value
+ */
+const listOf = (value) => /** @type {string[]} */ ([value].flat().filter((one) => typeof one === "string"));
 
 /** @param {string[]} names */
 function join(names) {
@@ -33,7 +38,7 @@ function actionWords(action) {
 /** @param {Statement} statement */
 function who({ Principal, NotPrincipal }) {
   if (NotPrincipal) return t("who.all-but");
-  if (Principal === undefined) return "";
+  if (!Principal) return "";
   const named = typeof Principal === "string" ? [Principal] : listOf(Object.values(Principal).flat());
   return named.includes("*") ? t("who.everybody") : join(named.map((arn) => arn.split(/[:/]/).at(-1) ?? arn));
 }
@@ -43,7 +48,7 @@ function who({ Principal, NotPrincipal }) {
  *
  * @param {Statement} statement
  */
-function sentence(statement) {
+export function sentence(statement) {
   const { Action, NotAction, Resource, NotResource, Condition } = statement;
   const actions = Action ? join(listOf(Action).map(actionWords)) : t("do.all-but", { actions: join(listOf(NotAction)) });
   const places = listOf(Resource ?? NotResource).map((arn) =>
@@ -58,8 +63,8 @@ export const Sentences = ({ policy }) =>
   h(
     "ul",
     { class: "sentences" },
-    listOf(policy.Statement).map((one, at) => {
-      const statement = /** @type {Statement} */ (/** @type {unknown} */ (one));
+    [policy.Statement].flat().map((statement, at) => {
+      if (!statement) return null;
       const isAllowed = statement.Effect === "Allow";
       return h(
         "li",
@@ -73,11 +78,13 @@ export const Sentences = ({ policy }) =>
 /**
  * Change the text of a policy, and see while typing what it means.
  *
- * @param {{title: string, text: string, close: () => void, save: (text: string) => Promise<void>,
- *   children?: import("../preact.js").ComponentChildren}} props
+ * @param {{title: string, text: string, isNew?: boolean, hint?: string, close: () => void,
+ *   save: (text: string) => Promise<void>, children?: import("../preact.js").ComponentChildren}} props `isNew` means that the
+ *   text is a template and not yet stored
  */
-export function PolicyEditor({ title, text, close, save, children }) {
-  const [typed, setTyped] = useState(text);
+export function PolicyEditor({ title, text, isNew, hint, close, save, children }) {
+  const [loaded] = useState(() => indentJson(text));
+  const [typed, setTyped] = useState(loaded);
   let problem = "";
   /** @type {Policy | undefined} */
   let policy;
@@ -86,11 +93,13 @@ export function PolicyEditor({ title, text, close, save, children }) {
   } catch (error) {
     problem = /** @type {Error} */ (error).message;
   }
+  // A text area returns LF for CRLF.
+  const isUnchanged = !isNew && typed.replaceAll("\r", "") === loaded.replaceAll("\r", "");
   return h(
     Dialog,
-    { title, action: t("save"), close, run: () => save(typed), isReady: !problem, isWide: true },
+    { title, action: t("save"), close, run: () => save(typed), isReady: !problem, isUnchanged, isWide: true },
     children,
-    h(Field, { label: "JSON", value: typed, onInput: setTyped, rows: 14, isCode: true, problem }),
+    h(Field, { label: "JSON", value: typed, onInput: setTyped, rows: 14, isCode: true, hint, problem }),
     policy?.Statement && h(Sentences, { policy }),
   );
 }

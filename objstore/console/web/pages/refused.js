@@ -73,8 +73,8 @@ function Row({
   row: { PrincipalArn: arn, ActionName: action, ResourceArn, Reason: reason, LastRefused: at, Times: times },
 }) {
   const name = arn.split(/[:/]/).at(-1) ?? arn;
-  const isUser = arn.includes(":user/");
-  const isOurs = arn.includes(`:${useSession()?.user?.account_id}:`);
+  // A user of another account is not the user of the same name in this one.
+  const isUser = arn.startsWith(`arn:aws:iam::${useSession()?.user?.account_id}:user/`);
   const time = new Date(at);
   const resource = decodeURIComponent(ResourceArn);
   return h(
@@ -87,7 +87,11 @@ function Row({
       h("br", null),
       h("span", { class: "quiet" }, h(Name, null, resource.replace(ARN, ""))),
     ),
-    h("td", null, isUser ? h("a", { href: href("person", name) }, h(Name, null, name)) : h(Name, null, name || t("who.nobody"))),
+    h(
+      "td",
+      { title: arn },
+      isUser ? h("a", { href: href("person", name) }, h(Name, null, name)) : h(Name, null, name || t("who.nobody")),
+    ),
     h("td", { title: reason }, reason.startsWith(NOTHING_ALLOWS) ? t("test.nothing") : h(Name, null, reason)),
     h(
       "td",
@@ -109,7 +113,6 @@ function Row({
           t("explain"),
         ),
       isUser &&
-        isOurs &&
         reason.startsWith(NOTHING_ALLOWS) &&
         h(
           Button,

@@ -1,14 +1,16 @@
 // The rights of a user or a group: each policy in sentences, with the way to take it away and to give more.
 
 import { visible } from "../format.js";
-import { documentOf, iam, listAll } from "../iam.js";
+import { BUILT_IN, documentOf, iam, listAll, readManagedPolicy } from "../iam.js";
 import { Button } from "../parts/button.js";
 import { Dialog, openDialog } from "../parts/dialog.js";
 import { Name } from "../parts/name.js";
 import { h, useState } from "../preact.js";
+import { useSession } from "../state/session.js";
 import { t } from "../texts.js";
-import { allow, RightsFields } from "./new_user.js";
+import { allow, needsBucket, RightsFields } from "./new_user.js";
 import { Sentences } from "./policy_text.js";
+import { Unsupported, usePolicyWarnings } from "./policy_warnings.js";
 
 /** @typedef {"User" | "Group"} Kind as the names of actions have it */
 /** @typedef {{name: string, arn?: string, document: string}} Right */
@@ -28,11 +30,11 @@ export async function readRights(kind, name, signal) {
     ),
     /** @type {Promise<string[]>} */ (listAll(`List${kind}Policies`, "PolicyNames", holder, signal)),
   ]);
-  const managed = attached.map(async ({ PolicyName, PolicyArn }) => {
-    const { Policy } = await iam("GetPolicy", { PolicyArn }, signal);
-    const { PolicyVersion } = await iam("GetPolicyVersion", { PolicyArn, VersionId: Policy.DefaultVersionId }, signal);
-    return { name: PolicyName, arn: PolicyArn, document: documentOf(PolicyVersion.Document) };
-  });
+  const managed = attached.map(async ({ PolicyName, PolicyArn }) => ({
+    name: PolicyName,
+    arn: PolicyArn,
+    document: await readManagedPolicy(PolicyArn, signal),
+  }));
   const own = inline.map(async (PolicyName) => {
     const { PolicyDocument } = await iam(`Get${kind}Policy`, { ...holder, PolicyName }, signal);
     return { name: PolicyName, document: documentOf(PolicyDocument) };
@@ -40,9 +42,23 @@ export async function readRights(kind, name, signal) {
   return Promise.all([...managed, ...own]);
 }
 
+/**
+ * A built-in, a custom and an inline policy can all have the same name.
+ *
+ * @param {Right} right
+ */
+const originOf = ({ arn }) => t(!arn ? "policy.inline" : arn.startsWith(BUILT_IN) ? "policy.ready" : "policy.custom");
+
 /** @param {{kind: Kind, name: string, rights: Right[], act: Act, reload: () => Promise<void>}} props */
 export function RightsSection({ kind, name, rights, act, reload }) {
   const holder = { [`${kind}Name`]: name };
+  const { data: warnings = [] } = usePolicyWarnings(rights);
+  const arnStart = `arn:aws:iam::${useSession()?.user?.account_id}:${kind.toLowerCase()}/`;
+  const isHolder = (/** @type {string} */ arn) =>
+    arn.startsWith(arnStart) && arn.toLowerCase().endsWith(`/${name.toLowerCase()}`);
+  const partsOf = (/** @type {Right} */ right) =>
+    warnings.find(({ arn, policy_name: inline }) => (right.arn ? arn === right.arn : inline === right.name && isHolder(arn)))
+      ?.unsupported;
   const remove = (/** @type {Right} */ { name: PolicyName, arn }) =>
     arn ? iam(`Detach${kind}Policy`, { ...holder, PolicyArn: arn }) : iam(`Delete${kind}Policy`, { ...holder, PolicyName });
   return h(
@@ -57,7 +73,13 @@ export function RightsSection({ kind, name, rights, act, reload }) {
         h(
           "div",
           { class: "right", key: right.arn ?? right.name },
-          h("div", null, h("strong", null, h(Name, null, right.name)), h(Sentences, { policy: JSON.parse(right.document) })),
+          h(
+            "div",
+            null,
+            h("p", null, h("strong", null, h(Name, null, right.name)), " ", h("span", { class: "state" }, originOf(right))),
+            h(Sentences, { policy: JSON.parse(right.document) }),
+            h(Unsupported, { parts: partsOf(right) }),
+          ),
           h(Button, {
             kind: "quiet",
             icon: "close",
@@ -68,24 +90,25 @@ export function RightsSection({ kind, name, rights, act, reload }) {
       ),
       h(
         Button,
-        { icon: "plus", onClick: () => openDialog((close) => h(AddRights, { kind, name, close, reload })) },
+        { icon: "plus", onClick: () => openDialog((close) => h(AddRights, { kind, name, existing: rights, close, reload })) },
         t("rights.add"),
       ),
     ),
   );
 }
 
-/** @param {{kind: Kind, name: string, close: () => void, reload: () => Promise<void>}} props */
-function AddRights({ kind, name, close, reload }) {
+/** @param {{kind: Kind, name: string, existing: Right[], close: () => void, reload: () => Promise<void>}} props */
+function AddRights({ kind, name, existing, close, reload }) {
   const [rights, setRights] = useState(/** @type {import("./new_user.js").Rights} */ ("read-bucket"));
   const [bucket, setBucket] = useState("");
   const run = async () => {
-    await allow(kind, name, rights, bucket.trim());
+    const inline = existing.filter(({ arn }) => !arn);
+    await allow(kind, name, rights, bucket.trim(), inline);
     await reload();
   };
   return h(
     Dialog,
-    { title: t("rights.add"), action: t("save"), close, run, isReady: !rights.endsWith("-bucket") || Boolean(bucket.trim()) },
+    { title: t("rights.add"), action: t("save"), close, run, isReady: !needsBucket(rights) || Boolean(bucket.trim()) },
     h(RightsFields, { rights, setRights, bucket, setBucket }),
   );
 }

@@ -1,24 +1,15 @@
 // The settings of a bucket, each with a sentence that says what holds now.
 
 import { listBuckets } from "../admin.js";
-import {
-  letsEverybodyRead,
-  readCors,
-  readPolicy,
-  readQuota,
-  withPublicRead,
-  writePolicy,
-  writeQuota,
-  writeVersioning,
-} from "../bucket_settings.js";
+import { readCors, readQuota, writeQuota, writeVersioning } from "../bucket_settings.js";
 import { copyCommand, versioningCommand } from "../commands.js";
-import { formatBytes, quoted } from "../format.js";
+import { formatBytes } from "../format.js";
 import { Button } from "../parts/button.js";
 import { Dialog, openDialog } from "../parts/dialog.js";
 import { explain } from "../parts/failure.js";
 import { Field } from "../parts/field.js";
 import { Name } from "../parts/name.js";
-import { Heading, showLoaded } from "../parts/page.js";
+import { Heading, showCurrent } from "../parts/page.js";
 import { say } from "../parts/toast.js";
 import { h, useState } from "../preact.js";
 import { go, href } from "../router.js";
@@ -26,12 +17,12 @@ import { readVersioning } from "../s3.js";
 import { useLoaded } from "../state/loading.js";
 import { useSession } from "../state/session.js";
 import { t } from "../texts.js";
+import { Access } from "./bucket_access.js";
 import { openBucketDeletion } from "./bucket_deletion.js";
 import { CorsEditor } from "./cors.js";
 import { removeObjects } from "./object_deletion.js";
 import { OpenUploads } from "./open_uploads.js";
 import { Path } from "./path.js";
-import { PolicyEditor, Sentences } from "./policy_text.js";
 
 const GB = 1_000_000_000;
 
@@ -46,7 +37,7 @@ export function Page({ place: { bucket } }) {
     h(
       "div",
       { class: "settings" },
-      h(Access, { bucket }),
+      h(Section, { title: t("access") }, h(Access, { bucket })),
       h(Versions, { bucket }),
       h(QuotaSection, { bucket, mayChange: user?.is_root ?? false }),
       h(Cors, { bucket }),
@@ -77,59 +68,12 @@ async function change(action, done, reload, command) {
 }
 
 /** @param {{bucket: string}} props */
-function Access({ bucket }) {
-  const loaded = useLoaded((signal) => readPolicy(bucket, signal), [bucket]);
-  const draw = (/** @type {import("../bucket_settings.js").Policy | undefined} */ policy) => {
-    const isPublic = letsEverybodyRead(policy);
-    const set = () => writePolicy(bucket, withPublicRead(bucket, policy, !isPublic));
-    const makePublic = () =>
-      openDialog((close) =>
-        h(
-          Dialog,
-          { title: t("public.make"), action: t("public.make"), close, run: () => change(set, t("public.made"), loaded.reload) },
-          h("p", null, t("public.question", { name: quoted(bucket) })),
-        ),
-      );
-    const edit = () =>
-      openDialog((close) =>
-        h(PolicyEditor, {
-          title: t("policy.bucket"),
-          text: policy ? JSON.stringify(policy, null, 2) : "",
-          close,
-          save: async (text) => {
-            await writePolicy(bucket, text.trim() ? JSON.parse(text) : undefined);
-            await loaded.reload();
-          },
-        }),
-      );
-    return [
-      h("p", null, t(isPublic ? "access.everybody" : policy ? "access.by-policy" : "access.owner")),
-      policy && h(Sentences, { policy }),
-      h(
-        "div",
-        { class: "actions" },
-        isPublic
-          ? h(Button, { onClick: () => void change(set, t("private.made"), loaded.reload) }, t("private.make"))
-          : h(Button, { onClick: makePublic }, `${t("public.make")}…`),
-        h(Button, { kind: "quiet", icon: "policy", onClick: edit }, t("policy.edit")),
-      ),
-    ];
-  };
-  // No policy is an answer, too.
-  return h(
-    Section,
-    { title: t("access") },
-    loaded.isLoading || loaded.error ? showLoaded(loaded, () => null) : draw(loaded.data),
-  );
-}
-
-/** @param {{bucket: string}} props */
 function Versions({ bucket }) {
   const loaded = useLoaded((signal) => readVersioning(bucket, signal), [bucket]);
   return h(
     Section,
     { title: t("versions") },
-    showLoaded(loaded, (status) => {
+    showCurrent(loaded, (status) => {
       const isOn = status === "Enabled";
       const next = isOn ? "Suspended" : "Enabled";
       const set = () => writeVersioning(bucket, next);
@@ -154,7 +98,7 @@ function QuotaSection({ bucket, mayChange }) {
   return h(
     Section,
     { title: t("quota") },
-    showLoaded(loaded, (quota) => {
+    showCurrent(loaded, (quota) => {
       const { bytes, objects } = quota;
       const limits = [bytes !== null && formatBytes(bytes), objects !== null && t("objects.count", { count: objects })].filter(
         Boolean,
@@ -172,19 +116,22 @@ function QuotaSection({ bucket, mayChange }) {
  * @param {{bucket: string, quota: import("../bucket_settings.js").Quota, close: () => void, reload: () => Promise<void>}} props
  */
 function QuotaForm({ bucket, quota, close, reload }) {
-  const [size, setSize] = useState(quota.bytes === null ? "" : String(quota.bytes / GB));
-  const [count, setCount] = useState(quota.objects === null ? "" : String(quota.objects));
+  const loadedSize = quota.bytes === null ? "" : String(quota.bytes / GB);
+  const loadedCount = quota.objects === null ? "" : String(quota.objects);
+  const [size, setSize] = useState(loadedSize);
+  const [count, setCount] = useState(loadedCount);
+  const isUnchanged = size === loadedSize && count === loadedCount;
   const isNumber = (/** @type {string} */ text) => text === "" || Number(text) >= 0;
   const run = async () => {
     await writeQuota(bucket, {
-      bytes: size ? Math.round(Number(size) * GB) : null,
+      bytes: size === loadedSize ? quota.bytes : size ? Math.round(Number(size) * GB) : null,
       objects: count ? Math.round(Number(count)) : null,
     });
     await reload();
   };
   return h(
     Dialog,
-    { title: t("quota"), action: t("save"), close, run, isReady: isNumber(size) && isNumber(count) },
+    { title: t("quota"), action: t("save"), close, run, isUnchanged, isReady: isNumber(size) && isNumber(count) },
     h("p", { class: "quiet" }, t("quota.about")),
     h(Field, { label: t("quota.gb"), value: size, onInput: setSize, type: "number", autofocus: true }),
     h(Field, { label: t("objects"), value: count, onInput: setCount, type: "number" }),
@@ -197,7 +144,7 @@ function Cors({ bucket }) {
   return h(
     Section,
     { title: t("cors") },
-    showLoaded(loaded, (rules) => [
+    showCurrent(loaded, (rules) => [
       h("p", null, rules.length ? t("cors.some") : t("cors.none")),
       rules.length > 0 &&
         h(

@@ -47,9 +47,11 @@ function Editor({ tags, save, close }) {
     const isFull = next.length >= TAGS_MAX || next[next.length - 1][0] === "";
     setRows(isFull ? next : [...next, ["", ""]]);
   };
+  const named = rows.filter(([name]) => name);
+  const isUnchanged = JSON.stringify(named) === JSON.stringify(tags);
   return h(
     Dialog,
-    { title: t("tags"), action: t("save"), close, run: () => save(rows.filter(([name]) => name)) },
+    { title: t("tags"), action: t("save"), close, isUnchanged, run: () => save(named) },
     h("p", { class: "quiet" }, t("tags.about")),
     rows.map(([name, value], at) =>
       h(

@@ -20,8 +20,15 @@ import { t } from "../texts.js";
  * @param {AbortSignal} signal
  */
 async function versionsOf(bucket, key, signal) {
-  const { objects } = await listVersions(bucket, { prefix: key, delimiter: "", signal });
-  return objects.filter((entry) => entry.key === key);
+  /** @type {Entry[]} */
+  const versions = [];
+  for (let after = {}; ;) {
+    const { objects, next } = await listVersions(bucket, { prefix: key, delimiter: "", after, signal });
+    versions.push(...objects.filter((entry) => entry.key === key));
+    // The key sorts before every longer key with this prefix.
+    if (next?.["key-marker"] !== key) return versions;
+    after = next;
+  }
 }
 
 /** @param {{bucket: string, keyName: string, shown?: string, changed: () => Promise<void>}} props */

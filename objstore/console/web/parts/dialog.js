@@ -29,11 +29,12 @@ export const Dialogs = () => useStore(opened).map(({ id, content }) => h("div", 
 
 /**
  * A dialog with a form. While its action runs, the button waits; an error is said inside and leaves everything as it was typed.
+ * An editor sets `isUnchanged` while it shows what was loaded: submitting then closes the dialog and sends nothing.
  *
  * @param {{title: string, close: () => void, action?: string, isDanger?: boolean, isReady?: boolean, isWide?: boolean,
- *   run?: () => Promise<unknown> | void, children?: Children}} props
+ *   isUnchanged?: boolean, run?: () => Promise<unknown> | void, children?: Children}} props
  */
-export function Dialog({ title, close, action, isDanger = false, isReady = true, isWide = false, run, children }) {
+export function Dialog({ title, close, action, isDanger = false, isReady = true, isWide = false, isUnchanged, run, children }) {
   const element = useRef(/** @type {HTMLDialogElement | null} */ (null));
   const [isRunning, setRunning] = useState(false);
   const [error, setError] = useState("");
@@ -49,7 +50,7 @@ export function Dialog({ title, close, action, isDanger = false, isReady = true,
     setRunning(true);
     setError("");
     try {
-      await run?.();
+      if (!isUnchanged) await run?.();
       close();
     } catch (failure) {
       setError(explain(failure));

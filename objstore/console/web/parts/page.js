@@ -57,3 +57,13 @@ export const showLoaded = ({ data, error, at, isLoading, reload }, draw) =>
     error && h(Failure, { error, retry: () => void reload(), at }),
     data === undefined ? !error && h(Waiting, null) : draw(data),
   );
+
+/**
+ * Like `showLoaded`, for settings that can be edited. After a failed load the old value is hidden, so it cannot be saved back.
+ *
+ * @template T
+ * @param {import("../state/loading.js").Loaded<T>} loaded
+ * @param {(data: T) => Children} draw
+ */
+export const showCurrent = (loaded, draw) =>
+  showLoaded(loaded.error ? { ...loaded, data: undefined, at: undefined } : loaded, draw);

@@ -19,3 +19,19 @@ def test_policy_files_in_any_common_encoding(command, http_server, name, tmp_pat
         (tmp_path / "p.json").write_bytes(data)
         assert "p.json: " in command(f"bucket policy {name} p.json").stderr
     assert command(f"bucket policy {name}").stdout == f"{text}\n"
+
+
+def test_policy_errors_point_into_the_file(command, name, tmp_path):
+    """Leading blank lines are not sent to the server, but the editor counts them."""
+    command(f"bucket add {name}")
+    for line in (f"bucket policy {name} p.json", f"policy add {name} p.json"):
+        for text, expected in (
+            ('\n\n  {"Statement" []}', "line 3, column 16"),
+            ('\r\n{\r\n "Statement": [1 2]}', "line 3, column 18"),
+            ("{\n \u201cStatement\u201d: []}", "left double quotation mark"),
+            ('{"Statement": [{"Effect": "Alow"}]}', "Statement[0].Effect"),
+        ):
+            (tmp_path / "p.json").write_bytes(text.encode())
+            said = command(line).stderr
+            assert "p.json: " in said
+            assert expected in said
