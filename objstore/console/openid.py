@@ -54,6 +54,8 @@ _KEPT_MS: Final = 3600 * MS_PER_SECOND
 _ASKED_AGAIN_MS: Final = 10 * MS_PER_SECOND
 _SESSION_S_MAX: Final = 12 * 3600
 _PLACE_CHARACTERS_MAX: Final = 1000
+_TOKEN_CHARACTERS_MAX: Final = 2850
+"""The longest session token that fits into a cookie. Browsers silently drop one above 4,096 bytes."""
 _HOME: Final = "../../"
 """The page, seen from here: a proxy may serve it below any path."""
 _NOT_IN_NAMES: Final = re.compile(r"[^\w+=,.@-]+", re.ASCII)
@@ -263,6 +265,10 @@ class OpenId:
             except Denied:
                 continue
             held: Mapping[str, Any] = answer["Credentials"]
+            if len(held["SessionToken"]) > _TOKEN_CHARACTERS_MAX:
+                raise Refusal(
+                    400, "OpenIdFailed", "The token's claims and tags do not fit into a cookie."
+                )
             return held
         raise Refusal(403, "OpenIdNoRole", f"No role trusts {claims.sub!r} of {provider.url}")
 

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 
 import msgspec
 
+from objstore.model.errors import AccessDenied
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.names import AccountId, CanonicalId
 from objstore.model.objects import Identity, Tags
@@ -16,13 +17,26 @@ from objstore.policy.statement import ANYBODY, Policy, Principal, Reach
 
 __all__ = [
     "Caller",
+    "Federation",
     "Temporary",
+    "UnknownClaim",
     "account_caller",
     "federated_caller",
     "in_session",
     "role_caller",
     "user_caller",
+    "with_claims",
 ]
+
+
+class Federation(msgspec.Struct, frozen=True, array_like=True):
+    """The OIDC provider and client ID that a session, or the first one of its chain, was issued for."""
+
+    account_id: str
+    url: str
+    created: Instant
+    """A provider that is created again under the same URL is another one."""
+    client_id: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,6 +48,7 @@ class Temporary:
     anchors: tuple[str, ...] = ()
     """The access key, roles and policies that they depend on (`objstore.service.iam.anchors`)."""
     transitive_tags: Tags = ()
+    federation: Federation | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -194,21 +209,50 @@ def _facts(
     return {name: (value,) for name, value in facts.items()}
 
 
-def federated_caller(
-    account: CanonicalId, account_id: str, *, provider: str, facts: Mapping[str, str]
-) -> Caller:
-    """Return somebody for whom a provider vouches: he may ask for roles of an account, and nothing else."""
-    name = provider.partition("/")[2].lower()
+def federated_caller(account: CanonicalId, account_id: str, *, provider: str) -> Caller:
+    """Return the bearer of a token of an OIDC provider, who can only ask for roles of an account."""
     return Caller(
-        identity=Identity(name, "", account, AccountId(account_id)),
+        identity=Identity(provider.partition("/")[2].lower(), "", account, AccountId(account_id)),
         principal=Principal(account="", names={ANYBODY: Reach.ANYBODY, provider: Reach.ITSELF}),
-        facts={
-            "aws:principaltype": ("FederatedUser",),
-            "aws:principalarn": (provider,),
-            "aws:federatedprovider": (provider,),
-            **{f"{name}:{fact}": (value,) for fact, value in facts.items()},
-        },
+        facts={"aws:principaltype": ("FederatedUser",), "aws:principalarn": (provider,)},
     )
+
+
+def with_claims(
+    caller: Caller, provider: str, values: Mapping[str, tuple[str, ...]], unknown: Sequence[str]
+) -> Caller:
+    """Add the claims of a token as `<issuer>:<claim>` keys. Looking up an unknown claim raises `UnknownClaim`."""
+    prefix = provider.partition("/")[2].lower() + ":"
+    claims = {prefix + name: found for name, found in values.items()}
+    facts = {**claims, **caller.facts, "aws:federatedprovider": (provider,)}
+    if unknown:
+        return replace(caller, facts=_PartialFacts(facts, [prefix + name for name in unknown]))
+    return replace(caller, facts=facts)
+
+
+class UnknownClaim(AccessDenied):
+    """A policy needs a claim whose value is not known. Treating it as absent could skip a Deny."""
+
+
+class _PartialFacts(Mapping[str, tuple[str, ...]]):
+    """Condition keys of which some, and the paths below them, cannot be looked up."""
+
+    def __init__(self, known: Mapping[str, tuple[str, ...]], unknown: Sequence[str]) -> None:
+        self._known = known
+        self._unknown = tuple(f"{key}/" for key in unknown)
+
+    def __getitem__(self, key: str) -> tuple[str, ...]:
+        if key not in self._known and f"{key}/".startswith(self._unknown):
+            raise UnknownClaim(
+                f"A policy depends on the claim {key}, which is ambiguous in the token or too large for a session."
+            )
+        return self._known[key]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._known)
+
+    def __len__(self) -> int:
+        return len(self._known)
 
 
 def in_session(

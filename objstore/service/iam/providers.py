@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 import msgspec
@@ -10,12 +10,14 @@ import msgspec
 from objstore.model.names import CanonicalId
 from objstore.s3.dates import iso_date
 from objstore.service.iam.call import Answer, Handler, IamCall, tag_elements
+from objstore.service.iam.claims import is_reserved_issuer
 from objstore.service.iam.directory import Directory, Held
 from objstore.service.iam.issuer_keys import issuer_name
 from objstore.service.iam.records import Kind, Provider, provider_arn
 from objstore.service.iam.refusals import (
     Denied,
     EntityAlreadyExists,
+    InvalidInput,
     LimitExceeded,
     NoSuchEntity,
     ValidationError,
@@ -57,7 +59,9 @@ class ProviderActions:
         name = issuer_name(url)
         if await self._directory.load_provider(call.account, name) is not None:
             raise EntityAlreadyExists(f"Provider with url {url} already exists.")
-        if len(await self._directory.list_providers(call.account)) >= _PROVIDERS_MAX:
+        others = await self._directory.list_providers(call.account)
+        _require_own_keys(name, others)
+        if len(others) >= _PROVIDERS_MAX:
             raise LimitExceeded(f"Cannot exceed quota for OpenIdConnectProviders: {_PROVIDERS_MAX}")
         provider = Provider(
             name=name,
@@ -128,6 +132,19 @@ class ProviderActions:
         changed = msgspec.structs.replace(held.record, **changes)
         await self._directory.save(call.account, Kind.PROVIDER, changed, held.revision)
         return {}
+
+
+def _require_own_keys(name: str, others: Sequence[Provider]) -> None:
+    """Reject an issuer whose condition keys could be mistaken for the server's or another issuer's."""
+    if is_reserved_issuer(name):
+        raise InvalidInput(
+            f"{name} is a reserved condition key prefix. Use the issuer's full host name."
+        )
+    for other in others:
+        shorter, longer = sorted((name.lower(), other.name.lower()), key=len)
+        # Without a path the colon begins a port, which `read_claims` keeps apart.
+        if "/" in shorter and longer.startswith(f"{shorter}:"):
+            raise InvalidInput(f"The condition keys of {name} would overlap those of {other.name}.")
 
 
 def _clients(names: list[str]) -> tuple[str, ...]:

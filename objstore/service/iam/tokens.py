@@ -81,14 +81,22 @@ class TokenActions:
         account_id, _ = _parse_role(arn)
         token = call.parameters.text("WebIdentityToken")
         identity = await self._web_identities.verify(account_id, token, call.now)
-        call = replace(call, caller=identity.caller)
-        role, action = self._role(arn), "sts:AssumeRoleWithWebIdentity"
+        call = replace(call, caller=identity.caller, parameters=identity.tagged(call.parameters))
+        role, tags = self._role(arn), call.parameters.tags()
+        action = "sts:AssumeRoleWithWebIdentity"
         if role is None or not trusts_provider(call, role, action, identity.provider):
             raise Denied(f"Not authorized to perform {action}")
+        if tags and not trusts_provider(call, role, "sts:TagSession", identity.provider):
+            raise Denied(
+                "Not authorized to perform sts:TagSession, which the tags in the token need"
+            )
+        transitive = call.parameters.members("TransitiveTagKeys")
+        session = _tagged(call, self._role_session(call, role, name), tags, transitive)
+        session = replace(session, federation=identity.federation, claims=identity.claims.packed())
         return {
-            **self._role_credentials(self._role_session(call, role, name)),
+            **self._role_credentials(session),
             "SubjectFromWebIdentityToken": identity.subject,
-            "Audience": identity.audience,
+            "Audience": identity.federation.client_id,
             "Provider": identity.provider,
         }
 
@@ -115,12 +123,14 @@ class TokenActions:
     def _new(self, call: IamCall, length_s: int) -> Session:
         """Return a session that cannot outlast the credentials that signed the request."""
         expires, caller = Instant(call.now + length_s * MS_PER_SECOND), call.caller
-        if caller.temporary is not None:
-            expires, anchors = min(expires, caller.temporary.expires), caller.temporary.anchors
-        elif caller.identity.access_key:
+        if (parent := caller.temporary) is not None:
+            expires = min(expires, parent.expires)
+            return Session(
+                "", call.now, expires, anchors=parent.anchors, federation=parent.federation
+            )
+        anchors: tuple[str, ...] = ()  # a web identity has no key
+        if caller.identity.access_key:
             anchors = (anchor(self._directory, "key", caller.identity.access_key),)
-        else:
-            anchors = ()  # a web identity
         return Session("", call.now, expires, anchors=anchors)
 
     def _role_session(self, call: IamCall, role: Role, name: str) -> Session:

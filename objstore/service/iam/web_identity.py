@@ -8,9 +8,11 @@ import msgspec
 
 from objstore.late_modules import importing
 from objstore.model.instant import MS_PER_SECOND, Instant
-from objstore.policy.caller import Caller, federated_caller
+from objstore.policy.caller import Caller, Federation, federated_caller, with_claims
+from objstore.service.iam.claims import Claims, is_reserved_issuer, read_claims, read_tags
 from objstore.service.iam.directory import Directory
 from objstore.service.iam.issuer_keys import IssuerKeys
+from objstore.service.iam.parameters import Parameters
 from objstore.service.iam.records import Provider, provider_arn
 from objstore.service.iam.refusals import QueryRefusal
 
@@ -53,9 +55,20 @@ class WebIdentity(msgspec.Struct, frozen=True):
     provider: str
     """ARN of the OIDC provider."""
     subject: str
-    audience: str
-    """The provider's client ID that the token matched."""
+    federation: Federation
+    claims: Claims
     caller: Caller
+    tag_parameters: dict[str, str]
+    """The token's session tags, in the form that AssumeRole takes them."""
+
+    def tagged(self, parameters: Parameters) -> Parameters:
+        """Return the request's parameters with the token's tags in place of its own, which anyone could have written."""
+        kept = {
+            name: parameters.get(name) or ""
+            for name in parameters.names()
+            if not name.startswith(("Tags.", "TagKeys.", "TransitiveTagKeys."))
+        }
+        return Parameters(kept | self.tag_parameters)
 
 
 class WebIdentities:
@@ -68,11 +81,15 @@ class WebIdentities:
     async def verify(self, account_id: str, token: str, now: Instant) -> WebIdentity:
         """Return the subject of a token. Raises `InvalidIdentityToken` or another `QueryRefusal`."""
         token = token.strip(_PADDING)
-        _, standard = _parse(token)
+        payload, standard = _parse(token)
         found = self._directory.provider(account_id, standard.iss)
         if found is None:
             raise InvalidIdentityToken("No OpenIDConnect provider found in your account for it.")
         account, provider = found
+        if is_reserved_issuer(provider.name):  # only older versions accepted such a provider
+            raise InvalidIdentityToken(
+                f"The provider's name, {provider.name}, is a reserved condition key prefix."
+            )
         if not await self._keys.has_signed(provider.url, token, now):
             raise InvalidIdentityToken(
                 "The token is not signed by a key that its identity provider publishes."
@@ -80,10 +97,34 @@ class WebIdentities:
         audience = _client_id(standard, provider)
         _check_times(standard, now)
         arn = provider_arn(account_id, provider.name)
-        caller = federated_caller(
-            account, account_id, provider=arn, facts={"aud": audience, "sub": standard.sub}
+        claims = read_claims(payload, audience)
+        caller = federated_caller(account, account_id, provider=arn)
+        return WebIdentity(
+            provider=arn,
+            subject=standard.sub,
+            federation=Federation(account_id, provider.url, provider.created, audience),
+            claims=claims,
+            caller=with_claims(caller, arn, claims.values, claims.unknown),
+            tag_parameters=_tag_parameters(payload),
         )
-        return WebIdentity(arn, standard.sub, audience, caller)
+
+
+def _tag_parameters(payload: dict[str, Any]) -> dict[str, str]:
+    """Return the validated session tags of a token."""
+    parameters = {}
+    try:
+        tags, transitive_keys = read_tags(payload)
+        for number, (key, value) in enumerate(tags, 1):
+            parameters[f"Tags.member.{number}.Key"] = key
+            parameters[f"Tags.member.{number}.Value"] = value
+        for number, key in enumerate(transitive_keys, 1):
+            parameters[f"TransitiveTagKeys.member.{number}"] = key
+        Parameters(parameters).tags()
+    except (ValueError, QueryRefusal) as error:
+        raise InvalidIdentityToken(
+            f"The session tags in the token are not valid: {error}"
+        ) from error
+    return parameters
 
 
 def _parse(token: str) -> tuple[dict[str, Any], _Standard]:

@@ -33,16 +33,24 @@ class Federation:
         self = cls(web, issuer)
         issuer.clock = web.clock
         await self.register()
-        plain = {
-            "Principal": {"Federated": self.provider},
-            "Action": "sts:AssumeRoleWithWebIdentity",
-        }
-        document = policy(*(plain | statement for statement in trust or [{}]))
+        document = self._trust_policy(trust or ({},))
         made = await self.iam.do(
             "CreateRole", RoleName="federated", AssumeRolePolicyDocument=document
         )
         self.role = made.element("Arn")
         return self
+
+    async def trust(self, *trust: dict[str, Any]) -> None:
+        """Replace the role's trust policy; see `create`."""
+        document = self._trust_policy(trust)
+        await self.iam.do("UpdateAssumeRolePolicy", RoleName="federated", PolicyDocument=document)
+
+    def _trust_policy(self, trust: tuple[dict[str, Any], ...]) -> str:
+        plain = {
+            "Principal": {"Federated": self.provider},
+            "Action": "sts:AssumeRoleWithWebIdentity",
+        }
+        return policy(*(plain | statement for statement in trust))
 
     async def register(self) -> None:
         """Create the provider."""
