@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import ssl
+from contextlib import closing
+from http.client import HTTPSConnection
 
 import pytest
 
@@ -11,6 +14,7 @@ from objstore.server.http.listener import Listener, bind
 from objstore.server.http.tls import load_tls
 from objstore.server.settings.addresses import Address
 from objstore.server.settings.tree import ListenSettings
+from objstore.testing.raw_client import RawCall, RawClient
 
 
 @pytest.mark.parametrize(
@@ -45,3 +49,33 @@ def test_the_scope_has_the_clients_tls_version(tls_files, version, header, expec
 
     asyncio.run(scenario())
     assert seen == [expected]
+
+
+def test_a_cached_head_keeps_its_tls_version(https_server):
+    """The fast path shares heads between connections, and must not lend TLS 1.3 to a client with 1.2."""
+    s3, client = https_server.client(), RawClient.of(https_server)
+
+    def read(connection):
+        call = client.signed(RawCall("GET", f"/{bucket}/k"))
+        connection.request("GET", call.path, headers=dict(call.headers))
+        answer = connection.getresponse()
+        answer.read()
+        return answer.status
+
+    def connect(version):
+        context = ssl.create_default_context(cafile=https_server.tls.authority)
+        context.maximum_version = version
+        return closing(HTTPSConnection("127.0.0.1", https_server.port, context=context))
+
+    with (
+        https_server.bucket() as bucket,
+        connect(ssl.TLSVersion.TLSv1_3) as new,
+        connect(ssl.TLSVersion.TLSv1_2) as old,
+    ):
+        s3.put_object(Bucket=bucket, Key="k", Body=b"content")
+        assert {read(one) for one in [new] * 8 + [old] * 8} == {200}
+        deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:GetObject"}
+        deny["Resource"] = f"arn:aws:s3:::{bucket}/*"
+        deny["Condition"] = {"NumericLessThan": {"s3:TlsVersion": "1.3"}}
+        s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Statement": [deny]}))
+        assert [read(one) for one in [old, new] * 4] == [403, 200] * 4
