@@ -17,7 +17,7 @@ TEST_ARGS ?= -n 3 --dist worksteal
 .NOTPARALLEL:
 # What a shell sets for another project's Python would reach this one's.
 unexport PYTHONHOME PYTHONPATH PYTHONSAFEPATH PYTHONSTARTUP PYTHONOPTIMIZE PYTHONWARNINGS CDPATH
-.PHONY: always help run cluster test setup check fmt lint format-check contracts types tidy gates needs unit build smoke bench bench-scale sim sim-campaign sim-exhaustive fuzz conformance docs pictures vendor clients client-programs clients-all etcd fresh-machines clean
+.PHONY: always help run cluster test setup check fmt lint format-check contracts types tidy gates needs unit build smoke bench bench-scale sim sim-campaign sim-exhaustive fuzz conformance conformance-keycloak docs pictures vendor clients client-programs clients-all etcd fresh-machines clean
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 17
@@ -126,6 +126,9 @@ fuzz: .venv-fuzz/.objstore-stamp ## Fuzz the parsers of untrusted bytes (SECONDS
 
 conformance: setup .venv-s3tests/.objstore-stamp ## Run the public S3 suite (S3_TESTS=DIR)
 	$(BIN)/python -m tests.conformance.run_s3_tests $(S3_TESTS) $(ARGS)
+
+conformance-keycloak: setup .venv-s3tests/.objstore-stamp ## Run its tests that need a local Keycloak (S3_TESTS=DIR)
+	$(BIN)/python -m tests.conformance.run_keycloak_tests $(S3_TESTS)
 
 docs: setup ## Write the pages that are made from tables
 	$(BIN)/python -m deploy.pages.settings

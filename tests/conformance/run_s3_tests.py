@@ -41,6 +41,7 @@ from tests.kit.machines.trial_cluster import (
 HERE = Path(__file__).parent
 ROOT = HERE.parent.parent
 RESULTS = HERE / "s3_tests.txt"
+KEYCLOAK_RESULTS = HERE / "keycloak_tests.txt"
 REASONS = HERE / "s3_tests_reasons.toml"
 PAGE = ROOT / "docs" / "conformance.md"
 PYTHON = ROOT / ".venv-s3tests" / "bin" / "python"
@@ -242,11 +243,11 @@ def explain(name: str, markers: set[str], reasons: list[Reason]) -> tuple[str, s
     return "unknown", "not explained"
 
 
-def read_list() -> dict[str, str]:
+def read_list(file: Path = RESULTS) -> dict[str, str]:
     """Return name -> `passed` or reason, as kept."""
-    if not RESULTS.exists():
+    if not file.exists():
         return {}
-    rows = (line.split("\t", 1) for line in RESULTS.read_text().splitlines() if line)
+    rows = (line.split("\t", 1) for line in file.read_text().splitlines() if line)
     return dict(rows)
 
 
@@ -272,7 +273,23 @@ def write_page(rows: dict[str, tuple[str, str]], commit: str) -> None:
             continue
         lines += ["", f"## {title}", "", "| Tests | Reason |", "|---|---|"]
         lines += [f"| {count} | {text} |" for count, text in found]
-    PAGE.write_text("\n".join(lines) + "\n")
+    PAGE.write_text("\n".join([*lines, *keycloak_section()]) + "\n")
+
+
+def keycloak_section() -> list[str]:
+    """Return the lines about the tests that `run_keycloak_tests` runs."""
+    results = Counter(read_list(KEYCLOAK_RESULTS).values())
+    total, passed = results.total(), results.pop("passed", 0)
+    return [
+        *("", "## With Keycloak", ""),
+        f"{total} of the tests above need Keycloak. They also assume Ceph's form of ARNs and providers without",
+        "client IDs. `make conformance-keycloak S3_TESTS=DIR` adapts both and runs them against",
+        "a local Keycloak; `tests/conformance/run_keycloak_tests.py` describes the setup.",
+        "",
+        f"**{passed} of these {total} pass** with Keycloak 26.5.6. They are not part of the total above.",
+        *("", "| Tests | Reason |", "|---|---|"),
+        *(f"| {count} | {text} |" for text, count in results.most_common()),
+    ]
 
 
 def main() -> int:
