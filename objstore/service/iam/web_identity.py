@@ -37,7 +37,6 @@ class _ExpiredTokenException(QueryRefusal):
 class _Standard(msgspec.Struct):
     """The claims that verification needs; times in seconds."""
 
-    iss: str
     sub: str
     exp: float
     aud: str | list[str] = []
@@ -81,8 +80,8 @@ class WebIdentities:
     async def verify(self, account_id: str, token: str, now: Instant) -> WebIdentity:
         """Return the subject of a token. Raises `InvalidIdentityToken` or another `QueryRefusal`."""
         token = token.strip(_PADDING)
-        payload, standard = _parse(token)
-        found = self._directory.provider(account_id, standard.iss)
+        payload = _parse(token)
+        found = self._directory.provider(account_id, str(payload.get("iss")))
         if found is None:
             raise InvalidIdentityToken("No OpenIDConnect provider found in your account for it.")
         account, provider = found
@@ -94,6 +93,7 @@ class WebIdentities:
             raise InvalidIdentityToken(
                 "The token is not signed by a key that its identity provider publishes."
             )
+        standard = _standard_claims(payload)
         audience = _client_id(standard, provider)
         _check_times(standard, now)
         arn = provider_arn(account_id, provider.name)
@@ -127,7 +127,7 @@ def _tag_parameters(payload: dict[str, Any]) -> dict[str, str]:
     return parameters
 
 
-def _parse(token: str) -> tuple[dict[str, Any], _Standard]:
+def _parse(token: str) -> dict[str, Any]:
     """Return the claims of a token without verifying them."""
     with importing("jwt"):
         import jwt  # noqa: PLC0415 - takes a tenth of a second, for those who use it
@@ -136,12 +136,16 @@ def _parse(token: str) -> tuple[dict[str, Any], _Standard]:
         raise InvalidIdentityToken("The token is too long.")
     try:
         payload = jwt.PyJWS().decode(token, options={"verify_signature": False})
-        claims = msgspec.json.decode(payload, type=dict[str, Any])
-        return claims, msgspec.convert(claims, _Standard)
-    except msgspec.ValidationError as error:
-        raise InvalidIdentityToken(f"The claims of the token are not valid: {error}") from error
+        return msgspec.json.decode(payload, type=dict[str, Any])
     except (jwt.PyJWTError, ValueError, RecursionError) as error:
         raise InvalidIdentityToken("The ID Token provided is not a valid JWT.") from error
+
+
+def _standard_claims(payload: dict[str, Any]) -> _Standard:
+    try:
+        return msgspec.convert(payload, _Standard)
+    except msgspec.ValidationError as error:
+        raise InvalidIdentityToken(f"The claims of the token are not valid: {error}") from error
 
 
 def _client_id(claims: _Standard, provider: Provider) -> str:
