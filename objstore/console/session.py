@@ -115,7 +115,7 @@ class SessionRoute:
 
     def is_form_of(self, signed_in: SignedIn, token: str) -> bool:
         """Tell whether a form comes from the page of the session, and not from one elsewhere."""
-        return hmac.compare_digest(self._cookies.token(signed_in.session), token)
+        return hmac.compare_digest(self._cookies.token(signed_in.session).encode(), token.encode())
 
     async def __call__(self, request: Request) -> Reply:
         """Answer a request about the session itself."""

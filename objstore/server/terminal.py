@@ -19,4 +19,5 @@ def echo(line: str, *, err: bool = False) -> None:
 def echo_json(text: str) -> None:
     """Print a JSON document with JSON's own escapes for those characters, so a parser gets exactly the same values."""
     lines = text.replace("\r\n", "\n").replace("\r", "\n")
-    click.echo("".join(c if c.isprintable() or c in "\n\t" else json.dumps(c)[1:-1] for c in lines))
+    safe = "".join(c if c.isprintable() or c in "\n\t" else json.dumps(c)[1:-1] for c in lines)
+    click.echo(safe.encode())  # JSON is UTF-8 in every locale

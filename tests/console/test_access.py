@@ -122,6 +122,27 @@ def test_an_edit_changes_only_what_was_edited(go, s3, bucket, configured):
     assert s3.get_bucket_cors(Bucket=bucket)["CORSRules"] == changed
 
 
+def test_a_rejected_edit_keeps_all_policy_versions(go, iam, bucket):
+    """A managed policy has at most five versions; the oldest makes way only for a text that is accepted."""
+    text = json.dumps({"Statement": statement(bucket)})
+    arn = iam.create_policy(PolicyName=bucket, PolicyDocument=text)["Policy"]["Arn"]
+    for _ in range(4):
+        iam.create_policy_version(PolicyArn=arn, PolicyDocument=text, SetAsDefault=True)
+
+    def versions():
+        return [one["VersionId"] for one in iam.list_policy_versions(PolicyArn=arn)["Versions"]]
+
+    page = go("policies")
+    open_editor(page, bucket)
+    page.get_by_label("JSON").fill(text.replace("Allow", "Alow"))
+    click(page, "Save")
+    page.get_by_role("alert").filter(has_text="Statement[0].Effect").wait_for()
+    assert versions() == ["v5", "v4", "v3", "v2", "v1"]
+    page.get_by_label("JSON").fill(text.replace("Allow", "Deny"))
+    save(page)
+    assert versions() == ["v6", "v5", "v4", "v3", "v2"]
+
+
 def test_make_private_ends_all_anonymous_access(go, console, s3, bucket):
     """Statements, the bucket ACL and object ACLs each make a bucket public; the Deny is unrelated and stays."""
     rules = {"Rules": [{"ObjectOwnership": "BucketOwnerPreferred"}]}
@@ -134,7 +155,7 @@ def test_make_private_ends_all_anonymous_access(go, console, s3, bucket):
     urls = [f"{console.endpoint_url}/{bucket}{key}" for key in ("", "/by-acl", "/pub/k")]
     assert list(map(status_of, urls)) == [200] * 3
     page = go(f"settings/{bucket}")
-    page.get_by_text("policy statement 1").wait_for()
+    page.get_by_text("Statement[0] of the policy").wait_for()
     click(page, "Make private")
     page.get_by_text("The bucket is private now").wait_for()
     assert list(map(status_of, urls)) == [403] * 3
@@ -144,6 +165,7 @@ def test_make_private_ends_all_anonymous_access(go, console, s3, bucket):
     page.get_by_text("This bucket is public").wait_for()
     assert list(map(status_of, urls)) == [403, 200, 200]
     click(page, "Make private")
+    page.get_by_text("This bucket is public").wait_for(state="detached")
     click(page, "Undo")
     page.get_by_text("This bucket is public").wait_for()
 

@@ -156,3 +156,17 @@ def test_no_admin_api_parameter_causes_a_server_error(run):
             assert (await browser.api("DELETE", f"shares/{name}"))[0] < 500
 
     run(story)
+
+
+def test_a_non_ascii_form_token_or_cookie_is_denied(run):
+    """`hmac.compare_digest` raises for non-ASCII strings."""
+
+    async def story(web):
+        browser = Browser(web)
+        await browser.sign_in()
+        form = (("content-type", "application/x-www-form-urlencoded"), ("origin", "null"))
+        assert (await browser.ask("POST", "/zip", headers=form, body=b"token=%C3%BC")).status == 403
+        browser.cookies = {name: f"{text[:-1]}ü" for name, text in browser.cookies.items()}
+        assert (await browser.api("GET", "buckets"))[0] == 401
+
+    run(story)

@@ -31,7 +31,8 @@ Examples:
 _HELP_OF_STATUS = """Show all nodes, as one of them sees them.
 
 It asks the node whose settings it finds, in the environment and in their file, over the port for other nodes. A clock that
-differs by a second or more is shown in seconds, + for ahead. The last line says whether any one machine can be lost.
+differs by a second or more is shown in seconds, + for ahead. Warnings name stored policies that are not fully enforced.
+The last line says whether any one machine can be lost.
 
 Exit code: 0 all nodes answer; 1 some do not; 2 there is nobody to ask.
 
@@ -196,9 +197,9 @@ def status(config: Path | None, *, is_json: bool, **given: str | None) -> int:
     except StartRefused as refusal:
         return tell_refusal(refusal, "objstore-node cluster status finds no node to ask:")
     safety = told.ask_for_safety(given, os.environ, config)
-    lines = [*told.lines_of(views), *([line_of(safety)] if safety else [])]
     warnings = told.ask_for_policy_warnings(given, os.environ, config)
-    lines += [line for warning in warnings for line in warning.lines()]
+    warned = [line for warning in warnings for line in warning.lines()]
+    lines = [*told.lines_of(views), *warned, *([line_of(safety)] if safety else [])]
     if is_json:
         echo_json(told.json_of(views, safety, warnings))
     for line in [] if is_json else lines:

@@ -23,7 +23,7 @@ const describe = ({ audience, statement, actions, resources, is_limited: isLimit
     t(`audience.${audience}`),
     sentence({ Effect: "Allow", Action: actions, Resource: resources }),
     isLimited && t("grant.limited"),
-    statement === null ? t("grant.acl") : t("grant.statement", { number: statement + 1 }),
+    statement === null ? t("grant.acl") : t("grant.statement", { number: statement }),
   ]
     .filter(Boolean)
     .join(" · ");
