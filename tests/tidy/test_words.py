@@ -13,7 +13,7 @@ BANNED = re.compile(
     "|".join(
         (
             r"\bFIX" + "ME\\b",
-            r"\bXX" + "X\\b",
+            r"(?<!:)\bXX" + "X\\b",  # MinIO's placeholder ARN has it after colons
             "not implemented " + "yet",
             "coming " + "soon",
             r"/wor" + "k/",
