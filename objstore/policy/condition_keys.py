@@ -12,7 +12,7 @@ from typing import Final
 
 from objstore.policy.vocabulary import BUCKET_ACTIONS, OBJECT_ACTIONS, SERVED_ACTIONS
 
-__all__ = ["GLOBAL_KEYS", "MULTIVALUED_KEYS", "actions_with", "is_carried_by"]
+__all__ = ["GLOBAL_KEYS", "MULTIVALUED_KEYS", "actions_with", "is_carried_by", "is_claim"]
 
 
 def _actions(service: str, names: str) -> frozenset[str]:
@@ -121,7 +121,12 @@ def actions_with(key: str) -> frozenset[str] | None:
     found = _KEYS.get(group + slash)
     if found is not None:
         return None if slash and not tag else found
-    return SERVED_ACTIONS if _CLAIM.fullmatch(key) else None
+    return SERVED_ACTIONS if is_claim(key) else None
+
+
+def is_claim(key: str) -> bool:
+    """Tell whether a lower-case key names a claim of an OIDC token."""
+    return _CLAIM.fullmatch(key) is not None
 
 
 def is_carried_by(key: str, action: str) -> bool:

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, Final, TypeAlias
 
-from objstore.policy.condition_keys import MULTIVALUED_KEYS, actions_with
+from objstore.policy.condition_keys import MULTIVALUED_KEYS, actions_with, is_claim
 from objstore.policy.conditions import Condition
 from objstore.policy.patterns import Patterns, variables_in
 from objstore.policy.statement import ANYBODY, Statement
@@ -74,6 +74,8 @@ def unenforceable_parts(
     for (element, key, values), condition in zip(keys, statement.conditions, strict=True):
         for problem in _key(key, condition, actions, is_allow=statement.is_allow):
             yield element, problem
+        if _is_of_other_issuer(condition.key, statement):
+            yield element, f"The claim {key} is not from an OIDC provider that the statement names"
         yield from _variables(element, values, has_variables=has_variables)
 
 
@@ -144,6 +146,14 @@ def _key(
         yield f"Policy has an invalid condition key: {key} is not supported"
     elif not is_allow and carriers.isdisjoint(actions) and not condition.holds(_no_value):
         yield f"This Deny can never apply: none of its actions has the condition key {key}"
+
+
+def _is_of_other_issuer(key: str, statement: Statement) -> bool:
+    """Tell whether a statement that only names OIDC providers asks for a claim of another one, which no token has."""
+    names = statement.principals or ()
+    if not (names and is_claim(key) and all(map(_OIDC_PROVIDER.fullmatch, names))):
+        return False
+    return not key.startswith(tuple(f"{name.partition('/')[2].lower()}:" for name in names))
 
 
 def _variables(element: str, values: Sequence[Any], *, has_variables: bool) -> Iterator[_Finding]:

@@ -140,10 +140,16 @@ def resource_of(asked: Asked) -> str:
 
 
 def _header(asked: Asked, name: str) -> tuple[str, ...] | None:
-    if name == "x-amz-content-sha256" and asked.peer is None:
-        raise FactAway(Fact.WHOLE_REQUEST)
     value = asked.request.headers.get(name)
     return None if value is None else (value,)
+
+
+def _payload_hash(asked: Asked) -> str | None:
+    """Return `x-amz-content-sha256`. A presigned URL has an unsigned payload without saying so."""
+    if asked.peer is None:
+        raise FactAway(Fact.WHOLE_REQUEST)
+    is_presigned = asked.signed.mechanism in (Mechanism.V4_PRESIGNED, Mechanism.V2_PRESIGNED)
+    return "UNSIGNED-PAYLOAD" if is_presigned else asked.request.headers.get("x-amz-content-sha256")
 
 
 def _of_header(name: str) -> Callable[[Asked], str | None]:
@@ -166,8 +172,10 @@ def _age_ms(asked: Asked) -> str | None:
         raise FactAway(Fact.WHOLE_REQUEST)
     if _is_from_console(asked):
         return "0"
-    signed_at = parse_basic(asked.signed.timestamp)
-    return None if signed_at is None else str(asked.now - signed_at)
+    if asked.signed.mechanism is Mechanism.ANONYMOUS:
+        return None
+    # Signature Version 2 has no signing time. It counts as older than any limit, or it would bypass a Deny.
+    return str(asked.now - (parse_basic(asked.signed.timestamp) or 0))
 
 
 def _version_id(asked: Asked) -> str | None:
@@ -249,6 +257,7 @@ _FACTS: Final[Mapping[str, Callable[[Asked], str | None]]] = {
     "s3:signatureversion": lambda asked: _auth_type(asked)[1],
     "s3:tlsversion": lambda asked: asked.request.raw.tls_version or None,
     "s3:versionid": _version_id,
+    "s3:x-amz-content-sha256": _payload_hash,
     "s3:x-amz-copy-source": _copy_source,
 }
 

@@ -39,6 +39,7 @@ class AccessListService:
         A current delete marker is NoSuchKey here, and refused by `put_object_acl` (s3 rule 4.15.8).
         """
         state = await self._catalog.find(call.bucket, request.key, request.version_id)
+        call.permission.to_use(state.version)
         version = visible(state, request.key, request.version_id, method="GET", now=call.now)
         acl = version.acl if takes_acls(call.bucket) else ""
         owner = owner_of(call.bucket, version)
@@ -57,6 +58,7 @@ class AccessListService:
         """Replace the list of an object that is there."""
         key = request.key or ObjectKey(b"")
         state = await self._catalog.find(call.bucket, key, request.version_id)
+        call.permission.to_use(state.version)
         version = visible_for_tags(state, key, request.version_id, method="PUT", now=call.now)
         acl = _wanted(call.bucket, owner_of(call.bucket, version), request)
         if acl == version.acl:

@@ -165,6 +165,7 @@ class CopySources:
         check_expected_owner(source.expected_owner, bucket)
         await call.permission.to_copy(bucket, source.key, source.version_id)
         state = await self._catalog.find(bucket, source.key, source.version_id)
+        call.permission.to_use(state.version)
         version = state.version
         if version is None:
             if source.version_id is None:

@@ -189,6 +189,7 @@ class ObjectService:
     ) -> GetObjectAttributesOutput:
         """Describe an object (s3 rule 4.13)."""
         state = await self._catalog.find(call.bucket, request.key, request.version_id)
+        call.permission.to_use(state.version)
         version = visible(state, request.key, request.version_id, method="GET", now=call.now)
         parts: Sequence[Part] | None = None
         is_truncated = False
@@ -237,6 +238,7 @@ class ObjectService:
 
     async def _head(self, call: Call, request: GetObjectInput, *, method: str) -> ObjectHead:
         state = await self._catalog.find(call.bucket, request.key, request.version_id)
+        call.permission.to_use(state.version)
         version = visible(state, request.key, request.version_id, method=method, now=call.now)
         is_not_modified = False
         try:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from objstore.model.errors import AccessDenied, InvariantError, NoSuchKey
 from objstore.model.names import ObjectKey, VersionId
@@ -35,6 +35,8 @@ class Permits:
         self._read = asked
         """What is read last: the target, or the source of a copy."""
         self._waits_for_document = False
+        self._on_object: tuple[Callable[[Asked], None], Asked] | None = None
+        """The last question about `_read`, if its answer depended on the object's tags, ACL or owner."""
 
     async def to_begin(self) -> None:
         """Judge the request before its body is read. Raises what the first rule has against it."""
@@ -71,7 +73,13 @@ class Permits:
             raise InvariantError("an operation copies that names no permission for it")
         action = action_of(of_source, has_version=version_id is not None)
         self._read = self._asked._replace(bucket=bucket, key=key, version_id=version_id)
+        self._on_object = None
         await self._ask(partial(require, action=action), self._read)
+
+    def to_use(self, version: ObjectVersion | None) -> None:
+        """See `Permission`."""
+        if self._on_object is not None:
+            self._ask_about(version, *self._on_object)
 
     def to_change_policy(self, bucket: BucketRecord) -> None:
         """See `Permission`."""
@@ -102,17 +110,21 @@ class Permits:
             if not (is_lister or _may_change(refusal, asked.bucket)):
                 raise
             found = await self._find_version(asked.bucket, ObjectKey(asked.key), asked.version_id)
-            tags, acl = ((), "") if found is None else (found.tags, found.acl)
-            owner = asked.bucket.owner if found is None else owner_of(asked.bucket, found)
-            known = asked._replace(object_tags=tags, object_acl=acl, object_owner=owner)
-            self._ask_again(rule, known, is_missing=found is None)
+            self._on_object = rule, asked
+            self._ask_about(found, rule, asked)
 
-    def _ask_again(self, rule: Callable[[Asked], None], asked: Asked, *, is_missing: bool) -> None:
-        """Ask with everything at hand; who may list the names learns that one is not there."""
+    def _ask_about(
+        self, version: ObjectVersion | None, rule: Callable[[Asked], None], asked: Asked
+    ) -> None:
+        """Ask with the object's tags, ACL and owner. A caller who may list the bucket learns that the key is missing."""
+        bucket = cast("BucketRecord", asked.bucket)
+        tags, acl = ((), "") if version is None else (version.tags, version.acl)
+        owner = bucket.owner if version is None else owner_of(bucket, version)
+        asked = asked._replace(object_tags=tags, object_acl=acl, object_owner=owner)
         try:
             rule(asked)
         except AccessDenied as refusal:
-            is_told = is_missing and _is_refused_read(refusal, asked)
+            is_told = version is None and _is_refused_read(refusal, asked)
             if not (is_told and self.may_know_what_is_missing()):
                 raise
             raise NoSuchKey(key=(asked.key or b"").decode("utf-8", "replace")) from refusal

@@ -22,7 +22,7 @@ from objstore.model.names import (
     VersionId,
     make_stamped_id,
 )
-from objstore.model.objects import BucketRecord, Extent, Identity
+from objstore.model.objects import BucketRecord, Extent, Identity, ObjectVersion
 
 __all__ = [
     "BodyDigests",
@@ -207,6 +207,10 @@ class Permission(Protocol):
         self, bucket: BucketRecord, key: ObjectKey, version_id: VersionId | None
     ) -> None:
         """Judge reading the source of a copy."""
+        ...
+
+    def to_use(self, version: ObjectVersion | None) -> None:
+        """Authorize the version that was just looked up. An overwrite since authorization may have other tags or another ACL."""
         ...
 
     def to_change_policy(self, bucket: BucketRecord) -> None:

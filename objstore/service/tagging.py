@@ -26,6 +26,7 @@ class TaggingService:
     async def get_object_tagging(self, call: Call, request: ObjectInput) -> TaggingOutput:
         """Return the tags; an untagged object has none."""
         state = await self._catalog.find(call.bucket, request.key, request.version_id)
+        call.permission.to_use(state.version)
         version = visible_for_tags(
             state, request.key, request.version_id, method="GET", now=call.now
         )
@@ -43,6 +44,7 @@ class TaggingService:
         self, call: Call, key: ObjectKey, version_id: VersionId | None, tags: Tags, method: str
     ) -> EmptyOutput:
         state = await self._catalog.find(call.bucket, key, version_id)
+        call.permission.to_use(state.version)
         visible_for_tags(state, key, version_id, method=method, now=call.now)
         command = SetTags(
             op_id=self._ids.op(),

@@ -2,12 +2,19 @@
 
 from __future__ import annotations
 
+import hmac
+from base64 import b64encode
 from types import SimpleNamespace
 
+import pytest
+
 from objstore.policy.condition_keys import GLOBAL_KEYS
+from objstore.service.access_lists import AccessListService
 from objstore.service.iam.documents import identity_policy_text
+from objstore.testing.raw_client import RawCall
 from tests.kit.clients.actor import S3, Actor, allow, deny, policy
 from tests.kit.clients.browser import ANN, PAGE, Browser
+from tests.kit.clients.iam import HOST
 
 WHAT = identity_policy_text
 """What is tested here."""
@@ -162,5 +169,68 @@ def test_deny_with_notprincipal_exempts_only_the_named_user(run):
         scoped = await ann.session(Policy=policy(allow("s3:GetObject")))
         statuses = [(await one.s3("GET", "/box/a")).status for one in (root, ann, scoped, ben)]
         assert statuses == [200, 200, 200, 403]
+
+    run(story)
+
+
+def test_presigned_urls_cannot_bypass_a_deny_on_the_signature(run):
+    """They send no payload hash, and Signature Version 2 has no signing time either."""
+
+    async def story(web):
+        root = Actor(web)
+        await root.s3("PUT", "/box/a")
+        expires = str(web.clock.at // 1000 + 600)
+        signed = hmac.digest(root.keys[1].encode(), f"GET\n\n\n{expires}\n/box/a".encode(), "sha1")
+        query = {
+            "AWSAccessKeyId": root.keys[0],
+            "Expires": expires,
+            "Signature": b64encode(signed).decode(),
+        }
+        old = RawCall("GET", "/box/a", tuple(query.items()), (("host", HOST),))
+        new = web.presigned("GET", "/box/a")
+        for condition, expected in (
+            ({"StringEquals": {"s3:signatureversion": "other"}}, [200, 200]),
+            ({"NumericGreaterThan": {"s3:signatureAge": 600_000}}, [403, 200]),
+            ({"StringEquals": {"s3:x-amz-content-sha256": "UNSIGNED-PAYLOAD"}}, [403, 403]),
+        ):
+            await root.put_bucket_policy(
+                deny("s3:GetObject", BOX[1], Principal="*", Condition=condition)
+            )
+            assert [(await web.send(call)).status for call in (old, new)] == expected
+            assert (await root.s3("GET", "/box/a")).status == 200
+
+    run(story)
+
+
+@pytest.mark.parametrize(
+    ("method", "path", "query", "headers"),
+    [
+        ("GET", "/box/a", (), ()),
+        ("GET", "/box/a", (("tagging", ""),), ()),
+        ("PUT", "/box/copy", (), (("x-amz-copy-source", "box/a"),)),
+    ],
+)
+def test_an_object_that_is_replaced_after_authorization_is_authorized_again(
+    run, monkeypatch, method, path, query, headers
+):
+    """Otherwise the tags of the old object would grant access to the content of the new one."""
+    find, after_lookup = AccessListService.find_version, []
+
+    async def find_then_overwrite(*arguments):
+        found = await find(*arguments)
+        if after_lookup:
+            await after_lookup.pop()()
+        return found
+
+    monkeypatch.setattr(AccessListService, "find_version", find_then_overwrite)
+
+    async def story(web):
+        root = Actor(web)
+        is_open = {"StringEquals": {"s3:ExistingObjectTag/class": "open"}}
+        eve = await root.user("eve", allow("s3:Get*", Condition=is_open), allow("s3:PutObject"))
+        await root.s3("PUT", "/box/a", headers=[("x-amz-tagging", "class=open")])
+        assert (await eve.s3(method, path, query, headers)).status == 200
+        after_lookup.append(lambda: root.s3("PUT", "/box/a", body=b"secret"))
+        assert (await eve.s3(method, path, query, headers)).status == 403
 
     run(story)

@@ -61,6 +61,15 @@ UNSUPPORTED = [
     ),
     (deny("sts:AssumeRole", None, NotPrincipal={"AWS": f"{USER}/ann"}), "NotPrincipal"),
     (allow("sts:AssumeRole", None, Principal={"Federated": "*"}), "principal *"),
+    (
+        deny(
+            "sts:*",
+            None,
+            Principal={"Federated": PROVIDER},
+            **when("StringEquals", "isuer.example:ref"),
+        ),
+        "isuer.example:ref",
+    ),
 ]
 SUPPORTED = [
     allow("kms:Decrypt", **when("StringEquals", "kms:ViaService")),

@@ -159,6 +159,9 @@ class World:
     async def to_touch(self, key, version_id):
         self.asked.append((key, version_id))
 
+    def to_use(self, version):
+        """Allow every version."""
+
     def restart_registry(self):
         """Forget what the process knew, as a restart does, and have power again."""
         self.power.steps_left = None
