@@ -8,18 +8,16 @@ from datetime import UTC, datetime
 
 import msgspec
 
-from objstore.model.errors import AccessDenied
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.names import AccountId, CanonicalId
 from objstore.model.objects import Identity, Tags
 from objstore.policy.decision import Rights
-from objstore.policy.statement import ANYBODY, Policy, Principal, Reach
+from objstore.policy.statement import ANYBODY, Policy, Principal, Reach, UnknownClaim
 
 __all__ = [
     "Caller",
     "Federation",
     "Temporary",
-    "UnknownClaim",
     "account_caller",
     "federated_caller",
     "in_session",
@@ -87,6 +85,8 @@ class Caller:
         found: list[str] = []
         statements = [statement for policy in self.policies for statement in policy.on(action)]
         if self.boundary is not None or self.session is not None:
+            return found
+        if isinstance(self.facts, _PartialFacts):
             return found
         if not all(statement.is_allow for statement in statements):
             return found
@@ -228,10 +228,6 @@ def with_claims(
     if unknown:
         return replace(caller, facts=_PartialFacts(facts, [prefix + name for name in unknown]))
     return replace(caller, facts=facts)
-
-
-class UnknownClaim(AccessDenied):
-    """A policy needs a claim whose value is not known. Treating it as absent could skip a Deny."""
 
 
 class _PartialFacts(Mapping[str, tuple[str, ...]]):

@@ -9,10 +9,11 @@ from typing import Final, NamedTuple
 
 from msgspec import Struct
 
+from objstore.model.errors import AccessDenied
 from objstore.policy.conditions import Condition
 from objstore.policy.patterns import Lookup, Patterns
 
-__all__ = ["ANYBODY", "Policy", "Principal", "Question", "Reach", "Statement"]
+__all__ = ["ANYBODY", "Policy", "Principal", "Question", "Reach", "Statement", "UnknownClaim"]
 
 ANYBODY: Final = "*"
 
@@ -23,6 +24,10 @@ _ACTIONS_MAX: Final = 256
 
 def _no_variables(_: str) -> None:
     """Actions have none."""
+
+
+class UnknownClaim(AccessDenied):
+    """A policy needs a claim whose value is not known. Treating it as absent could skip a Deny."""
 
 
 class Reach(IntEnum):
@@ -89,13 +94,17 @@ class Statement(Struct, frozen=True, kw_only=True):
     def reach(self, question: Question) -> Reach:
         """Tell whether a statement on the action is about the question, and how closely it means the one who asks."""
         lookup = question.lookup
-        if self.resources.matches(question.resource, lookup) == self.excludes_resources:
-            return Reach.NOT
         reach = Reach.ITSELF if self.principals is None else self._means(question.principal)
-        if reach:
+        if not reach:
+            return reach
+        try:
+            if self.resources.matches(question.resource, lookup) == self.excludes_resources:
+                return Reach.NOT
             for condition in self.conditions:
                 if not condition.holds(lookup):
                     return Reach.NOT
+        except UnknownClaim:
+            return Reach.NOT if self.is_allow else reach
         return reach
 
     def _means(self, principal: Principal) -> Reach:

@@ -1,7 +1,7 @@
 """OIDC claims as condition keys (`<issuer>:<claim>`) and as session tags.
 
-A claim is never dropped silently. One that is ambiguous, or too large for a session token, is listed as *unknown*, and a
-request whose policies need it is denied (`objstore.policy.caller.UnknownClaim`).
+A claim is never dropped silently. One that is ambiguous, or too large for a session token, is listed as *unknown*: a Deny that
+needs it applies, and an Allow that needs it does not (`objstore.policy.statement`).
 """
 
 from __future__ import annotations
