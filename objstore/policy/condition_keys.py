@@ -111,8 +111,10 @@ MULTIVALUED_KEYS: Final = frozenset(
 )
 """These cannot be policy variables."""
 
-_CLAIM: Final = re.compile(r"(?:[^:/]*\.[^:/]*|localhost|[^:/]+:[0-9]+|\[[0-9a-f:]+\])(?:/.*)?:.+")
-"""`<issuer>:<claim>` of an OIDC token. The issuer's host has a dot or a port, which no service prefix has."""
+_CLAIM: Final = re.compile(
+    r"(?:[^:/]*[./][^:]*|localhost|[^:/]+:[0-9]+(?:/.*)?|\[[0-9a-f:]+\].*):.+"
+)
+"""`<issuer>:<claim>` of an OIDC token. The issuer has a dot, a port or a path, which no service prefix has."""
 
 
 def actions_with(key: str) -> frozenset[str] | None:

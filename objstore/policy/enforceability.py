@@ -66,16 +66,18 @@ def unenforceable_parts(
     yield from _variables(element, _texts(written, "Resource"), has_variables=has_variables)
     if not (statement.is_allow or statement.excludes_actions or statement.excludes_resources):
         yield from _denied_resources(written)
+    issuers = _issuers(statement)
     keys = [
         (f"Condition.{operator}.{key}", key, listed(values))
         for operator, block in written.get("Condition", {}).items()
         for key, values in block.items()
     ]
     for (element, key, values), condition in zip(keys, statement.conditions, strict=True):
-        for problem in _key(key, condition, actions, is_allow=statement.is_allow):
-            yield element, problem
-        if _is_of_other_issuer(condition.key, statement):
-            yield element, f"The claim {key} is not from an OIDC provider that the statement names"
+        if not condition.key.startswith(issuers):
+            for problem in _key(key, condition, actions, is_allow=statement.is_allow):
+                yield element, problem
+            if issuers and is_claim(condition.key):
+                yield element, f"The claim {key} is not from a provider that the statement names"
         yield from _variables(element, values, has_variables=has_variables)
 
 
@@ -148,12 +150,12 @@ def _key(
         yield f"This Deny can never apply: none of its actions has the condition key {key}"
 
 
-def _is_of_other_issuer(key: str, statement: Statement) -> bool:
-    """Tell whether a statement that only names OIDC providers asks for a claim of another one, which no token has."""
+def _issuers(statement: Statement) -> tuple[str, ...]:
+    """Return the prefixes of the claims that a statement can see, if it only names OIDC providers."""
     names = statement.principals or ()
-    if not (names and is_claim(key) and all(map(_OIDC_PROVIDER.fullmatch, names))):
-        return False
-    return not key.startswith(tuple(f"{name.partition('/')[2].lower()}:" for name in names))
+    if not all(map(_OIDC_PROVIDER.fullmatch, names)):
+        return ()
+    return tuple(f"{name.partition('/')[2].lower()}:" for name in names)
 
 
 def _variables(element: str, values: Sequence[Any], *, has_variables: bool) -> Iterator[_Finding]:

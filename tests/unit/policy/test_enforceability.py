@@ -78,6 +78,13 @@ SUPPORTED = [
         ["s3:ListBucket", "s3:GetObject"], **when("StringLike", "s3:prefix", "${aws:username}/*")
     ),
     allow("s3:GetObject", f"{S3}box/${{localhost:8080/realms/x:sub}}/${{*}}"),
+    allow("s3:GetObject", f"{S3}box/${{keycloak/realms/x:sub}}/*"),
+    allow(
+        "sts:*",
+        None,
+        Principal={"Federated": PROVIDER.removesuffix(".example")},
+        **when("StringEquals", "issuer:sub"),
+    ),
     deny("s3:PutAccountPublicAccessBlock"),
     deny(["s3:GetObject", "s3:DeleteBucket"], f"{S3}*-logs"),
     deny("s3:*", "arn:aws:s3:*:*:*"),
