@@ -16,7 +16,6 @@ from objstore.policy.statement import ANYBODY, Policy, Principal, Reach, Unknown
 
 __all__ = [
     "Caller",
-    "Federation",
     "Temporary",
     "account_caller",
     "federated_caller",
@@ -25,16 +24,6 @@ __all__ = [
     "user_caller",
     "with_claims",
 ]
-
-
-class Federation(msgspec.Struct, frozen=True, array_like=True):
-    """The OIDC provider and client ID that a session, or the first one of its chain, was issued for."""
-
-    account_id: str
-    url: str
-    created: Instant
-    """A provider that is created again under the same URL is another one."""
-    client_id: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +35,6 @@ class Temporary:
     anchors: tuple[str, ...] = ()
     """The access key, roles and policies that they depend on (`objstore.service.iam.anchors`)."""
     transitive_tags: Tags = ()
-    federation: Federation | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

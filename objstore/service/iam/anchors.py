@@ -1,4 +1,4 @@
-"""What temporary credentials depend on: an access key, roles and managed session policies.
+"""What temporary credentials depend on: an access key or an OIDC provider, roles and managed session policies.
 
 A session token lists its anchors, and every request checks them. A session passes its anchors on to the sessions that it creates,
 so revoking one of them ends the whole chain. An anchor includes an ID or a fingerprint: a new role, policy or secret under the
@@ -7,6 +7,7 @@ old name does not satisfy it.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Mapping
 from typing import Final
 
@@ -24,8 +25,18 @@ def _policy_id(directory: Directory, arn: str) -> str | None:
     return None if policy is None else policy.policy_id
 
 
+def _provider_created(directory: Directory, client: str) -> str | None:
+    """`client` has the account ID, the issuer URL and a client ID that the provider has to accept."""
+    account_id, url, client_id = json.loads(client)
+    found = directory.provider(account_id, url)
+    if found is None or client_id not in found[1].client_ids:
+        return None
+    return str(found[1].created)
+
+
 _VERSIONS: Final[Mapping[str, Callable[[Directory, str], str | None]]] = {
     "key": Directory.fingerprint,
+    "client": _provider_created,
     "role": _role_id,
     "policy": _policy_id,
 }
@@ -33,7 +44,7 @@ _VERSIONS: Final[Mapping[str, Callable[[Directory, str], str | None]]] = {
 
 
 def anchor(directory: Directory, kind: str, name: str) -> str:
-    """Return the anchor for an access key, a role ID or a policy ARN as it is now."""
+    """Return the anchor for an access key, an OIDC client, a role ID or a policy ARN as it is now."""
     version = _VERSIONS[kind](directory, name)
     return f"{kind} {'revoked' if version is None else version} {name}"
 

@@ -19,12 +19,11 @@ from objstore.model.errors import CorruptRecord, ExpiredToken, InvalidAccessKeyI
 from objstore.model.instant import Instant
 from objstore.model.names import CanonicalId
 from objstore.model.objects import Tags
-from objstore.policy.caller import Caller, Federation, Temporary, in_session, with_claims
+from objstore.policy.caller import Caller, Temporary, in_session, with_claims
 from objstore.policy.statement import Policy
 from objstore.service.iam.anchors import is_intact
 from objstore.service.iam.claims import Claims
 from objstore.service.iam.directory import Directory, compiled_policy
-from objstore.service.iam.records import provider_arn
 from objstore.service.iam.refusals import PackedPolicyTooLarge
 from objstore.service.iam.sealing import Sealer
 
@@ -60,7 +59,8 @@ class Session(msgspec.Struct, frozen=True, array_like=True):
     """Managed session policies, in addition to `policies`. Their current text applies."""
     transitive_tags: Tags = ()
     """The part of `tags` that chained sessions inherit."""
-    federation: Federation | None = None
+    provider: str = ""
+    """ARN of the OIDC provider that `claims` are from."""
     claims: str = ""
     """`Claims.packed` of the OIDC token; chained sessions have none."""
 
@@ -117,14 +117,13 @@ class Sessions:
         if now >= session.expires:
             raise ExpiredToken
         caller = self._owner(session)
-        if caller is None or self._is_revoked(session):
+        if caller is None or not all(is_intact(self._directory, one) for one in session.anchors):
             raise InvalidAccessKeyId(aws_access_key_id=access_key)
         temporary = Temporary(
             session.issued,
             session.expires,
             session.anchors,
             session.transitive_tags,
-            session.federation,
         )
         caller = in_session(
             caller,
@@ -133,26 +132,10 @@ class Sessions:
             policies=self._policies(session),
             tags=session.tags,
         )
-        if session.federation is None or not session.claims:
+        if not session.claims:
             return caller
-        claims, name = Claims.unpacked(session.claims), session.federation.url.partition("://")[2]
-        provider = provider_arn(session.federation.account_id, name)
-        return with_claims(caller, provider, claims.values, claims.unknown)
-
-    def _is_revoked(self, session: Session) -> bool:
-        if not all(is_intact(self._directory, one) for one in session.anchors):
-            return True
-        federation = session.federation
-        if federation is None:
-            return False
-        found = self._directory.provider(federation.account_id, federation.url)
-        if found is None:
-            return True
-        _, provider = found
-        return (
-            provider.created != federation.created
-            or federation.client_id not in provider.client_ids
-        )
+        claims = Claims.unpacked(session.claims)
+        return with_claims(caller, session.provider, claims.values, claims.unknown)
 
     def _owner(self, session: Session) -> Caller | None:
         """Return the user, account or role whose permissions the session has."""

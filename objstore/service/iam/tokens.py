@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from typing import Final
 
@@ -92,11 +93,13 @@ class TokenActions:
             )
         transitive = call.parameters.members("TransitiveTagKeys")
         session = _tagged(call, self._role_session(call, role, name), tags, transitive)
-        session = replace(session, federation=identity.federation, claims=identity.claims.packed())
+        client = json.dumps([account_id, identity.issuer, identity.client_id])
+        session = self._anchored(session, "client", client)
+        session = replace(session, provider=identity.provider, claims=identity.claims.packed())
         return {
             **self._role_credentials(session),
             "SubjectFromWebIdentityToken": identity.subject,
-            "Audience": identity.federation.client_id,
+            "Audience": identity.client_id,
             "Provider": identity.provider,
         }
 
@@ -123,14 +126,12 @@ class TokenActions:
     def _new(self, call: IamCall, length_s: int) -> Session:
         """Return a session that cannot outlast the credentials that signed the request."""
         expires, caller = Instant(call.now + length_s * MS_PER_SECOND), call.caller
-        if (parent := caller.temporary) is not None:
-            expires = min(expires, parent.expires)
-            return Session(
-                "", call.now, expires, anchors=parent.anchors, federation=parent.federation
-            )
-        anchors: tuple[str, ...] = ()  # a web identity has no key
-        if caller.identity.access_key:
+        if caller.temporary is not None:
+            expires, anchors = min(expires, caller.temporary.expires), caller.temporary.anchors
+        elif caller.identity.access_key:
             anchors = (anchor(self._directory, "key", caller.identity.access_key),)
+        else:
+            anchors = ()  # a web identity has no key
         return Session("", call.now, expires, anchors=anchors)
 
     def _role_session(self, call: IamCall, role: Role, name: str) -> Session:

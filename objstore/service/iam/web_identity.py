@@ -8,7 +8,7 @@ import msgspec
 
 from objstore.late_modules import importing
 from objstore.model.instant import MS_PER_SECOND, Instant
-from objstore.policy.caller import Caller, Federation, federated_caller, with_claims
+from objstore.policy.caller import Caller, federated_caller, with_claims
 from objstore.service.iam.claims import Claims, is_reserved_issuer, read_claims, read_tags
 from objstore.service.iam.directory import Directory
 from objstore.service.iam.issuer_keys import IssuerKeys
@@ -54,7 +54,9 @@ class WebIdentity(msgspec.Struct, frozen=True):
     provider: str
     """ARN of the OIDC provider."""
     subject: str
-    federation: Federation
+    issuer: str
+    """Its URL."""
+    client_id: str
     claims: Claims
     caller: Caller
     tag_parameters: dict[str, str]
@@ -102,7 +104,8 @@ class WebIdentities:
         return WebIdentity(
             provider=arn,
             subject=standard.sub,
-            federation=Federation(account_id, provider.url, provider.created, audience),
+            issuer=provider.url,
+            client_id=audience,
             claims=claims,
             caller=with_claims(caller, arn, claims.values, claims.unknown),
             tag_parameters=_tag_parameters(payload),
