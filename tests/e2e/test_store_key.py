@@ -95,6 +95,10 @@ def test_a_lost_key_stops_the_start_until_the_operator_decides(tmp_path):
         assert not is_accepted()
         (listed,) = server.client("iam").list_access_keys(UserName="app")["AccessKeyMetadata"]
         assert listed["Status"] == "Inactive"
+        with pytest.raises(ClientError, match="lost with the store key"):
+            server.client("iam").update_access_key(
+                UserName="app", AccessKeyId=listed["AccessKeyId"], Status="Active"
+            )
         assert server.client().get_object(Bucket="data", Key="key")["Body"].read() == b"content"
         is_new_accepted = new_user(server, "new")
         server.restart()

@@ -19,6 +19,7 @@ import msgspec
 
 from objstore.cluster.control.store import VALUE_BYTES_MAX, Change, ControlStore, Item
 from objstore.cluster.control.view import ControlView
+from objstore.model.errors import CorruptRecord
 from objstore.model.names import AccountId, CanonicalId, ObjectKey
 from objstore.model.objects import Identity, Quota
 from objstore.model.versioned import RecordCodec
@@ -135,8 +136,17 @@ class Directory:
             return None
         secret = self._secrets.get(access_key)
         if secret is None:
-            secret = self._secrets[access_key] = self.sealer.open(holder.key.secret, access_key)
+            secret = self.unsealed(holder.key)
+            if secret is not None:
+                self._secrets[access_key] = secret
         return secret
+
+    def unsealed(self, key: AccessKey) -> str | None:
+        """Return the secret of a key; None if it was sealed with a store key that is lost, which the start has logged."""
+        try:
+            return self.sealer.open(key.secret, key.access_key)
+        except CorruptRecord:
+            return None
 
     def caller_of(self, access_key: str) -> Caller | None:
         """Return the owner of a key with its policies, or None for a key that may not be used now."""

@@ -165,6 +165,10 @@ class UserActions:
             raise ValidationError("Status must be Active or Inactive.")
         wanted = self._named_key(call, held.record)
         is_active = _STATUS[status]
+        if is_active and self._directory.unsealed(wanted) is None:
+            raise ValidationError(
+                "The secret of this access key was lost with the store key. Delete the key and create a new one."
+            )
         deactivations = wanted.deactivations + (not is_active)
         changed = msgspec.structs.replace(wanted, is_active=is_active, deactivations=deactivations)
         keys = tuple(changed if key is wanted else key for key in held.record.keys)
