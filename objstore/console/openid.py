@@ -46,6 +46,8 @@ SecretFor = Callable[[str], Awaitable[str]]
 """Returns the client secret for the URL of an issuer; empty where it wants none. Raises `OSError`."""
 
 _TAG: Final = "console"
+_SCOPES_TAG: Final = "console-scopes"
+"""Further scopes to request, separated by spaces."""
 _BASIC: Final = "client_secret_basic"
 """How every issuer takes a secret that does not say otherwise."""
 _COOKIE: Final = "objstore-openid"
@@ -284,10 +286,11 @@ class OpenId:
 
 def _question(provider: Provider, pending: _Pending) -> dict[str, str]:
     """Return what an issuer is asked."""
+    scopes = ("openid", "profile", "email", *dict(provider.tags).get(_SCOPES_TAG, "").split())
     challenge = base64.urlsafe_b64encode(sha256(pending.verifier.encode()).digest())
     return {
         "response_type": "code",
-        "scope": "openid profile email",
+        "scope": " ".join(dict.fromkeys(scopes)),
         "client_id": provider.client_ids[0],
         "redirect_uri": pending.callback,
         "state": pending.state,

@@ -160,3 +160,18 @@ def test_the_way_back_leads_to_the_console_alone(run, issuer, page):
         assert issuer.asked == []
 
     run(story)
+
+
+def test_a_tag_of_the_provider_adds_scopes(run, issuer):
+    """Dex and others put `groups` into a token only if that scope is requested."""
+
+    async def story(web):
+        await offer(web, issuer)
+        iam = Iam(web)
+        arn = (await iam.do("ListOpenIDConnectProviders")).element("Arn")
+        tag = {"Tags.member.1.Key": "console-scopes", "Tags.member.1.Value": "groups openid"}
+        await iam.do("TagOpenIDConnectProvider", OpenIDConnectProviderArn=arn, **tag)
+        query = dict(parse_qsl(urlsplit(await go_there(Browser(web), issuer)).query))
+        assert query["scope"] == "openid profile email groups"
+
+    run(story)

@@ -205,7 +205,12 @@ def test_sessions_end_with_their_provider(run, issuer, action):
         if action == "DeleteOpenIDConnectProvider":
             web.clock.at += 1
             await federation.register()
-            assert await statuses() == [403, 403, 401]
+        else:
+            again = {"OpenIDConnectProviderArn": federation.provider, "ClientID": "store"}
+            await federation.iam.do("AddClientIDToOpenIDConnectProvider", **again)
+        assert await statuses() == [403, 403, 401]
+        renewed = Session(web, await federation.assume(**claims))
+        assert (await renewed.ask("GET", "/box/ann/k")).status == 200
 
     run(story)
 

@@ -25,18 +25,18 @@ def _policy_id(directory: Directory, arn: str) -> str | None:
     return None if policy is None else policy.policy_id
 
 
-def _provider_created(directory: Directory, client: str) -> str | None:
+def _client_version(directory: Directory, client: str) -> str | None:
     """`client` has the account ID, the issuer URL and a client ID that the provider has to accept."""
     account_id, url, client_id = json.loads(client)
     found = directory.provider(account_id, url)
     if found is None or client_id not in found[1].client_ids:
         return None
-    return str(found[1].created)
+    return dict(found[1].client_versions).get(client_id, str(found[1].created))
 
 
 _VERSIONS: Final[Mapping[str, Callable[[Directory, str], str | None]]] = {
     "key": Directory.fingerprint,
-    "client": _provider_created,
+    "client": _client_version,
     "role": _role_id,
     "policy": _policy_id,
 }

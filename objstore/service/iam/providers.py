@@ -23,6 +23,7 @@ from objstore.service.iam.refusals import (
     ValidationError,
 )
 from objstore.service.iam.tagging import TagActions
+from objstore.service.iam.users import new_id
 
 __all__ = ["ProviderActions"]
 
@@ -101,8 +102,16 @@ class ProviderActions:
     async def _add_client(self, call: IamCall) -> Answer:
         """Take tokens that the issuer made for one more program."""
         held = await self._held(call)
-        clients = dict.fromkeys((*held.record.client_ids, call.parameters.text("ClientID")))
-        return await self._save(call, held, client_ids=_clients(list(clients)))
+        provider, client = held.record, call.parameters.text("ClientID")
+        if client in provider.client_ids:
+            return {}
+        versions = [pair for pair in provider.client_versions if pair[0] in provider.client_ids]
+        return await self._save(
+            call,
+            held,
+            client_ids=_clients([*provider.client_ids, client]),
+            client_versions=(*versions, (client, new_id(""))),
+        )
 
     async def _remove_client(self, call: IamCall) -> Answer:
         """Take no more tokens for a program."""
@@ -126,9 +135,7 @@ class ProviderActions:
             raise NoSuchEntity(f"OpenIDConnect Provider not found for arn {arn}")
         return held
 
-    async def _save(
-        self, call: IamCall, held: Held[Provider], **changes: tuple[str, ...]
-    ) -> Answer:
+    async def _save(self, call: IamCall, held: Held[Provider], **changes: object) -> Answer:
         changed = msgspec.structs.replace(held.record, **changes)
         await self._directory.save(call.account, Kind.PROVIDER, changed, held.revision)
         return {}

@@ -144,6 +144,8 @@ class Provider(msgspec.Struct, frozen=True, array_like=True):
     thumbprints: tuple[str, ...] = ()
     """Shown as they were given."""
     tags: Tags = ()
+    client_versions: tuple[tuple[str, str], ...] = ()
+    """A random ID for each client ID that was added later, so that adding one again does not revive its sessions."""
 
 
 class Share(msgspec.Struct, frozen=True, array_like=True):

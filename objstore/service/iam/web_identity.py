@@ -93,7 +93,8 @@ class WebIdentities:
             )
         if not await self._keys.has_signed(provider.url, token, now):
             raise InvalidIdentityToken(
-                "The token is not signed by a key that its identity provider publishes."
+                "The token is not signed by a key that its identity provider publishes. "
+                "Tokens signed with a shared secret (HS256) are not accepted."
             )
         standard = _standard_claims(payload)
         audience = _client_id(standard, provider)
