@@ -25,6 +25,7 @@ from objstore.metadata.state_machine.commands import CommandResult, Written
 from objstore.model.errors import InvariantError, NoSuchBucket, ObjstoreError
 from objstore.model.instant import Instant
 from objstore.model.objects import BucketRecord, ObjectVersion
+from objstore.s3.access import may_read_tags
 from objstore.s3.acl import takes_acls
 from objstore.s3.asked import FactAway, Signed
 from objstore.s3.cors import shared_headers
@@ -143,13 +144,16 @@ class FastPath:
             case = _Case(head.meaning, found, bucket, now, started_s, len(data) - end)
             caller = self._identities.caller_of(head.meaning.access_key)
             meaning = head.meaning
-            judge(
-                Asked(caller, meaning.operation, bucket, found.key, meaning.request, now, _SIGNED)
+            asked = Asked(
+                caller, meaning.operation, bucket, found.key, meaning.request, now, _SIGNED
             )
+            judge(asked)
             is_put = head.meaning.request.method == "PUT"
             if is_put and takes_acls(bucket) and caller.identity.canonical_id != bucket.owner:
                 return Taken.IN_VAIN  # the object may be its writer's
-            is_taken = self._put(case, data[end:], begin) if is_put else self._read(case, begin)
+            is_taken = (
+                self._put(case, data[end:], begin) if is_put else self._read(case, asked, begin)
+            )
         except (ObjstoreError, FactAway):
             return Taken.IN_VAIN
         except Exception as error:  # noqa: BLE001 - a fault of this way must not become one of the request
@@ -157,7 +161,7 @@ class FastPath:
             return Taken.IN_VAIN
         return Taken.YES if is_taken else Taken.IN_VAIN
 
-    def _read(self, case: _Case, begin: Begin) -> bool:
+    def _read(self, case: _Case, asked: Asked, begin: Begin) -> bool:
         meaning = case.meaning
         output = self._objects.find(
             case.bucket,
@@ -167,6 +171,8 @@ class FastPath:
         )
         if output is None:
             return False
+        if output.version.tags and not may_read_tags(asked, case.bucket, output.version):
+            return False  # the pipeline leaves out the number of tags
         content = self._objects.content(output.version) if meaning.request.method == "GET" else b""
         if content is None:
             return False

@@ -13,10 +13,11 @@ from objstore.model.errors import AccessDenied, NoSuchKey
 from objstore.model.instant import Instant
 from objstore.model.objects import BucketRecord
 from objstore.policy.caller import Caller
-from objstore.s3.access import authorise, decision_on
+from objstore.s3.access import decision_on
 from objstore.s3.asked import Asked, FactAway
 from objstore.s3.operations import OPERATIONS_BY_NAME
 from objstore.s3.request import RawRequest
+from objstore.s3.rules import judge
 from objstore.s3.target import parse_target
 from objstore.service.iam.call import IamCall, Origin
 from objstore.service.iam.parameters import Parameters
@@ -71,7 +72,7 @@ class Asker:
     ) -> None:
         """Raise `Refusal` unless an S3 operation on a bucket would be allowed."""
         try:
-            authorise(self._asked(operation, bucket, query))
+            judge(self._asked(operation, bucket, query))
         except (AccessDenied, FactAway) as error:
             raise denial(OPERATIONS_BY_NAME[operation].action) from error
 

@@ -26,9 +26,11 @@ from objstore.s3.operation import Access
 
 __all__ = [
     "Refusal",
+    "about",
     "authorise",
     "check_expected_owner",
     "decision_on",
+    "may_read_tags",
     "policy_of",
     "require",
     "rights_of",
@@ -90,6 +92,23 @@ def _require(asked: Asked, action: str) -> None:
     decision = decision_on(asked, action)
     if not decision.is_allowed:
         raise AccessDenied from Refusal(asked, action, decision)
+
+
+def about(asked: Asked, bucket: BucketRecord, version: ObjectVersion | None) -> Asked:
+    """Add the tags, ACL and owner of the addressed object, or of a missing one."""
+    if version is None:
+        return asked._replace(object_tags=(), object_acl="", object_owner=bucket.owner)
+    owner = owner_of(bucket, version)
+    return asked._replace(object_tags=version.tags, object_acl=version.acl, object_owner=owner)
+
+
+def may_read_tags(asked: Asked, bucket: BucketRecord, version: ObjectVersion) -> bool:
+    """Tell whether a caller who reads an object may also see its tags. Can raise `FactAway` on the fast path."""
+    action = "s3:getobjecttagging" if asked.version_id is None else "s3:getobjectversiontagging"
+    return (
+        _is_free(asked.caller, bucket)
+        or decision_on(about(asked, bucket, version), action).is_allowed
+    )
 
 
 def decision_on(asked: Asked, action: str) -> Decision:

@@ -76,6 +76,8 @@ class Asked(NamedTuple):
     """Of the document."""
     prefix: str | None = None
     """In place of the listing's, where no listing was asked for."""
+    entry_etag: str | None = None
+    """The condition of one key of DeleteObjects, which ignores `If-Match`."""
     location: str | None = None
     """`LocationConstraint` of CreateBucket, empty if it has none; None until the document is read."""
     region: str = ""
@@ -183,6 +185,12 @@ def _version_id(asked: Asked) -> str | None:
     return asked.version_id if operation.version_action or operation.of_source else None
 
 
+def _if_match(asked: Asked) -> str | None:
+    if asked.operation.name == "DeleteObjects":
+        return asked.entry_etag
+    return asked.request.headers.get("if-match")
+
+
 def _location(asked: Asked) -> str | None:
     if asked.location is None:
         raise FactAway(Fact.DOCUMENT)
@@ -243,7 +251,7 @@ _FACTS: Final[Mapping[str, Callable[[Asked], str | None]]] = {
     "aws:principalisawsservice": lambda _: "false",
     "s3:authtype": lambda asked: _auth_type(asked)[0],
     "s3:delimiter": _of_query("delimiter"),
-    "s3:if-match": _of_header("if-match"),
+    "s3:if-match": _if_match,
     "s3:if-none-match": _of_header("if-none-match"),
     "s3:locationconstraint": _location,
     "s3:max-keys": _of_query("max-keys"),

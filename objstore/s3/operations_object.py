@@ -34,6 +34,8 @@ WITH_NEW_OBJECT: Final = (
     Further("s3:PutObjectLegalHold", ("x-amz-object-lock-legal-hold",)),
 )
 """What may come with the object (s3 rule 6.3.10)."""
+_IF_MATCH: Final = Further("s3:GetObject", ("if-match",))
+"""The result of such a write reveals whether the object exists and has that ETag."""
 _READ: Final = Further("s3:GetObject", version_action="s3:GetObjectVersion")
 
 _PARAMETERS_OF_READS = (
@@ -95,6 +97,7 @@ OBJECT_OPERATIONS: Final[tuple[Operation, ...]] = (
         body=XML,
         body_bytes_max=COMPLETE_XML_BYTES_MAX,
         late_errors=True,
+        further=(_IF_MATCH,),
         handler="complete_multipart_upload",
     ),
     row(
@@ -102,7 +105,7 @@ OBJECT_OPERATIONS: Final[tuple[Operation, ...]] = (
         "PUT /B/K",
         "s3:PutObject",
         WRITE,
-        further=WITH_NEW_OBJECT,
+        further=(*WITH_NEW_OBJECT, _IF_MATCH),
         of_source=_READ,
         headers=("x-amz-copy-source",),
         late_errors=True,
@@ -115,7 +118,7 @@ OBJECT_OPERATIONS: Final[tuple[Operation, ...]] = (
         WRITE,
         body=STREAM,
         handler="put_object",
-        further=WITH_NEW_OBJECT,
+        further=(*WITH_NEW_OBJECT, _IF_MATCH),
     ),
     row(
         "UploadPart",

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from objstore.model.errors import AccessDenied
+from objstore.model.errors import AccessDenied, MethodNotAllowed
 from objstore.s3.access import authorise, check_expected_owner
 from objstore.s3.acl import judge_headers
 from objstore.s3.asked import Asked
@@ -23,6 +23,7 @@ _WITH_LIST: Final = frozenset(
         *("PutBucketAcl", "PutObjectAcl"),
     }
 )
+_ON_POLICY: Final = frozenset({"DeleteBucketPolicy", "GetBucketPolicy", "PutBucketPolicy"})
 
 Rule = Callable[[Asked], None]
 """Raises the error that the client gets; quick, because it is asked for every request.
@@ -42,13 +43,27 @@ def _has_an_initiator(asked: Asked) -> None:
         raise AccessDenied
 
 
+def _keeps_policy_in_account(asked: Asked) -> None:
+    """As on AWS, no policy can hand the bucket policy to another account or to anonymous callers (s3 rule 7.4.4)."""
+    if asked.bucket is not None and asked.operation.name in _ON_POLICY:
+        principal = asked.caller.principal
+        if principal.account != asked.bucket.owner and not principal.is_administrator:
+            raise MethodNotAllowed(method=asked.request.method, resource_type="BUCKETPOLICY")
+
+
 def _takes_its_list(asked: Asked) -> None:
     """A list of access is kept where it is in force, and refused elsewhere (s3 rule 4.18.1)."""
     if asked.bucket is not None and asked.operation.name in _WITH_LIST:
         judge_headers(asked.request.headers, asked.bucket)
 
 
-RULES: Final[list[Rule]] = [_is_for_its_owner, _has_an_initiator, authorise, _takes_its_list]
+RULES: Final[list[Rule]] = [
+    _is_for_its_owner,
+    _has_an_initiator,
+    authorise,
+    _keeps_policy_in_account,
+    _takes_its_list,
+]
 """In the order in which they speak."""
 
 

@@ -209,6 +209,8 @@ class CopyService:
         opened = await self._sources.find(call, request.source)
         source = opened.version
         _judge_source(request, source)
+        if source.tags and not request.destination.replaces_tags:
+            await call.permission.to_copy_tags(source)
         if request.conditions != Conditions():
             state = await self._catalog.find(call.bucket, request.key)
             judge_early(state, request.key, request.conditions)

@@ -240,6 +240,8 @@ class ObjectService:
         state = await self._catalog.find(call.bucket, request.key, request.version_id)
         call.permission.to_use(state.version)
         version = visible(state, request.key, request.version_id, method=method, now=call.now)
+        if version.tags and not call.permission.may_read_tags(version):
+            version = msgspec.structs.replace(version, tags=())
         is_not_modified = False
         try:
             conditional.evaluate_read(
@@ -332,7 +334,7 @@ class ObjectService:
 
     async def _delete_entry(self, call: Call, entry: DeleteEntry) -> DeleteResult:
         try:
-            await call.permission.to_touch(entry.key, entry.version_id)
+            await call.permission.to_touch(entry.key, entry.version_id, entry.etag)
             if entry.version_id is None:
                 return await self._delete_entry_key(call, entry)
             return await self._delete_entry_version(call, entry, entry.version_id)

@@ -13,8 +13,8 @@ from typing import Any, Final, cast
 from objstore.model.errors import AccessDenied, InvariantError, NoSuchKey
 from objstore.model.names import ObjectKey, VersionId
 from objstore.model.objects import BucketRecord, ObjectVersion, Tags
-from objstore.s3.access import authorise, require
-from objstore.s3.acl import owner_of, takes_acls
+from objstore.s3.access import about, authorise, may_read_tags, require
+from objstore.s3.acl import takes_acls
 from objstore.s3.asked import Asked, Fact, FactAway, action_of
 from objstore.s3.rules import judge
 
@@ -60,9 +60,10 @@ class Permits:
         """Authorize one lower-case action on the request's target."""
         await self._ask(partial(require, action=action), self._asked)
 
-    async def to_touch(self, key: ObjectKey, version_id: str | None) -> None:
+    async def to_touch(self, key: ObjectKey, version_id: str | None, etag: str | None) -> None:
         """See `Permission`."""
-        await self._ask(authorise, self._asked._replace(key=key, version_id=version_id))
+        asked = self._asked._replace(key=key, version_id=version_id, entry_etag=etag)
+        await self._ask(authorise, asked)
 
     async def to_copy(
         self, bucket: BucketRecord, key: ObjectKey, version_id: VersionId | None
@@ -80,6 +81,16 @@ class Permits:
         """See `Permission`."""
         if self._on_object is not None:
             self._ask_about(version, *self._on_object)
+
+    def may_read_tags(self, version: ObjectVersion) -> bool:
+        """See `Permission`."""
+        return may_read_tags(self._read, cast("BucketRecord", self._read.bucket), version)
+
+    async def to_copy_tags(self, source: ObjectVersion) -> None:
+        """See `Permission`."""
+        if not self.may_read_tags(source):
+            raise AccessDenied
+        await self.to_perform("s3:putobjecttagging")
 
     def to_change_policy(self, bucket: BucketRecord) -> None:
         """See `Permission`."""
@@ -117,10 +128,7 @@ class Permits:
         self, version: ObjectVersion | None, rule: Callable[[Asked], None], asked: Asked
     ) -> None:
         """Ask with the object's tags, ACL and owner. A caller who may list the bucket learns that the key is missing."""
-        bucket = cast("BucketRecord", asked.bucket)
-        tags, acl = ((), "") if version is None else (version.tags, version.acl)
-        owner = bucket.owner if version is None else owner_of(bucket, version)
-        asked = asked._replace(object_tags=tags, object_acl=acl, object_owner=owner)
+        asked = about(asked, cast("BucketRecord", asked.bucket), version)
         try:
             rule(asked)
         except AccessDenied as refusal:

@@ -199,7 +199,7 @@ class Permission(Protocol):
     Each raises `AccessDenied`.
     """
 
-    async def to_touch(self, key: ObjectKey, version_id: str | None) -> None:
+    async def to_touch(self, key: ObjectKey, version_id: str | None, etag: str | None) -> None:
         """Judge the operation on one of many keys that a document names (s3 rule 7.4.7)."""
         ...
 
@@ -211,6 +211,14 @@ class Permission(Protocol):
 
     def to_use(self, version: ObjectVersion | None) -> None:
         """Authorize the version that was just looked up. An overwrite since authorization may have other tags or another ACL."""
+        ...
+
+    def may_read_tags(self, version: ObjectVersion) -> bool:
+        """Tell whether the caller may see the tags of the object that it reads or copies."""
+        ...
+
+    async def to_copy_tags(self, source: ObjectVersion) -> None:
+        """Authorize reading the tags of a copy's source and writing them to its target."""
         ...
 
     def to_change_policy(self, bucket: BucketRecord) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 
 from objstore.testing.raw_client import RawCall
+from tests.kit.clients.iam import Iam
 
 BOX = ("arn:aws:s3:::box", "arn:aws:s3:::box/*")
 
@@ -216,7 +217,7 @@ def test_the_owner_can_always_mend_a_policy(run):
         assert (await web.ask("GET", "/box")).code == "AccessDenied"
         await set_policy(web, ("Allow", "*", "s3:PutBucketPolicy"))
         locked = policy(("Allow", "*", "s3:GetObject"))
-        ann, asked = ann_of(web), [("policy", "")]
+        ann, asked = web.as_user(*await Iam(web).make("eve")), [("policy", "")]
         assert (await ann.ask("PUT", "/box", asked, body=locked)).code == "AccessDenied"
         confirmed = [("x-amz-confirm-remove-self-bucket-access", "true")]
         assert (await ann.ask("PUT", "/box", asked, confirmed, locked)).status == 204

@@ -227,7 +227,7 @@ def test_an_object_that_is_replaced_after_authorization_is_authorized_again(
     async def story(web):
         root = Actor(web)
         is_open = {"StringEquals": {"s3:ExistingObjectTag/class": "open"}}
-        eve = await root.user("eve", allow("s3:Get*", Condition=is_open), allow("s3:PutObject"))
+        eve = await root.user("eve", allow("s3:Get*", Condition=is_open), allow("s3:Put*"))
         await root.s3("PUT", "/box/a", headers=[("x-amz-tagging", "class=open")])
         assert (await eve.s3(method, path, query, headers)).status == 200
         after_lookup.append(lambda: root.s3("PUT", "/box/a", body=b"secret"))

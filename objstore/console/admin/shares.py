@@ -115,6 +115,7 @@ class ShareViews:
             keys=(key,),
             parent=caller.identity.access_key,
             parent_fingerprint=self._directory.fingerprint(caller.identity.access_key) or "",
+            bucket_account=bucket.owner_account,
         )
         action = "s3:GetObject" if asked.version_id is None else "s3:GetObjectVersion"
         visitor = replace(asker, caller=link_caller(caller, share))

@@ -20,7 +20,7 @@ import msgspec
 from objstore.cluster.control.store import VALUE_BYTES_MAX, Change, ControlStore, Item
 from objstore.cluster.control.view import ControlView
 from objstore.model.errors import CorruptRecord
-from objstore.model.names import AccountId, CanonicalId, ObjectKey
+from objstore.model.names import AccountId, CanonicalId
 from objstore.model.objects import Identity, Quota
 from objstore.model.versioned import RecordCodec
 from objstore.policy.caller import (
@@ -501,15 +501,19 @@ def link_caller(owner: Caller, share: Share) -> Caller:
         owner,
         access_key=share.keys[0].access_key,
         temporary=Temporary(share.created, share.expires),
-        policies=(compiled_policy(reading_only(share.bucket, share.key)),),
+        policies=(compiled_policy(_reading_only(share)),),
     )
 
 
-def reading_only(bucket: str, key: ObjectKey) -> str:
-    """Return a policy that allows to read one object, whatever its key is made of."""
-    name = re.sub(r"[*?$]", lambda found: f"${{{found[0]}}}", key.decode())
-    allow = {"Effect": "Allow", "Action": ["s3:GetObject", "s3:GetObjectVersion"]}
-    statement = {**allow, "Resource": f"arn:aws:s3:::{bucket}/{name}"}
+def _reading_only(share: Share) -> str:
+    """Return a policy that allows reading the shared object, whatever characters its key has."""
+    name = re.sub(r"[*?$]", lambda found: f"${{{found[0]}}}", share.key.decode())
+    statement = {
+        "Effect": "Allow",
+        "Action": ["s3:GetObject", "s3:GetObjectVersion"],
+        "Resource": f"arn:aws:s3:::{share.bucket}/{name}",
+        "Condition": {"StringLike": {"aws:ResourceAccount": share.bucket_account or "*"}},
+    }
     return json.dumps({"Version": "2012-10-17", "Statement": statement})
 
 

@@ -31,7 +31,7 @@ async def require(call: IamCall, directory: Directory, action: str) -> None:
     """Raise `Denied` unless the caller may perform an action, such as `iam:CreateUser`, on what the request names."""
     service, _, name = action.partition(":")
     if service == "sts":
-        return  # the trust policy decides who may assume a role; the other actions need no permission
+        return  # the trust policy decides who may assume a role; the other actions need no Allow
     try:
         resources = await RESOLVERS[name](directory, call)
     except ValidationError:

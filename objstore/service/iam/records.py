@@ -169,6 +169,8 @@ class Share(msgspec.Struct, frozen=True, array_like=True):
     """The access key that created the link; empty in links of older versions."""
     parent_fingerprint: str = ""
     """`Directory.fingerprint` of that key when the link was created."""
+    bucket_account: str = ""
+    """The account that owned the bucket. Another tenant may get its name later."""
 
 
 ENTITIES: Final = RecordCodec(Entity, version=1)

@@ -94,7 +94,11 @@ class RefusedRequests:
         """List them, the last one first: those on buckets of the caller's account, for root all."""
         is_root = call.caller.principal.is_administrator
         latest = sorted(_merged(await self.gather()), key=lambda one: one.at, reverse=True)
-        shown = [one for one in latest if is_root or one.owner == call.account]
+        shown = (
+            latest
+            if is_root
+            else [_for_tenant(call, one) for one in latest if one.owner == call.account]
+        )
         elements = [(f"{number:04}", _element(one)) for number, one in enumerate(shown)]
         return page_of(call, "RefusedRequests", elements)
 
@@ -110,6 +114,13 @@ class RefusedRequests:
             return f"nothing allows it ({decision.source.value})"
         name = statement_name(self._directory, caller, bucket, decision)
         return f"{POLICY_TYPES[decision.source]}, {name}"
+
+
+def _for_tenant(call: IamCall, refused: Refused) -> Refused:
+    """Leave out the names of policies and statements that belong to another account."""
+    kind = refused.reason.partition(", ")[0]
+    is_own = f"::{call.account_id}:" in refused.user or kind == POLICY_TYPES[Source.RESOURCE]
+    return refused if is_own else replace(refused, reason=kind)
 
 
 def _merged(found: Iterable[Refused]) -> Iterable[Refused]:

@@ -10,14 +10,17 @@ from msgspec.structs import replace
 
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.objects import Tags
+from objstore.policy.decision import decide
 from objstore.s3.dates import iso_date
 from objstore.service.iam.anchors import anchor
 from objstore.service.iam.call import Answer, IamCall, attachable
 from objstore.service.iam.directory import Directory, Role
 from objstore.service.iam.documents import identity_policy_text
+from objstore.service.iam.permission import question_of
 from objstore.service.iam.ready_made import READY_MADE
 from objstore.service.iam.records import account_id_of
 from objstore.service.iam.refusals import Denied, PackedPolicyTooLarge, ValidationError
+from objstore.service.iam.resources import Resource
 from objstore.service.iam.roles import HOUR_S, duration_s
 from objstore.service.iam.sessions import Session, Sessions
 from objstore.service.iam.trust import trusts_caller, trusts_provider
@@ -56,7 +59,7 @@ class TokenActions:
 
     async def get_session_token(self, call: IamCall) -> Answer:
         """Issue temporary credentials with the caller's own permissions."""
-        _refuse_in_session(call, "GetSessionToken")
+        _require_own_session(call, "GetSessionToken")
         _refuse_unread_limits(call, frozenset())
         session = self._new(call, duration_s(call, "DurationSeconds", 12 * HOUR_S, 36 * HOUR_S))
         return self._credentials(replace(session, parent=call.caller.identity.access_key))
@@ -105,7 +108,7 @@ class TokenActions:
 
     def _assume_own_permissions(self, call: IamCall, name: str) -> Answer:
         """Serve AssumeRole without a role, as MinIO does (s3 rule 7.2.1)."""
-        _refuse_in_session(call, "AssumeRole")
+        _require_own_session(call, "AssumeRole")
         if call.parameters.tags():
             raise ValidationError(
                 "Session tags need a role whose trust policy allows sts:TagSession."
@@ -237,6 +240,12 @@ def _session_name(call: IamCall) -> str:
     return name
 
 
-def _refuse_in_session(call: IamCall, action: str) -> None:
-    if call.caller.temporary is not None:
+def _require_own_session(call: IamCall, action: str) -> None:
+    """A session with the caller's own permissions needs a long-term key. It needs no Allow, but an explicit Deny applies."""
+    caller = call.caller
+    if caller.temporary is not None:
         raise Denied(f"Cannot call {action} with session credentials")
+    resource = Resource(caller.arn, caller.arn)
+    decision = decide(question_of(call, f"sts:{action}", resource), caller.rights(call.account))
+    if not decision.is_allowed and decision.statement is not None:
+        raise _denied(call, f"sts:{action}", caller.arn)

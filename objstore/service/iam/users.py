@@ -12,7 +12,7 @@ from objstore.model.instant import Instant
 from objstore.s3.dates import iso_date
 from objstore.service.iam.call import Answer, IamCall, attachable, group_element, user_element
 from objstore.service.iam.directory import Directory, Held
-from objstore.service.iam.lookup import find_user, load_entity
+from objstore.service.iam.lookup import find_user, load_entity, own_user_name
 from objstore.service.iam.paging import entities_of, page_of
 from objstore.service.iam.records import AccessKey, Account, Entity, Kind
 from objstore.service.iam.refusals import (
@@ -135,6 +135,11 @@ class UserActions:
     async def create_access_key(self, call: IamCall) -> Answer:
         """Make a key pair, and show its secret this once."""
         held = await self._key_holder(call)
+        if call.caller.temporary is not None and held.record.name == own_user_name(call):
+            # The new key would outlast the session and exceed its session policy.
+            raise Denied(
+                "Temporary credentials of a user cannot create an access key for that user."
+            )
         if len(held.record.keys) >= KEYS_MAX:
             raise LimitExceeded(f"Cannot exceed quota for AccessKeysPerUser: {KEYS_MAX}")
         key, secret = new_key(self._directory, call.now)

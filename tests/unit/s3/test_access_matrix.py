@@ -92,7 +92,7 @@ def session(caller: Caller, *policies: Policy) -> Caller:
 
 def federated(_: Operation) -> Caller:
     arn = "arn:aws:iam::111111111111:oidc-provider/issuer.example"
-    return federated_caller(OWNER.canonical_id, OWNER.account_id, provider=arn, facts={})
+    return federated_caller(OWNER.canonical_id, OWNER.account_id, provider=arn)
 
 
 def bucket_saying(effect: str, principal: object, row: Operation) -> BucketRecord:

@@ -254,7 +254,7 @@ def test_an_operation_without_permission_cannot_be_built() -> None:
         ("DeleteObjects", "DeleteObject BypassGovernanceRetention DeleteObjectVersion"),
         (
             "PutObject",
-            "PutObject PutObjectAcl PutObjectTagging PutObjectRetention PutObjectLegalHold",
+            "PutObject PutObjectAcl PutObjectTagging PutObjectRetention PutObjectLegalHold GetObject",
         ),
         ("UploadPartCopy", "PutObject GetObject GetObjectVersion"),
         ("UploadPart", "PutObject"),

@@ -156,11 +156,17 @@ class World:
     async def to_copy(self, bucket, key, version_id):
         self.asked.append((bucket.name, key, version_id))
 
-    async def to_touch(self, key, version_id):
+    async def to_touch(self, key, version_id, etag):
         self.asked.append((key, version_id))
 
     def to_use(self, version):
         """Allow every version."""
+
+    def may_read_tags(self, version):
+        return True
+
+    async def to_copy_tags(self, source):
+        """Allow every copy."""
 
     def restart_registry(self):
         """Forget what the process knew, as a restart does, and have power again."""

@@ -51,9 +51,9 @@ def test_tags_are_fetched_where_a_policy_asks_for_them():
         fetched = []
         found = permits("GetObject", condition, fetched)
         await found.to_begin()
-        await found.to_touch(ObjectKey(b"yes"), "v")
+        await found.to_touch(ObjectKey(b"yes"), "v", None)
         with pytest.raises(AccessDenied):
-            await found.to_touch(ObjectKey(b"no"), None)
+            await found.to_touch(ObjectKey(b"no"), None, None)
         assert fetched == [(b"yes", None), (b"yes", "v"), (b"no", None)]
         fetched.clear()
         await permits("GetObject", {"Bool": {"aws:SecureTransport": "false"}}, fetched).to_begin()

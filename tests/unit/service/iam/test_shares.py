@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import json
-
 from objstore.model.instant import Instant
 from objstore.model.names import ObjectKey
-from objstore.service.iam.directory import reading_only
 from objstore.service.iam.records import SHARES, AccessKey, Share
 
 FIRST = "01f29b4753eb3ffb6e99a65348415245310102a3626f78c403612f62c0a3616e6ea4414944419194a4414b4941c4067365616c656403c3"
@@ -19,9 +16,3 @@ def test_a_share_of_the_first_version_is_understood() -> None:
         "SHARE1", Instant(1), Instant(2), "box", ObjectKey(b"a/b"), None, "ann", "AIDA", (key,)
     )
     assert SHARES.decode(bytes.fromhex(FIRST)) == share
-
-
-def test_a_key_with_wildcards_opens_no_other_object() -> None:
-    """`*` is a fine name for an object; a link to it must not read the whole bucket."""
-    statement = json.loads(reading_only("box", ObjectKey(b"*/?$x")))["Statement"]
-    assert statement["Resource"] == "arn:aws:s3:::box/${*}/${?}${$}x"
