@@ -73,7 +73,7 @@ def test_directories_without_a_store_are_refused_by_name(tmp_path):
     with pytest.raises(StartRefused) as refused:
         check_store([tmp_path, tmp_path / "slip"])
     assert [cause.split(": ", 1) for cause in refused.value.causes] == [
-        [str(tmp_path), "there is no catalogue in it"],
+        [str(tmp_path), "there is no catalog in it"],
         [str(tmp_path / "slip"), "there is no such directory"],
     ]
 

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+import apsw
+
 from objstore.metadata.sqlite.file import open_catalog_reader
 from objstore.metadata.state_machine.records import PART_CODEC, VERSION_CODEC
+from objstore.model.errors import Corrupt
 from objstore.model.names import BucketId, DataId, PartitionId
 from objstore.model.objects import Body, ExtentBody, PartsBody
 
@@ -37,26 +40,32 @@ class Owner(NamedTuple):
 def owners_of(
     path: Path, partitions: Collection[PartitionId], data_ids: Collection[DataId]
 ) -> Iterator[Owner]:
-    """Yield what would lack bytes without the data of these ids; reads every row of the partitions."""
+    """Yield the objects and uploads that refer to these data IDs. Reads every row of the partitions, and skips damaged ones."""
     with closing(open_catalog_reader(path)) as connection:
         for partition in partitions:
-            row: Any
-            uploads = {
-                row[0]
-                for row in connection.execute(_PARTS, (partition,))
-                if _is_of(PART_CODEC.decode(row[1]).body, data_ids)
-            }
-            for statement in _VERSIONS:
-                for bucket_id, key, record in connection.execute(statement, (partition,)):
-                    version = VERSION_CODEC.decode(record)
-                    in_parts = (
-                        isinstance(version.body, PartsBody) and version.body.upload_id in uploads
-                    )
-                    if in_parts or _is_of(version.body, data_ids):
-                        yield Owner(bucket_id, key, version.version_id)
-            for row in connection.execute(_UPLOADS, (partition,)):
-                if row[2] in uploads:
-                    yield Owner(row[0], row[1], "")
+            with suppress(apsw.CorruptError, UnicodeDecodeError):
+                yield from _owners_in(connection, partition, data_ids)
+
+
+def _owners_in(
+    connection: apsw.Connection, partition: PartitionId, data_ids: Collection[DataId]
+) -> Iterator[Owner]:
+    row: Any
+    uploads = set()
+    for row in connection.execute(_PARTS, (partition,)):
+        with suppress(Corrupt):
+            if _is_of(PART_CODEC.decode(row[1]).body, data_ids):
+                uploads.add(row[0])
+    for statement in _VERSIONS:
+        for row in connection.execute(statement, (partition,)):
+            with suppress(Corrupt):
+                version = VERSION_CODEC.decode(row[2])
+                in_parts = isinstance(version.body, PartsBody) and version.body.upload_id in uploads
+                if in_parts or _is_of(version.body, data_ids):
+                    yield Owner(row[0], row[1], version.version_id)
+    for row in connection.execute(_UPLOADS, (partition,)):
+        if row[2] in uploads:
+            yield Owner(row[0], row[1], "")
 
 
 def _is_of(body: Body | None, data_ids: Collection[DataId]) -> bool:

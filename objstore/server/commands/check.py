@@ -7,17 +7,16 @@ to, replicas are a moment behind, and a shard may be named that was deleted in t
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import Final
 
-import apsw
-
 from objstore.metadata.replicas.comparison import Agreement, ReplicaReading, judge, read_replicas
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
+from objstore.metadata.sqlite.row_scan import READ_ERRORS
 from objstore.model.errors import Corrupt, DriveUnavailable, ObjstoreError, ShardMissing
 from objstore.model.names import DriveId, PartitionId
 from objstore.model.objects import Extent
@@ -25,8 +24,9 @@ from objstore.placement import Ring
 from objstore.replication.homes import located, shard_ids
 from objstore.server.settings.refusal import StartRefused
 from objstore.server.stores.data_rings import DataRings
+from objstore.server.stores.database_check import check_databases
 from objstore.server.stores.drive_records import DriveRecord, slot_of
-from objstore.server.stores.reading import StoreLayout, catalog_walks, read_layout
+from objstore.server.stores.reading import StoreLayout, catalog_walks, read_layout, why_no_layout
 from objstore.server.stores.store_key import inspect_store_key
 from objstore.storage.layout import read_identity
 from objstore.storage.shard_directory import ShardDirectory
@@ -63,14 +63,17 @@ class StoreCheck:
     """Objects of which too little is left."""
     key_problems: list[str] = field(default_factory=list)
     """Copies of the store key that are damaged or missing."""
+    database_problems: list[str] = field(default_factory=list)
+    """Damaged catalog and control store files, each with its first fault."""
 
     @property
     def is_whole(self) -> bool:
         """Tell whether nothing is wrong; replicas that are behind are not wrong."""
         faults = (Agreement.JOINING, Agreement.DIFFERENT, Agreement.MISSING, Agreement.DAMAGED)
-        return not (
-            self.unreadable or self.key_problems or any(self.partitions[kind] for kind in faults)
-        ) and not any(d.problem or d.missing or d.damaged for d in self.directories)
+        problems = self.unreadable or self.key_problems or self.database_problems
+        return not (problems or any(self.partitions[kind] for kind in faults)) and not any(
+            d.problem or d.missing or d.damaged for d in self.directories
+        )
 
     def lines(self) -> Iterator[str]:
         """Yield the outcome as text."""
@@ -85,6 +88,7 @@ class StoreCheck:
         counts = ", ".join(f"{self.partitions[kind]} {kind.value}" for kind in Agreement)
         yield f"partitions of the catalogue by their replicas: {counts}"
         yield from (f"  {finding}" for finding in self.findings[:_FINDINGS_SHOWN])
+        yield from self.database_problems
         yield from self.key_problems
         if self.unreadable:
             yield f"objects that cannot be read: {len(self.unreadable)}"
@@ -97,7 +101,7 @@ def check_store(directories: Sequence[Path]) -> StoreCheck:
     layout = read_layout(directories)
     if layout is None:
         raise StartRefused(
-            *(f"{d}: {_absence(d) or 'there is no catalogue in it'}" for d in directories),
+            *(f"{d}: {why_no_layout(d)}" for d in directories),
             next_step="name all directories of the store; one of several machines is checked with `objstore-node cluster check`",
         )
     result = StoreCheck([CheckedDirectory(directory) for directory in directories])
@@ -113,9 +117,9 @@ def check_store(directories: Sequence[Path]) -> StoreCheck:
             by_slot[slot_of(record)] = checked, shards
             path = checked.directory / CATALOG_FILE_NAME
             if layout.metadata is not None or path.exists():
-                readings[record.drive_id] = read_replicas(path)
                 files[record.drive_id] = checked
-        except (ObjstoreError, apsw.Error, OSError) as error:
+                readings[record.drive_id] = read_replicas(path)
+        except (ObjstoreError, OSError, *READ_ERRORS) as error:
             checked.problem = str(error)
     present = [checked.directory for checked, _ in by_slot.values()]
     result.key_problems = inspect_store_key(layout.control_file, present).problems
@@ -124,19 +128,33 @@ def check_store(directories: Sequence[Path]) -> StoreCheck:
         result.partitions[agreement] += 1
         if agreement is not Agreement.SAME:
             result.findings.append(f"partition {partition}: {agreement.value} ({text})")
-    sound = {
-        drive: {partition: r.applied for partition, r in replicas.items() if not r.damage}
-        for drive, replicas in readings.items()
-    }
-    is_readable = partial(_check_extent, layout.data, by_slot)
-    for walk in catalog_walks(
-        {drive: checked.directory for drive, checked in files.items()}, sound
-    ):
-        try:
-            result.unreadable += walk.unreadable(layout, is_readable)
-        except (ObjstoreError, apsw.Error, OSError) as error:
-            files[walk.drive].problem = str(error)  # a server may give up its catalog at any moment
+    _check_objects(result, layout, files, partial(_check_extent, layout.data, by_slot))
     return result
+
+
+def _check_objects(
+    result: StoreCheck,
+    layout: StoreLayout,
+    files: Mapping[DriveId, CheckedDirectory],
+    is_readable: Callable[[Extent], bool],
+) -> None:
+    """Verify the databases and the data that they refer to, and add the faults to the result."""
+    directories = {drive: checked.directory for drive, checked in files.items()}
+    databases = check_databases(layout, directories)
+    result.database_problems = [
+        f"{directories[drive] / name} is damaged ({cause})"
+        for (drive, name), cause in databases.damaged.items()
+    ]
+    unreadable = list(databases.unreadable)
+    for drive, checked in files.items():
+        if drive not in databases.applied:
+            checked.problem = checked.problem or f"its {CATALOG_FILE_NAME} cannot be read"
+    for walk in catalog_walks(directories, databases.applied):
+        try:
+            unreadable += walk.unreadable(layout, is_readable)
+        except (ObjstoreError, OSError, *READ_ERRORS) as error:
+            files[walk.drive].problem = str(error)  # a server may give up its catalog at any moment
+    result.unreadable = list(dict.fromkeys(unreadable))
 
 
 def _absence(directory: Path) -> str:

@@ -11,7 +11,7 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-from objstore.model.names import DriveId
+from objstore.model.names import DriveId, PartitionId
 from objstore.model.objects import Extent
 from objstore.replication.homes import located, shard_ids
 from objstore.server.stores.data_rings import DataRings
@@ -37,11 +37,15 @@ def mend_copy(directories: Sequence[Path]) -> list[str]:
 
 
 def missing_objects(
-    layout: StoreLayout, drives: Mapping[DriveId, Path], slots: Mapping[DriveId, Path]
+    layout: StoreLayout,
+    drives: Mapping[DriveId, Path],
+    slots: Mapping[DriveId, Path],
+    applied: Mapping[DriveId, Mapping[PartitionId, int]] | None = None,
 ) -> list[str]:
-    """Like `mend_copy`, for directories given by drive ID and by ring slot."""
+    """Like `mend_copy`, for directories given by drive ID and by ring slot. See `catalog_walks` for `applied`."""
     is_there = partial(_is_there, layout.data, slots)
-    return [name for walk in catalog_walks(drives) for name in walk.unreadable(layout, is_there)]
+    walks = catalog_walks(drives, applied)
+    return [name for walk in walks for name in walk.unreadable(layout, is_there)]
 
 
 def _is_there(rings: DataRings, slots: Mapping[DriveId, Path], extent: Extent) -> bool:

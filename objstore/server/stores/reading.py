@@ -5,7 +5,8 @@ For programs beside the server; they read the files and change nothing.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+import os
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -16,24 +17,34 @@ import msgspec
 
 from objstore.cluster.control.reader import ControlReader
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
+from objstore.cluster.control.store import CLUSTER_KEY
 from objstore.cluster.rings import DATA_RINGS, METADATA_RINGS
 from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.metadata.replicas.unapplied import read_unapplied
 from objstore.metadata.sqlite.extent_owners import Owner, owners_of
-from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
+from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_reader
 from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.sqlite.reference_walk import ReferencePosition
-from objstore.model.errors import ObjstoreError
+from objstore.metadata.sqlite.row_scan import scan_partition
+from objstore.model.errors import Corrupt, ObjstoreError
 from objstore.model.names import BucketId, DriveId, PartitionId
 from objstore.model.objects import Extent
 from objstore.placement import Ring
 from objstore.server.settings.text import printable
 from objstore.server.stores.data_rings import DataRings
-from objstore.server.stores.drive_records import DRIVES, RUNS, DriveRecord, Runs
+from objstore.server.stores.drive_records import DRIVES, RUNS, DriveRecord, Runs, slot_of
 from objstore.server.stores.file_owners import require_readable
+from objstore.server.stores.shared_control import cluster_known_in
 from objstore.service.registry import read_buckets
 
-__all__ = ["CatalogWalk", "StoreLayout", "catalog_walks", "read_layout"]
+__all__ = [
+    "CatalogWalk",
+    "StoreLayout",
+    "catalog_walks",
+    "object_name",
+    "read_layout",
+    "why_no_layout",
+]
 
 _BATCH: Final = 1_000
 
@@ -52,6 +63,14 @@ class StoreLayout:
     """The last start."""
     control_file: Path
     """The copy that this was read from."""
+    cluster: str = ""
+    """The cluster that the store has joined; empty for a standalone store."""
+
+    def other_directories(self, slots: Collection[DriveId]) -> list[str]:
+        """Return the last known paths of the store's directories, except those with these ring slots."""
+        paths = {slot_of(record): record.path for record in self.records.values()}
+        members = (member.drive for member in self.data.current.members)
+        return [paths.get(slot, f"drive {slot}") for slot in members if slot not in slots]
 
 
 def read_layout(directories: Sequence[Path]) -> StoreLayout | None:
@@ -59,13 +78,14 @@ def read_layout(directories: Sequence[Path]) -> StoreLayout | None:
 
     Raises `StartRefused` where it belongs to somebody else.
     """
-    require_readable(directories)
     newest: tuple[int, int] = (-1, 0)
     found: StoreLayout | None = None
     for directory in directories:
+        with suppress(OSError):  # a failed disk
+            require_readable([directory])
         path = directory / CONTROL_FILE_NAME
         with (
-            suppress(ObjstoreError, apsw.Error, ValueError, KeyError),
+            suppress(ObjstoreError, apsw.Error, OSError, ValueError, KeyError),
             closing(ControlReader(path)) as reader,
         ):
             term = reader.get("control/term")
@@ -75,6 +95,19 @@ def read_layout(directories: Sequence[Path]) -> StoreLayout | None:
     return found
 
 
+def why_no_layout(directory: Path) -> str:
+    """Explain why `read_layout` found nothing in a directory."""
+    if not os.path.exists(directory):  # noqa: PTH110 - does not raise on a failed disk
+        return "there is no such directory"
+    if not directory.is_dir():
+        return "it is not a directory"
+    if cluster_known_in(directory):
+        return "it belongs to a cluster node"
+    if os.access(directory / CATALOG_FILE_NAME, os.F_OK):
+        return f"it has a {CATALOG_FILE_NAME} but no readable {CONTROL_FILE_NAME}"
+    return "there is no catalog in it"
+
+
 def _decode(reader: ControlReader, path: Path) -> StoreLayout:
     metadata = [Ring.decode(i.value) for i in reader.list(METADATA_RINGS, after="", limit=0)]
     data = [Ring.decode(i.value) for i in reader.list(DATA_RINGS, after="", limit=0)]
@@ -82,7 +115,7 @@ def _decode(reader: ControlReader, path: Path) -> StoreLayout:
         msgspec.json.decode(item.value, type=DriveRecord)
         for item in reader.list(DRIVES, after="", limit=0)
     ]
-    runs = reader.get(RUNS)
+    runs, cluster = reader.get(RUNS), reader.get(CLUSTER_KEY)
     return StoreLayout(
         max(metadata, key=lambda ring: ring.version, default=None),
         DataRings({ring.version: ring for ring in data}),
@@ -90,6 +123,7 @@ def _decode(reader: ControlReader, path: Path) -> StoreLayout:
         read_buckets(reader),
         0 if runs is None else msgspec.json.decode(runs.value, type=Runs).last,
         path,
+        "" if cluster is None else cluster.value.decode(),
     )
 
 
@@ -115,17 +149,30 @@ class CatalogWalk:
             return []
         owners, data_ids = unapplied.resolve(lost)
         owners += owners_of(self.path, self.partitions, data_ids)
-        return [_name(owner, layout) for owner in dict.fromkeys(owners)]
+        return [object_name(owner, layout) for owner in dict.fromkeys(owners)]
 
     def _applied(self) -> Iterator[Extent]:
         with closing(CatalogReader(self.path)) as reader:
             for partition in self.partitions:
-                position: ReferencePosition | None = None
-                while True:
-                    found, position = reader.extents(partition, position, _BATCH)
-                    yield from found
-                    if position is None:
-                        break
+                try:
+                    yield from _extents_in(reader, partition)
+                except (Corrupt, apsw.CorruptError, ValueError, TypeError):
+                    yield from self._salvaged(partition)
+
+    def _salvaged(self, partition: PartitionId) -> Iterator[Extent]:
+        """Yield the extents of the intact rows of a damaged partition; `check_databases` reports the other rows."""
+        with closing(open_catalog_reader(self.path)) as connection:
+            connection.execute("BEGIN")
+            yield from (f for f in scan_partition(connection, partition) if isinstance(f, Extent))
+
+
+def _extents_in(reader: CatalogReader, partition: PartitionId) -> Iterator[Extent]:
+    position: ReferencePosition | None = None
+    while True:
+        found, position = reader.extents(partition, position, _BATCH)
+        yield from found
+        if position is None:
+            return
 
 
 def catalog_walks(
@@ -153,7 +200,8 @@ def _applied_in(path: Path) -> dict[PartitionId, int]:
         return reader.applied()
 
 
-def _name(owner: Owner, layout: StoreLayout) -> str:
+def object_name(owner: Owner, layout: StoreLayout) -> str:
+    """Return the printable name under which reports list an object version or an open upload."""
     bucket = layout.buckets.get(owner.bucket_id, owner.bucket_id.hex())
     version = f" (version {owner.version_id})" if owner.version_id != "null" else ""
     what = version if owner.version_id else " (an open upload)"
