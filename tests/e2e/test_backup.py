@@ -147,7 +147,7 @@ def test_refusals_change_nothing_and_say_what_to_do(tmp_path):
     before = sorted(tmp_path.rglob("*"))
     for program, cause in {
         ("backup", store, "--to", store / "x"): "lies within",
-        ("backup", tmp_path / "none", "--to", to): "no catalogue",
+        ("backup", tmp_path / "none", "--to", to): "there is no such directory",
         ("restore", to, "--to", tmp_path / "b"): f"the newest is {folder}",
         ("restore", folder, "--to", store): "holds a drive",
         ("restore", folder, "--to", to): "no identity",

@@ -17,6 +17,8 @@ __all__ = ["backup", "restore"]
 
 _LINE_S: Final = 0.2
 
+_REPLICA_WARNING: Final = "warning: damaged files for which the backup has an intact replica"
+_REPLICA_STEP: Final = "run `objstore-node check` on the store, and replace the directory with the damaged file like a dead disk."
 _LOST_STEP: Final = (
     "run `objstore-node check` on the store. Upload lost objects again or copy them from an earlier backup; "
     "--keep does not remove the last one that can hold them."
@@ -29,9 +31,9 @@ _MISSING_STEP: Final = (
 
 _BACKUP_HELP: Final = """Save a store, whether its server runs or not.
 
-Name all directories of the store. Each backup is a folder of its own below FOLDER, complete by itself: remove any of them as you
-like. What the last one has already is linked, not copied, so a backup takes the room and the time of what is new. It holds the
-root keys, too: keep it as safe as the store.
+Name all directories of a standalone store, including any whose disk has failed. Each backup is a self-contained folder below
+FOLDER, so you can remove any of them. Shards that the previous backup has are linked, not copied. A backup also holds the root
+keys: keep it as safe as the store.
 
 A copy that is made by other means while the server runs lacks objects. On the same disk a backup helps against deletes only.
 
@@ -44,7 +46,7 @@ Examples:
 """
 _RESTORE_HELP: Final = """Make a store from a backup.
 
-Needs as many empty directories as the store had. Every byte of objects on drives is verified. Then start the server with them.
+Needs as many empty directories as the store had. The catalog and all object data are verified. Then start the server with them.
 
 Exit code: 0; 1 when the store was restored with problems, which are named; 2 when no store was made.
 
@@ -101,7 +103,7 @@ class _Line:
     "--keep",
     metavar="COUNT",
     type=click.IntRange(min=1),
-    help="Remove all but so many of the newest backups afterwards.  [default: all stay]",
+    help="Afterwards, remove all but this many of the newest backups. The newest complete one always stays.  [default: all stay]",
 )
 def backup(dirs: tuple[Path, ...], to: Path, keep: int | None) -> int:
     """See the help."""
@@ -117,6 +119,7 @@ def backup(dirs: tuple[Path, ...], to: Path, keep: int | None) -> int:
     click.echo(
         f"{made.folder}: {made.manifest.shards:,} shards, {made.copied_bytes / 1e6:,.1f} MB copied"
     )
+    _tell(_REPLICA_WARNING, made.replica_warnings, _REPLICA_STEP)
     return max(
         _tell("warnings", made.warnings),
         _tell(
@@ -157,6 +160,7 @@ def restore(folder: Path, dirs: tuple[Path, ...], *, as_new: bool) -> int:
     click.echo(
         f"restored {made.shards:,} shards; start it: objstore-node serve {' '.join(map(str, dirs))}"
     )
+    _tell(_REPLICA_WARNING, made.replica_warnings, _REPLICA_STEP)
     return max(
         _tell("warnings", made.warnings),
         _tell("files of the backup that are damaged", made.damaged),

@@ -17,6 +17,7 @@ import msgspec
 
 from objstore.model.instant import Instant
 from objstore.model.names import DriveId
+from objstore.server.backup.file_errors import writing
 from objstore.server.settings.refusal import StartRefused
 from objstore.storage.drive import DriveIdentity
 from objstore.storage.publish import create_file
@@ -51,6 +52,13 @@ class BackupManifest(msgspec.Struct, frozen=True, kw_only=True):
     shards: int
     unreadable: tuple[str, ...] = ()
     """Objects that the store could not read itself."""
+    problems: tuple[str, ...] | None = None
+    """Other faults, such as a missing directory. None if an earlier version made the backup without verifying its databases."""
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether the backup was verified and had no fault of any kind."""
+        return self.problems == () and not self.unreadable
 
     def identity(self, drive: SavedDrive, store: str) -> DriveIdentity:
         """Return what a directory is when it belongs to a store again."""
@@ -60,7 +68,8 @@ class BackupManifest(msgspec.Struct, frozen=True, kw_only=True):
 def write_manifest(folder: Path, manifest: BackupManifest) -> None:
     """Make a folder a backup, durably. Raises `OSError`."""
     data = msgspec.json.format(msgspec.json.encode(manifest), indent=2) + b"\n"
-    create_file(folder / MANIFEST_NAME, data)
+    with writing(folder / MANIFEST_NAME):
+        create_file(folder / MANIFEST_NAME, data)
 
 
 def read_manifest(folder: Path) -> BackupManifest:

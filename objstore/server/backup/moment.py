@@ -3,7 +3,7 @@
 SQLite gives each file a snapshot of its own, and the snapshots are taken one after the other. They are taken again when a
 commit in between has made them inconsistent:
 
-- a replica relies on a log entry that too few of the others have, so the restored store could overrule it;
+- a replica relies on a log entry that a majority of the voters lack, so the restored store could overrule it;
 - a bucket was created or deleted, so the control store and the catalog could disagree about it.
 
 The snapshots of the control store come last. It hands out the epochs of the log, so the copy never hands out one that a replica
@@ -12,6 +12,7 @@ has seen.
 
 from __future__ import annotations
 
+import errno
 import os
 import stat
 import time
@@ -27,6 +28,7 @@ from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.sqlite.file import open_reader
 from objstore.consensus import decode_membership
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_reader
+from objstore.metadata.sqlite.row_scan import READ_ERRORS
 from objstore.model.names import DriveId
 from objstore.server.settings.refusal import StartRefused
 from objstore.service.registry import BUCKETS
@@ -66,29 +68,49 @@ class Replica(NamedTuple):
     has_epoch: int = 0
 
 
-def copy_databases(drives: Mapping[DriveId, tuple[Path, Path]]) -> None:
+def copy_databases(drives: Mapping[DriveId, tuple[Path, Path]]) -> list[str]:
     """Copy catalog and control store of each drive from its directory into another one; blocks.
 
-    Raises `apsw.Error`, `OSError`, and `StartRefused` where the snapshots never agree.
+    A file that cannot be opened is left out if other drives have replicas; returns a warning for each such file.
+    Raises `apsw.Error`, `OSError`, and `StartRefused` where a copy fails or the snapshots never agree.
     """
+    skipped: list[str] = []
     with ExitStack() as stack:
 
         def opened(
-            name: str, reader: Callable[[Path], apsw.Connection]
+            name: str,
+            reader: Callable[[Path], apsw.Connection],
+            probe: Callable[[apsw.Connection], object],
         ) -> dict[DriveId, apsw.Connection]:
-            return {
-                drive: stack.enter_context(closing(reader(directory / name)))
-                for drive, (directory, _) in drives.items()
-                if (directory / name).exists()
-            }
+            sources = {}
+            for drive, (directory, _) in drives.items():
+                try:
+                    if (directory / name).exists():
+                        source = stack.enter_context(closing(reader(directory / name)))
+                        probe(source)
+                        sources[drive] = source
+                except (OSError, *READ_ERRORS) as error:
+                    skipped.append(f"{directory / name} cannot be read ({error})")
+            if not sources:
+                raise StartRefused(
+                    *skipped,
+                    f"no directory has a readable {name}",
+                    next_step="name all directories of the store; if the file is lost, restore an earlier backup",
+                )
+            return sources
 
-        catalogs = opened(CATALOG_FILE_NAME, open_catalog_reader)
-        controls = opened(CONTROL_FILE_NAME, partial(open_reader, cache_kib=_CACHE_KIB))
+        catalogs = opened(CATALOG_FILE_NAME, open_catalog_reader, _replicas)
+        controls = opened(
+            CONTROL_FILE_NAME,
+            partial(open_reader, cache_kib=_CACHE_KIB),
+            lambda control: control.execute(_REVISION).get,
+        )
         _hold_together(catalogs, list(controls.values()))
         for name, sources in ((CONTROL_FILE_NAME, controls), (CATALOG_FILE_NAME, catalogs)):
             for drive, source in sources.items():
                 _copy(source, drives[drive][1] / name)
                 source.execute("COMMIT")  # an open snapshot keeps the server's WAL growing
+    return skipped
 
 
 def _hold_together(
@@ -110,8 +132,8 @@ def _hold_together(
             source.execute("COMMIT")
         time.sleep(_AGAIN_S)
     raise StartRefused(
-        "no majority of the catalog's replicas is up to date: a directory is not named, or is being rebuilt",
-        next_step="name all directories of the store; during a rebuild, try again when the server logs `rebuild_ended`",
+        "no majority of the catalog's replicas is up to date: too many directories are missing, or one is being rebuilt",
+        next_step="mount and name all directories of the store; during a rebuild, try again when the server logs `rebuild_ended`",
     )
 
 
@@ -133,7 +155,10 @@ def _replicas(source: apsw.Connection) -> dict[int, Replica]:
 
 
 def is_one_moment(found: Mapping[DriveId, Mapping[int, Replica]]) -> bool:
-    """Tell whether whatever a replica relies on is at a majority."""
+    """Tell whether each partition can elect a leader from these snapshots, and only one that has all committed entries.
+
+    A drive without a snapshot, such as a failed disk, does not vote in the restored store.
+    """
     for partition in {number for replicas in found.values() for number in replicas}:
         replicas = {drive: r[partition] for drive, r in found.items() if partition in r}
         last = max(replicas.values(), key=lambda replica: replica.relies_on)
@@ -143,7 +168,9 @@ def is_one_moment(found: Mapping[DriveId, Mapping[int, Replica]]) -> bool:
             for drive, r in replicas.items()
             if r.has >= last.relies_on and r.has_epoch >= last.relies_on_epoch
         ]
-        if 2 * len(last.voters.intersection(having)) <= len(last.voters):
+        present = last.voters.intersection(found)
+        lacking = present.difference(having)
+        if 2 * len(present) <= len(last.voters) or 2 * len(lacking) >= len(last.voters):
             return False
     return True
 
@@ -151,8 +178,21 @@ def is_one_moment(found: Mapping[DriveId, Mapping[int, Replica]]) -> bool:
 def _copy(source: apsw.Connection, path: Path) -> None:
     os.close(os.open(path, os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, stat.S_IRUSR | stat.S_IWUSR))
     with closing(apsw.Connection(str(path))) as target:
-        with target.backup("main", source, "main") as backup:
-            while not backup.done:
-                backup.step(_PAGES)
-        # One file, without a log that could be left behind.
-        target.pragma("journal_mode", "DELETE")
+        try:
+            with target.backup("main", source, "main") as backup:
+                while not backup.done:
+                    backup.step(_PAGES)
+            # One file, without a log that could be left behind.
+            target.pragma("journal_mode", "DELETE")
+        except apsw.FullError:
+            raise
+        except apsw.Error as error:
+            raise _copy_error(error, source, target) from error
+
+
+def _copy_error(error: apsw.Error, source: apsw.Connection, target: apsw.Connection) -> OSError:
+    """Return the failure of a copy with its cause and both files. SQLite's own message for it can be "not an error"."""
+    number = target.system_errno or source.system_errno
+    code = apsw.mapping_extended_result_codes.get(getattr(error, "extendedresult", 0), error)
+    cause = os.strerror(number) if number else str(code)
+    return OSError(number or errno.EIO, cause, source.filename, None, target.filename)

@@ -21,6 +21,7 @@ from objstore.model.errors import Corrupt, CorruptShard
 from objstore.model.names import DriveId
 from objstore.model.objects import Extent
 from objstore.replication.homes import located, shard_ids
+from objstore.server.backup.file_errors import writing
 from objstore.server.stores.data_rings import DataRings
 from objstore.storage.format import ShardId
 from objstore.storage.layout import TRASH_NAME, shard_path
@@ -107,8 +108,9 @@ def copy_shard(source: Path, target: Path, shard_id: ShardId) -> int:
     except OSError as error:
         raise CorruptShard("shard cannot be read", reason=error.strerror or "") from error
     try:
-        target.write_bytes(content)
-        return verify_file(target, shard_id)
+        with writing(target):
+            target.write_bytes(content)
+            return verify_file(target, shard_id)
     except BaseException:
         target.unlink(missing_ok=True)
         raise

@@ -8,17 +8,18 @@ from __future__ import annotations
 import fcntl
 import os
 import shutil
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final, NamedTuple
 
-import apsw
-
-from objstore.model.errors import ObjstoreError
+from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
+from objstore.metadata.sqlite.row_scan import READ_ERRORS
+from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.model.names import DriveId
 from objstore.model.objects import Extent
+from objstore.server.backup.file_errors import writing
 from objstore.server.backup.manifest import (
     BackupManifest,
     SavedDrive,
@@ -31,8 +32,10 @@ from objstore.server.process.clock import SystemClock
 from objstore.server.settings.refusal import StartRefused
 from objstore.server.settings.root_keys import ROOT_KEYS_FILE, STORE_KEY_FILE
 from objstore.server.settings.text import printable
+from objstore.server.stores.database_check import DatabaseCheck, check_databases
 from objstore.server.stores.drive_records import slot_of
-from objstore.server.stores.reading import StoreLayout, catalog_walks, read_layout
+from objstore.server.stores.reading import StoreLayout, catalog_walks, read_layout, why_no_layout
+from objstore.server.stores.shared_control import cluster_known_in
 from objstore.server.stores.store_key import inspect_store_key
 from objstore.storage.layout import TRASH_NAME, read_identity
 from objstore.storage.publish import create_file, sync_directory
@@ -49,6 +52,10 @@ _KEY_LOST: Final = (
     f"no directory has an intact {STORE_KEY_FILE}, so the access keys in this backup cannot be used, and --keep removes "
     "nothing: copy that file from an earlier backup into the store's directories"
 )
+_UNKNOWN_LOSS: Final = (
+    "the damage has no intact replica and may affect more objects than are listed, so --keep removes nothing: "
+    "restore the store from an earlier backup, or copy its objects into a new store"
+)
 
 
 class Backup(NamedTuple):
@@ -59,6 +66,15 @@ class Backup(NamedTuple):
     copied_bytes: int
     warnings: tuple[str, ...]
     """Problems of the store that the backup shares, other than unreadable objects."""
+    replica_warnings: tuple[str, ...] = ()
+    """Damaged database files whose content the backup also holds in an intact replica."""
+
+
+class _Sources(NamedTuple):
+    store: str
+    drives: dict[SavedDrive, Path]
+    unusable: dict[str, str]
+    """Why a named directory cannot be saved, by absolute path."""
 
 
 def take_backup(
@@ -69,22 +85,17 @@ def take_backup(
     Raises `StartRefused`.
     """
     directories = list(dict.fromkeys(directories))
-    layout = read_layout(directories)
-    if layout is None:
-        raise StartRefused(
-            f"there is no catalogue in {', '.join(map(str, directories))}",
-            next_step="name all directories of a store; of a cluster copy the buckets with a client of S3",
-        )
+    layout = _standalone_layout(directories)
     _refuse_within(to, directories)
     try:
-        store, drives = _drives(layout, directories)
+        sources = _sources(layout, directories)
         to.mkdir(exist_ok=True)
         with _locked(to), ExitStack() as stack:
-            for directory in directories:
+            for directory in sources.drives.values():
                 stack.enter_context(suspend_purge(directory / TRASH_NAME))
-            backup = _take(store, drives, to, progress)
+            backup = _take(sources, to, progress)
             _forget_old(to, backup, keep)
-    except (ObjstoreError, apsw.Error, OSError) as error:
+    except (ObjstoreError, OSError, *READ_ERRORS) as error:
         if is_full(error):
             raise StartRefused(
                 f"there is no room left for the backup in {to}",
@@ -92,6 +103,23 @@ def take_backup(
             ) from error
         raise StartRefused(f"the backup cannot be made: {error}") from error
     return backup
+
+
+def _standalone_layout(directories: Sequence[Path]) -> StoreLayout:
+    layout = read_layout(directories)
+    # A store that has joined a cluster keeps its old control store, which no longer describes the data.
+    if any(map(cluster_known_in, directories)) if layout is None else layout.cluster:
+        raise StartRefused(
+            f"{', '.join(map(str, directories))}: part of a cluster, and this command does not back up a cluster's objects",
+            next_step="copy the objects with an S3 client such as `rclone sync`, and save bucket names, users and keys "
+            "with `objstore-node cluster backup FILE`",
+        )
+    if layout is None:
+        raise StartRefused(
+            *(f"{directory}: {why_no_layout(directory)}" for directory in directories),
+            next_step="name all directories of a standalone store; for a cluster, copy the objects with an S3 client",
+        )
+    return layout
 
 
 def _refuse_within(to: Path, directories: Sequence[Path]) -> None:
@@ -104,16 +132,23 @@ def _refuse_within(to: Path, directories: Sequence[Path]) -> None:
             )
 
 
-def _drives(layout: StoreLayout, directories: Sequence[Path]) -> tuple[str, dict[SavedDrive, Path]]:
-    """Return the store's id, and what the directories are to it."""
-    drives, store = {}, ""
+def _sources(layout: StoreLayout, directories: Sequence[Path]) -> _Sources:
+    """Sort the directories into drives of the store and unusable ones, such as a failed or unmounted disk."""
+    drives, unusable, store = {}, {}, ""
     for number, directory in enumerate(directories, 1):
-        identity = read_identity(directory)
-        record = None if identity is None else layout.records.get(identity.drive_id)
-        if identity is None or record is None:
+        try:
+            identity = read_identity(directory)
+        except DriveUnavailable as error:
+            unusable[str(directory.absolute())] = str(error)
+            continue
+        if identity is None:
+            unusable[str(directory.absolute())] = "it is empty, absent or not mounted"
+            continue
+        record = layout.records.get(identity.drive_id)
+        if record is None:
             raise StartRefused(
-                f"{directory} holds no drive of the store",
-                next_step="name the directories that the server was started with",
+                f"{directory} holds a drive that does not belong to the store in {layout.control_file.parent}",
+                next_step="name the directories of one store only",
             )
         store = identity.cluster_id
         saved = SavedDrive(
@@ -124,7 +159,12 @@ def _drives(layout: StoreLayout, directories: Sequence[Path]) -> tuple[str, dict
             slot_of(record),
         )
         drives[saved] = directory
-    return store, drives
+    if not drives:
+        raise StartRefused(
+            *(f"{path}: {cause}" for path, cause in unusable.items()),
+            next_step="name the directories of a store, not those of a backup",
+        )
+    return _Sources(store, drives, unusable)
 
 
 @contextmanager
@@ -146,12 +186,8 @@ def _locked(to: Path) -> Iterator[None]:
         os.close(descriptor)
 
 
-def _take(
-    store: str,
-    drives: Mapping[SavedDrive, Path],
-    to: Path,
-    progress: Progress,
-) -> Backup:
+def _take(sources: _Sources, to: Path, progress: Progress) -> Backup:
+    store, drives, _ = sources
     made = SystemClock().now()
     folder = _free_name(to, made // 1000)
     part = folder.with_name(folder.name + _UNFINISHED)
@@ -160,27 +196,38 @@ def _take(
     part.mkdir(mode=0o700)
     for drive, target in targets.items():
         target.mkdir()
-        for name in (ROOT_KEYS_FILE, STORE_KEY_FILE):
-            try:
-                content = (drives[drive] / name).read_bytes()
-            except OSError:
-                if name == ROOT_KEYS_FILE and (drives[drive] / name).exists():
-                    raise
-                continue  # the copies of the store key are verified below
-            create_file(target / name, content)
-    copy_databases({drive.drive_id: (path, targets[drive]) for drive, path in drives.items()})
+        _copy_keys(drives[drive], target)
+    skipped = copy_databases({d.drive_id: (path, targets[d]) for d, path in drives.items()})
     # Read from the copies: buckets, rings and the run number may have changed since the backup began.
     layout = read_layout(list(targets.values()))
     if layout is None:
         raise StartRefused("the copy of the control store cannot be read", next_step="try again")
-    is_key_lost = inspect_store_key(layout.control_file, list(targets.values())).is_lost
+    databases = check_databases(layout, {d.drive_id: target for d, target in targets.items()})
+    paths = {drive.drive_id: path for drive, path in drives.items()}
+    damaged = skipped + [
+        f"{paths[drive] / name} is damaged ({cause})"
+        for (drive, name), cause in databases.damaged.items()
+    ]
+    damaged += [
+        f"{path / CATALOG_FILE_NAME} is missing"
+        for path in drives.values()
+        if layout.metadata is not None and not os.access(path / CATALOG_FILE_NAME, os.F_OK)
+    ]
+    warnings = list(_left_out(layout, sources))
+    if databases.has_loss:
+        warnings, damaged = warnings + damaged, []
+    if databases.has_unknown_loss:
+        warnings.append(_UNKNOWN_LOSS)
+    if inspect_store_key(layout.control_file, list(targets.values())).is_lost:
+        warnings.append(_KEY_LOST)
     saver = ShardSaver(
         {drive.slot: path for drive, path in drives.items()},
         {drive.slot: target for drive, target in targets.items()},
         before,
         layout.data,
+        copied_bytes=sum(path.stat().st_size for path in part.glob("*/*")),
     )
-    unreadable = _save_shards(layout, targets, saver, progress)
+    unreadable = _save_shards(layout, targets, databases, saver, progress)
     os.sync()
     manifest = BackupManifest(
         store=store,
@@ -188,21 +235,35 @@ def _take(
         run=layout.run,
         drives=tuple(drives),
         shards=saver.saved,
-        unreadable=tuple(unreadable),
+        unreadable=tuple(dict.fromkeys(databases.unreadable + unreadable)),
+        problems=(*warnings, *damaged),
     )
     write_manifest(part, manifest)
     part.rename(folder)
     sync_directory(to)
-    warnings = (*_left_out(layout, drives), *([_KEY_LOST] if is_key_lost else []))
-    return Backup(folder, manifest, saver.copied_bytes, warnings)
+    return Backup(folder, manifest, saver.copied_bytes, tuple(warnings), tuple(damaged))
 
 
-def _left_out(layout: StoreLayout, drives: Iterable[SavedDrive]) -> Iterator[str]:
-    """Yield a warning for each directory of the store that was not named."""
-    slots = {member.drive for member in layout.data.current.members} - {d.slot for d in drives}
-    for record in layout.records.values():
-        if slot_of(record) in slots:
-            yield f"{record.path} belongs to the store and was not named: the backup lacks its copies of the data"
+def _copy_keys(directory: Path, target: Path) -> None:
+    for name in (ROOT_KEYS_FILE, STORE_KEY_FILE):
+        try:
+            content = (directory / name).read_bytes()
+        except OSError:
+            if name == ROOT_KEYS_FILE and (directory / name).exists():
+                raise
+            continue  # the caller verifies the copies of the store key
+        with writing(target / name):
+            create_file(target / name, content)
+
+
+def _left_out(layout: StoreLayout, sources: _Sources) -> Iterator[str]:
+    """Yield a warning for each directory that is not in the backup."""
+    unusable = dict(sources.unusable)
+    for path in layout.other_directories({drive.slot for drive in sources.drives}):
+        why = f"cannot be read ({unusable.pop(path)})" if path in unusable else "was not named"
+        yield f"{path} belongs to the store and {why}: the backup lacks its copies of the data"
+    for path, cause in unusable.items():
+        yield f"{path} was left out: {cause}"
 
 
 def _free_name(to: Path, made_s: int) -> Path:
@@ -224,11 +285,14 @@ def _newest(to: Path, store: str) -> dict[DriveId, Path]:
 def _save_shards(
     layout: StoreLayout,
     targets: Mapping[SavedDrive, Path],
+    databases: DatabaseCheck,
     saver: ShardSaver,
     progress: Progress,
 ) -> list[str]:
     """Save what the copied databases name; return the objects of which too little is there."""
-    walks = catalog_walks({drive.drive_id: target for drive, target in targets.items()})
+    walks = catalog_walks(
+        {drive.drive_id: target for drive, target in targets.items()}, databases.applied
+    )
     total = sum(
         extent.blocks_count * extent.scheme.width for walk in walks for extent in walk.extents()
     )
@@ -242,9 +306,13 @@ def _save_shards(
 
 
 def _forget_old(to: Path, new: Backup, keep: int) -> None:
-    """Remove the store's backups beyond the newest `keep`, except the last ones to hold objects that the new one lacks."""
-    if not keep or _KEY_LOST in new.warnings:
+    """Remove the store's backups beyond the newest `keep`.
+
+    The newest complete backup stays, and so do the last ones that can hold objects which the new one lacks.
+    """
+    if not keep or _KEY_LOST in new.warnings or _UNKNOWN_LOSS in new.warnings:
         return
+    has_complete = new.manifest.is_complete
     lacking = set(map(printable, new.manifest.unreadable))
     others = [
         (path, manifest)
@@ -253,8 +321,13 @@ def _forget_old(to: Path, new: Backup, keep: int) -> None:
     ]
     for position, (path, manifest) in enumerate(reversed(others), 2):
         only_here = lacking.difference(map(printable, manifest.unreadable))
-        lacking -= only_here
-        if position > keep and not only_here:
+        if not manifest.problems:  # otherwise it may lack objects that it does not list
+            lacking -= only_here
+        # A backup of an earlier version does not record its problems, so it may be the complete one.
+        may_be_complete = not (manifest.problems or manifest.unreadable)
+        is_needed = only_here or (may_be_complete and not has_complete)
+        has_complete = has_complete or manifest.is_complete
+        if position > keep and not is_needed:
             doomed = to / f"{new.folder.name}{_UNFINISHED}"
             path.rename(doomed)
             shutil.rmtree(doomed)

@@ -23,10 +23,10 @@ def test_an_entry_of_a_deposed_leader_does_not_count():
     assert not is_one_moment(cut(a=(5, 5, 3, 3), b=(4, 5, 2, 2), c=(4, 4, 2, 2)))
 
 
-def test_a_missing_directory_counts_as_one_that_has_nothing():
-    """Two of three can be saved as they can be started."""
+def test_a_missing_directory_does_not_vote():
+    """Two of three can be saved even if one lags, as it does in a stopped store: it cannot be elected without the other."""
     assert is_one_moment(cut(a=(5, 5), b=(4, 6)))
-    assert not is_one_moment(cut(a=(5, 5), b=(4, 4)))
+    assert is_one_moment(cut(a=(5, 5), b=(4, 4)))
     assert not is_one_moment(cut(a=(0, 0)))
 
 
