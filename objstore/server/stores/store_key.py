@@ -232,7 +232,7 @@ def _lost(copies: Sequence[_Copy], sealed_count: int) -> StartRefused:
         f"no intact copy of the store key was found (access keys and share links sealed with it: {sealed_count})",
         *map(repr, copies),
         next_step=f"copy the file {STORE_KEY_FILE} from a backup, or another directory or node of this store, into {folder}. "
-        f"If it is lost for good, create the empty file {folder / RESET_FILE} and start again: objects, users and policies "
+        f"If it is permanently lost, create the empty file {folder / RESET_FILE} and start again: objects, users and policies "
         "stay, but these access keys are deactivated and must be replaced, and share links and sessions end",
     )
 
