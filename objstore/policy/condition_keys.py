@@ -10,13 +10,9 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
-from objstore.policy.vocabulary import BUCKET_ACTIONS, OBJECT_ACTIONS, SERVED_ACTIONS
+from objstore.policy.vocabulary import BUCKET_ACTIONS, OBJECT_ACTIONS, SERVED_ACTIONS, actions_named
 
 __all__ = ["GLOBAL_KEYS", "MULTIVALUED_KEYS", "actions_with", "is_carried_by", "is_claim"]
-
-
-def _actions(service: str, names: str) -> frozenset[str]:
-    return frozenset(f"{service}:{name}".lower() for name in names.split())
 
 
 def _keys(names: str, actions: frozenset[str]) -> dict[str, frozenset[str]]:
@@ -27,19 +23,19 @@ def _of_service(service: str) -> frozenset[str]:
     return frozenset(action for action in SERVED_ACTIONS if action.startswith(f"{service}:"))
 
 
-_S3: Final = _of_service("s3") | _actions("objstore", "GetBucketQuota PutBucketQuota")
+_S3: Final = _of_service("s3") | actions_named("objstore", "GetBucketQuota PutBucketQuota")
 _IAM: Final = _of_service("iam")
 _STS: Final = _of_service("sts")
-_WRITES: Final = _actions("s3", "PutObject")
-_OBJECT_TAGGING: Final = _WRITES | _actions("s3", "PutObjectTagging PutObjectVersionTagging")
+_WRITES: Final = actions_named("s3", "PutObject")
+_OBJECT_TAGGING: Final = _WRITES | actions_named("s3", "PutObjectTagging PutObjectVersionTagging")
 _TAGGING: Final = frozenset().union(
     _OBJECT_TAGGING,
-    _actions("s3", "CreateBucket PutBucketTagging TagResource"),
-    _actions("iam", "CreateUser CreateRole CreatePolicy CreateOpenIDConnectProvider"),
-    _actions("iam", "TagUser TagRole TagPolicy TagOpenIDConnectProvider"),
-    _actions("sts", "AssumeRole AssumeRoleWithWebIdentity TagSession"),
+    actions_named("s3", "CreateBucket PutBucketTagging TagResource"),
+    actions_named("iam", "CreateUser CreateRole CreatePolicy CreateOpenIDConnectProvider"),
+    actions_named("iam", "TagUser TagRole TagPolicy TagOpenIDConnectProvider"),
+    actions_named("sts", "AssumeRole AssumeRoleWithWebIdentity TagSession"),
 )
-_UNTAGGING: Final = _actions("s3", "UntagResource") | _actions(
+_UNTAGGING: Final = actions_named("s3", "UntagResource") | actions_named(
     "iam", "UntagUser UntagRole UntagPolicy UntagOpenIDConnectProvider"
 )
 
@@ -65,21 +61,21 @@ _KEYS: Final[Mapping[str, frozenset[str]]] = {
     ),
     **_keys(
         "s3:delimiter s3:max-keys s3:prefix",
-        _actions("s3", "ListBucket ListBucketVersions ListBucketMultipartUploads"),
+        actions_named("s3", "ListBucket ListBucketVersions ListBucketMultipartUploads"),
     ),
     **_keys("s3:ExistingObjectTag/", OBJECT_ACTIONS),
-    **_keys("s3:versionid", OBJECT_ACTIONS - _actions("s3", "GetObject DeleteObject")),
+    **_keys("s3:versionid", OBJECT_ACTIONS - actions_named("s3", "GetObject DeleteObject")),
     **_keys("s3:RequestObjectTag/ s3:RequestObjectTagKeys", _OBJECT_TAGGING),
-    **_keys("s3:if-match", _actions("s3", "GetObject PutObject DeleteObject")),
-    **_keys("s3:if-none-match", _actions("s3", "GetObject PutObject")),
-    **_keys("s3:LocationConstraint", _actions("s3", "CreateBucket")),
-    **_keys("s3:x-amz-object-ownership", _actions("s3", "CreateBucket")),
+    **_keys("s3:if-match", actions_named("s3", "GetObject PutObject DeleteObject")),
+    **_keys("s3:if-none-match", actions_named("s3", "GetObject PutObject")),
+    **_keys("s3:LocationConstraint", actions_named("s3", "CreateBucket")),
+    **_keys("s3:x-amz-object-ownership", actions_named("s3", "CreateBucket")),
     **_keys(
         """
         s3:x-amz-acl s3:x-amz-grant-full-control s3:x-amz-grant-read s3:x-amz-grant-read-acp s3:x-amz-grant-write
         s3:x-amz-grant-write-acp
         """,
-        _actions("s3", "CreateBucket PutBucketAcl PutObject PutObjectAcl PutObjectVersionAcl"),
+        actions_named("s3", "CreateBucket PutBucketAcl PutObject PutObjectAcl PutObjectVersionAcl"),
     ),
     **_keys(
         """
@@ -91,19 +87,19 @@ _KEYS: Final[Mapping[str, frozenset[str]]] = {
     ),
     **_keys(
         "s3:object-lock-legal-hold s3:object-lock-mode s3:object-lock-retain-until-date",
-        _actions("s3", "PutObject PutObjectLegalHold PutObjectRetention"),
+        actions_named("s3", "PutObject PutObjectLegalHold PutObjectRetention"),
     ),
     **_keys("iam:PermissionsBoundary", _IAM),
     **_keys("iam:ResourceTag/", _IAM | _STS),
     **_keys(
         "iam:PolicyARN",
-        _actions("iam", "AttachUserPolicy AttachGroupPolicy AttachRolePolicy")
-        | _actions("iam", "DetachUserPolicy DetachGroupPolicy DetachRolePolicy"),
+        actions_named("iam", "AttachUserPolicy AttachGroupPolicy AttachRolePolicy")
+        | actions_named("iam", "DetachUserPolicy DetachGroupPolicy DetachRolePolicy"),
     ),
-    **_keys("sts:ExternalId", _actions("sts", "AssumeRole TagSession")),
+    **_keys("sts:ExternalId", actions_named("sts", "AssumeRole TagSession")),
     **_keys(
         "sts:RoleSessionName sts:TransitiveTagKeys",
-        _actions("sts", "AssumeRole AssumeRoleWithWebIdentity TagSession"),
+        actions_named("sts", "AssumeRole AssumeRoleWithWebIdentity TagSession"),
     ),
 }
 MULTIVALUED_KEYS: Final = frozenset(

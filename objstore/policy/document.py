@@ -18,7 +18,7 @@ from objstore.model.errors import MalformedPolicy
 from objstore.model.limits import BUCKET_POLICY_BYTES_MAX
 from objstore.policy.conditions import Condition, UnknownOperator, compile_condition
 from objstore.policy.enforceability import actions_matching, fits, listed, unenforceable_parts
-from objstore.policy.patterns import Patterns
+from objstore.policy.patterns import Patterns, no_values
 from objstore.policy.public import is_public
 from objstore.policy.statement import ANYBODY, Policy, Statement
 from objstore.policy.vocabulary import BUCKET_ACTIONS, OBJECT_ACTIONS
@@ -325,7 +325,7 @@ class _BucketStatement(_StatementReader):
         for resource in resources:
             name = resource.partition("/")[0]
             is_here = name.startswith(BUCKET_ARN) and Patterns([name]).matches(
-                self._bucket, _nothing
+                self._bucket, no_values
             )
             if not is_here:
                 _fail(_UNKNOWN_RESOURCE, f"{self._element('Resource')}: {resource[:200]}")
@@ -352,10 +352,6 @@ class _TrustStatement(_StatementReader):
 
     def _principals(self) -> frozenset[str]:
         return self._named_principals()
-
-
-def _nothing(_key: str) -> None:
-    """Stand in for a request."""
 
 
 # --- principals -----------------------------------------------------------------------------------------------------

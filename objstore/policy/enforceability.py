@@ -14,7 +14,7 @@ from typing import Any, Final, TypeAlias
 
 from objstore.policy.condition_keys import MULTIVALUED_KEYS, actions_with, is_claim
 from objstore.policy.conditions import Condition
-from objstore.policy.patterns import Patterns, variables_in
+from objstore.policy.patterns import Patterns, no_values, variables_in
 from objstore.policy.statement import ANYBODY, Statement
 from objstore.policy.vocabulary import BUCKET_ACTIONS, KNOWN_ACTIONS, OBJECT_ACTIONS, SERVED_ACTIONS
 
@@ -39,7 +39,7 @@ def listed(value: Any) -> list[Any]:
 def actions_matching(pattern: str) -> frozenset[str]:
     """Return the known actions that an action pattern matches."""
     patterns = Patterns([pattern], folds_case=True)
-    return frozenset(action for action in KNOWN_ACTIONS if patterns.matches(action, _no_value))
+    return frozenset(action for action in KNOWN_ACTIONS if patterns.matches(action, no_values))
 
 
 def fits(action: str, resources: Sequence[str]) -> bool:
@@ -83,10 +83,6 @@ def unenforceable_parts(
 
 def _texts(written: Mapping[str, Any], name: str) -> list[str]:
     return listed(written[name] if name in written else written[f"Not{name}"])
-
-
-def _no_value(_key: str) -> None:
-    """Stand in for a request that has no value for any key."""
 
 
 def _principals(
@@ -146,7 +142,7 @@ def _key(
     carriers = actions_with(condition.key)
     if carriers is None or "${" in key:
         yield f"Policy has an invalid condition key: {key} is not supported"
-    elif not is_allow and carriers.isdisjoint(actions) and not condition.holds(_no_value):
+    elif not is_allow and carriers.isdisjoint(actions) and not condition.holds(no_values):
         yield f"This Deny can never apply: none of its actions has the condition key {key}"
 
 

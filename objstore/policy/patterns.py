@@ -13,10 +13,14 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache
 from typing import Final, NamedTuple, TypeAlias
 
-__all__ = ["Lookup", "Patterns", "split_arn", "variables_in"]
+__all__ = ["Lookup", "Patterns", "no_values", "split_arn", "variables_in"]
 
 Lookup: TypeAlias = Callable[[str], "tuple[str, ...] | None"]
 """From the lower-case name of a key to what the request says; None where it says nothing."""
+
+
+def no_values(_key: str) -> None:
+    """A `Lookup` that has no value for any key."""
 
 
 class _Any:

@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from objstore.model.errors import AccessDenied
 from objstore.policy.conditions import Condition
-from objstore.policy.patterns import Lookup, Patterns
+from objstore.policy.patterns import Lookup, Patterns, no_values
 
 __all__ = ["ANYBODY", "Policy", "Principal", "Question", "Reach", "Statement", "UnknownClaim"]
 
@@ -20,10 +20,6 @@ ANYBODY: Final = "*"
 
 _ACTIONS_MAX: Final = 256
 """More than S3 has: whoever asks for made-up ones takes no memory."""
-
-
-def _no_variables(_: str) -> None:
-    """Actions have none."""
 
 
 class UnknownClaim(AccessDenied):
@@ -89,7 +85,7 @@ class Statement(Struct, frozen=True, kw_only=True):
 
     def is_on(self, action: str) -> bool:
         """Tell whether it speaks of an action, given in lower case."""
-        return self.actions.matches(action, _no_variables) != self.excludes_actions
+        return self.actions.matches(action, no_values) != self.excludes_actions
 
     def reach(self, question: Question) -> Reach:
         """Tell whether a statement on the action is about the question, and how closely it means the one who asks."""

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 from typing import Final
 
-__all__ = ["BUCKET_ACTIONS", "KNOWN_ACTIONS", "OBJECT_ACTIONS", "SERVED_ACTIONS"]
+__all__ = ["BUCKET_ACTIONS", "KNOWN_ACTIONS", "OBJECT_ACTIONS", "SERVED_ACTIONS", "actions_named"]
 
 
-def _named(prefix: str, names: str) -> frozenset[str]:
+def actions_named(prefix: str, names: str) -> frozenset[str]:
+    """Return the lower-case actions of a service, from names separated by white space."""
     return frozenset(f"{prefix}:{name}".lower() for name in names.split())
 
 
-OBJECT_ACTIONS: Final = _named(
+OBJECT_ACTIONS: Final = actions_named(
     "s3",
     """
     AbortMultipartUpload BypassGovernanceRetention DeleteObject DeleteObjectAnnotation DeleteObjectTagging DeleteObjectVersion
@@ -26,7 +27,7 @@ OBJECT_ACTIONS: Final = _named(
 )
 """Those on an object, in lower case."""
 
-BUCKET_ACTIONS: Final = _named(
+BUCKET_ACTIONS: Final = actions_named(
     "s3",
     """
     CreateBucketMetadataTableConfiguration DeleteBucket DeleteBucketMetadataTableConfiguration DeleteBucketPolicy
@@ -47,7 +48,7 @@ BUCKET_ACTIONS: Final = _named(
 )
 """Those on a bucket that is there, in lower case."""
 
-_IAM_ACTIONS: Final = _named(
+_IAM_ACTIONS: Final = actions_named(
     "iam",
     """
     AcceptDelegationRequest AcquireRole AddClientIDToOpenIDConnectProvider AddRoleToInstanceProfile AddUserToGroup
@@ -87,7 +88,7 @@ _IAM_ACTIONS: Final = _named(
     UploadServerCertificate UploadSigningCertificate
     """,
 )
-_STS_ACTIONS: Final = _named(
+_STS_ACTIONS: Final = actions_named(
     "sts",
     """
     AssumeRole AssumeRoleWithSAML AssumeRoleWithWebIdentity AssumeRoot DecodeAuthorizationMessage GetAccessKeyInfo
@@ -95,10 +96,10 @@ _STS_ACTIONS: Final = _named(
     SetContext SetSourceIdentity TagSession
     """,
 )
-_OWN_ACTIONS: Final = _named(
+_OWN_ACTIONS: Final = actions_named(
     "objstore",
     "ChangeCluster ExplainObject GetActivity GetBucketQuota GetCluster GetMetrics PutBucketQuota",
-) | _named(
+) | actions_named(
     "iam",
     """
     CreateAccount CreateAccountKey DeleteAccount DeleteAccountKey GetAccountQuota ListAccounts ListRefusedRequests
@@ -108,14 +109,14 @@ _OWN_ACTIONS: Final = _named(
 SERVED_ACTIONS: Final = frozenset().union(
     OBJECT_ACTIONS,
     BUCKET_ACTIONS,
-    _named("s3", "CreateBucket ListAllMyBuckets"),
+    actions_named("s3", "CreateBucket ListAllMyBuckets"),
     _IAM_ACTIONS,
     _STS_ACTIONS,
     _OWN_ACTIONS,
 )
 """Actions of the APIs that this server answers, in lower case."""
 
-KNOWN_ACTIONS: Final = SERVED_ACTIONS | _named(
+KNOWN_ACTIONS: Final = SERVED_ACTIONS | actions_named(
     "s3",
     """
     AssociateAccessGrantsIdentityCenter CreateAccessGrant CreateAccessGrantsInstance CreateAccessGrantsLocation

@@ -1,7 +1,6 @@
-"""What may refuse a request that is well formed, rightly signed and meant for a bucket that is there.
+"""The checks that can deny a well-formed, authenticated request.
 
-One list for every way to answer: requests that repeat are not read in full (`fast_path`), but are held against these rules each
-time.
+The full pipeline, the fast path and the console all use this one list.
 """
 
 from __future__ import annotations

@@ -205,11 +205,6 @@ class Directory:
             return None
         return record if parts[5] == f"policy{record.path}{record.name}" else None
 
-    def entity(self, account: CanonicalId, kind: Kind, name: str) -> Entity | None:
-        """Return a user, a group or a role."""
-        record = self._records.get(item_key(account, kind, name))
-        return record if isinstance(record, Entity) else None
-
     def entity_with(self, entity_id: str) -> Entity | None:
         """Return a user, a group or a role by its id."""
         return self._by_id.get(entity_id)
