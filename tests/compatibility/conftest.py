@@ -1,0 +1,17 @@
+"""Fixtures of the compatibility tests."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.kit.machines.mixed_cluster import MixedCluster
+from tests.needs import require
+
+
+@pytest.fixture(scope="module")
+def current_cluster(tmp_path_factory):
+    """Three nodes that run the current code."""
+    require("etcd")
+    with MixedCluster(tmp_path_factory.mktemp("cluster")) as cluster:
+        cluster.start_all()
+        yield cluster

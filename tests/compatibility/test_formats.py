@@ -1,0 +1,135 @@
+"""Wire and stored formats of the release fadf873, checked against its golden samples.
+
+Classes are found by their layout, so a class without a tag can be moved or renamed freely. A struct can gain fields at the
+end if they have defaults. `tests/samples/write_formats.py` generates the samples.
+"""
+
+from __future__ import annotations
+
+import base64
+import enum
+import inspect
+from contextlib import suppress
+
+import msgspec
+import pytest
+
+from objstore.model.errors import ObjstoreError, error_from_parts
+from tests.compatibility import discovery
+from tests.compatibility.released import differences, load_sample
+
+FORMATS = load_sample("formats.json")
+RECORDS = FORMATS["records"]
+
+RENAMED_FIELDS: dict[str, dict[str, str]] = {}
+"""New field names by released class and released field name.
+
+Only for structs with `array_like` and for named tuples, which encode positions instead of names.
+"""
+
+
+def short(name):
+    return name.rpartition(".")[2]
+
+
+def has_layout(kind, name):
+    """Return whether a class has the layout of a released record, apart from appended fields."""
+    layout, released = discovery.layout_of(kind), RECORDS[name]
+    if layout is None or any(layout[key] != released[key] for key in ("encoding", "tag")):
+        return False
+    renamed = {} if released["encoding"] == "map" else RENAMED_FIELDS.get(name, {})
+    fields = [renamed.get(field, field) for field in released["fields"]]
+    if released["encoding"] == "tuple":  # Decoders reject a named tuple with extra items.
+        return layout["fields"] == fields
+    return layout["fields"][: len(fields)] == fields
+
+
+def successors(name):
+    """Return the current classes that can be the released record: those with its name, or else renamed ones."""
+    matching = [kind for kind in discovery.classes() if has_layout(kind, name)]
+    return [kind for kind in matching if kind.__name__ == short(name)] or [
+        kind
+        for kind in matching
+        if not any(short(other) == kind.__name__ and has_layout(kind, other) for other in RECORDS)
+    ]
+
+
+def round_trip_problems(kind, samples):
+    """Decode and re-encode samples. Return the errors, and the differences that the release would notice."""
+    problems = []
+    for data in map(base64.b64decode, samples):
+        try:
+            again = msgspec.msgpack.encode(msgspec.msgpack.decode(data, type=kind))
+        except msgspec.DecodeError as error:
+            problems.append(f"{kind} does not decode a sample: {error}")
+        else:
+            problems += differences(msgspec.msgpack.decode(data), msgspec.msgpack.decode(again))
+    return problems
+
+
+@pytest.mark.parametrize("name", RECORDS)
+def test_released_record_round_trips(name):
+    """The tag, field names and field order are unchanged, and released bytes survive decoding and encoding."""
+    layout = {key: value for key, value in RECORDS[name].items() if key != "samples"}
+    kinds = successors(name)
+    assert kinds, f"no class has the released layout {layout}; see also RENAMED_FIELDS"
+    problems = [round_trip_problems(kind, RECORDS[name]["samples"]) for kind in kinds]
+    assert min(problems, key=len) == []
+
+
+@pytest.mark.parametrize("name", FORMATS["enums"])
+def test_released_enum_values_keep_their_meaning(name):
+    """No value disappears, and a member that keeps its name keeps its value."""
+    released = FORMATS["enums"][name]
+    enums = [kind for kind in discovery.classes() if issubclass(kind, enum.Enum)]
+    named = [kind for kind in enums if kind.__name__ == short(name)]
+    members = [{member.name: member.value for member in kind} for kind in named or enums]
+    assert any(
+        all(
+            value in now.values() and now.get(key, value) == value
+            for key, value in released.items()
+        )
+        for now in members
+    ), f"no enum has the released members {released}"
+
+
+def test_released_envelopes_are_decoded():
+    """Some codec accepts each released envelope: its version byte, checksum and payload."""
+    codecs = discovery.record_codecs()
+    unreadable = set(FORMATS["envelopes"])
+    for name, sample in FORMATS["envelopes"].items():
+        data = base64.b64decode(sample)
+        for codec in codecs:
+            with suppress(ObjstoreError):
+                again = codec.encode(codec.decode(data))
+                payloads = (msgspec.msgpack.decode(envelope[9:]) for envelope in (data, again))
+                if again[0] == data[0] and not any(differences(*payloads)):
+                    unreadable.discard(name)
+    assert unreadable == set()
+
+
+def test_released_error_names_are_rebuilt():
+    """Errors travel by class name in RPC responses and stored results. Callers catch them by their base classes."""
+    discovery.modules()
+    for name, bases in FORMATS["errors"].items():
+        error = error_from_parts(name, "message", {"count": 1})
+        assert error.to_parts() == (name, "message", {"count": 1})
+        assert set(bases) <= {base.__name__ for base in type(error).__mro__}, name
+
+
+@pytest.mark.parametrize("name", FORMATS["catalog_calls"])
+def test_released_catalog_call_round_trips(name):
+    """The method name and parameter names of a `Catalog` read are its RPC request."""
+    released = FORMATS["catalog_calls"][name]
+    parameters = inspect.signature(getattr(discovery.class_named("Catalog"), name)).parameters
+    assert set(released["parameters"]) <= set(parameters)
+    request, response = discovery.catalog_call(name)
+    assert round_trip_problems(request, released["requests"]) == []
+    assert round_trip_problems(response, released["responses"]) == []
+
+
+@pytest.mark.parametrize("section", ["rpc_methods", "control_keys"])
+def test_released_names_are_still_declared(section):
+    """Older nodes call RPC methods by name, and existing stores hold records under these control-store keys."""
+    declared = discovery.declared_strings()
+    assert {name: origin for name, origin in FORMATS[section].items() if name not in declared} == {}

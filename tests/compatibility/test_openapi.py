@@ -1,0 +1,61 @@
+"""The admin API's OpenAPI document must contain everything that the release fadf873 published."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.compatibility.released import differences, load_sample
+
+RELEASED = load_sample("openapi.json")
+PROSE = ("description", "summary")
+
+
+@pytest.fixture(scope="module")
+def document(current_cluster):
+    """The document of a cluster node, which has all operations."""
+    return current_cluster.admin(0, "openapi.json")
+
+
+def contract(value):
+    """Return part of a document without prose, and with unordered lists turned into maps."""
+    if isinstance(value, list):
+        return [contract(item) for item in value]
+    if not isinstance(value, dict):
+        return value
+    kept = {}
+    for key, item in value.items():
+        if key == "parameters" and isinstance(item, list):
+            kept[key] = {parameter["name"]: contract(parameter) for parameter in item}
+        elif key in {"enum", "required"} and isinstance(item, list):
+            kept[key] = dict.fromkeys(item, True)
+        elif not (key in PROSE and isinstance(item, str)):
+            kept[key] = contract(item)
+    return kept
+
+
+def test_released_operations_are_published(document):
+    """Generated clients depend on paths, operation IDs, parameters and response types."""
+    assert list(differences(contract(RELEASED["paths"]), contract(document["paths"]))) == []
+
+
+def test_released_schemas_are_published(document):
+    """Schema names are class names, and generated clients use them as type names."""
+    schemas = document["components"]["schemas"]
+    assert list(differences(contract(RELEASED["schemas"]), contract(schemas))) == []
+
+
+def test_released_requests_need_no_new_input(document):
+    """A new required parameter or request property would reject the requests of existing clients."""
+
+    def required(operation, schemas):
+        names = {one["name"] for one in operation["parameters"] if one["required"]}
+        for content in operation.get("requestBody", {}).get("content", {}).values():
+            schema = content["schema"]
+            schema = schemas.get(schema.get("$ref", "").rpartition("/")[2], schema)
+            names |= set(schema.get("required", ()))
+        return names
+
+    for path, methods in RELEASED["paths"].items():
+        for method, operation in methods.items():
+            now = required(document["paths"][path][method], document["components"]["schemas"])
+            assert now <= required(operation, RELEASED["schemas"]), (method, path)

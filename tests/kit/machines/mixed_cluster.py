@@ -1,0 +1,297 @@
+"""Loopback cluster in which each node runs either the current code or an earlier release.
+
+    release = extract_release(tmp_path / "release")
+    with MixedCluster(tmp_path) as cluster:
+        cluster.start_all(release)
+        cluster.restart(0, CURRENT)  # Node 0 is upgraded. Nodes 1 and 2 still run the release.
+        cluster.client(0).list_buckets()
+
+Both versions use the interpreter and libraries of the current environment. The cluster is driven only through the command
+line and HTTP, so this module does not depend on the internals of either version.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import random
+import signal
+import socket
+import subprocess
+import sys
+import time
+import urllib.error
+import urllib.request
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final, Self
+
+import boto3
+from botocore.auth import S3SigV4Auth
+from botocore.awsrequest import AWSRequest
+from botocore.config import Config
+from botocore.credentials import Credentials
+
+from tests.kit.machines.etcd_process import find_etcd
+
+__all__ = [
+    "CURRENT",
+    "RELEASE",
+    "ROOT_KEYS",
+    "MixedCluster",
+    "are_ports_free",
+    "extract_release",
+    "http_get",
+    "wait_until",
+]
+
+CURRENT: Final = Path(__file__).resolve().parents[3]
+"""The directory that contains the current `objstore` package."""
+RELEASE: Final = "fadf873"
+ROOT_KEYS: Final = ("compatibility", "compatibility-secret-key")
+_PORTS_PER_NODE: Final = 5
+"""S3, console, peer listener, and the two ports of the node's etcd member."""
+_TIMEOUT_S: Final = 180.0
+_LAUNCHER: Final = """
+import sys, time
+offset_ns, real_time_ns = int(sys.argv.pop(1)) * 10**9, time.time_ns
+if offset_ns:
+    time.time_ns = lambda: real_time_ns() + offset_ns
+sys.argv[0] = "objstore-node"
+from objstore.server.entry import main
+main()
+"""
+_DIRECT: Final = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+
+
+def extract_release(directory: Path, commit: str = RELEASE) -> Path:
+    """Extract the `objstore` package of a commit into a directory, and return the directory."""
+    directory.mkdir(parents=True, exist_ok=True)
+    archive = subprocess.check_output(["git", "archive", commit, "objstore"], cwd=CURRENT)
+    subprocess.run(["tar", "-x", "-C", str(directory)], input=archive, check=True)
+    return directory
+
+
+def wait_until(condition: Callable[[], object], subject: str) -> None:
+    """Poll until a condition is true. Raises `TimeoutError`."""
+    deadline = time.monotonic() + _TIMEOUT_S
+    while not condition():
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"timed out waiting for {subject}")
+        time.sleep(0.1)
+
+
+def http_get(request: str | urllib.request.Request) -> bytes:
+    """Return a response body, ignoring proxy settings. Raises `OSError`, also for an error status."""
+    try:
+        with _DIRECT.open(request, timeout=_TIMEOUT_S) as response:
+            return bytes(response.read())
+    except urllib.error.HTTPError as error:
+        with error:
+            error.add_note(error.read().decode(errors="replace"))
+        raise
+
+
+def are_ports_free(first_port: int, nodes: int) -> bool:
+    """Return whether all loopback ports that so many nodes need can be bound."""
+    for port in range(first_port, first_port + nodes * _PORTS_PER_NODE):
+        with socket.socket() as probe:
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            try:
+                probe.bind(("127.0.0.1", port))
+            except OSError:
+                return False
+    return True
+
+
+class MixedCluster:
+    """Nodes numbered from 0, each with its own etcd member. Leaving the block kills the nodes that still run.
+
+    With `nodes=1` it is a standalone server. `clock_offset_s` shifts the wall clock of main processes, but not of workers.
+    """
+
+    def __init__(
+        self,
+        folder: Path,
+        *,
+        nodes: int = 3,
+        drives: int = 1,
+        first_port: int = 0,
+        clock_offset_s: int = 0,
+    ) -> None:
+        self.folder = folder
+        self.nodes = range(nodes)
+        self.processes: dict[int, subprocess.Popen[bytes]] = {}
+        self.code: dict[int, Path] = {}
+        """The code that each node was last started with."""
+        self._drives = drives
+        self._clock_offset_s = clock_offset_s
+        self._secret = folder / "cluster.key"
+        self._session = boto3.Session()
+        candidates = (random.SystemRandom().randrange(12_000, 19_000) for _ in range(100))
+        self._first_port = first_port or next(p for p in candidates if are_ports_free(p, nodes))
+
+    def __enter__(self) -> Self:
+        self.folder.mkdir(parents=True, exist_ok=True)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        for process in self.processes.values():
+            with suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+            process.wait()
+        self.processes.clear()
+
+    def url(self, node: int) -> str:
+        """Return a node's S3 endpoint URL."""
+        return f"http://{self._address(node, 0)}"
+
+    def console_url(self, node: int) -> str:
+        """Return the URL of a node's web console."""
+        return f"http://{self._address(node, 1)}"
+
+    def directories(self, node: int) -> list[Path]:
+        """Return a node's data directories."""
+        return [self.folder / f"node-{node}" / f"drive-{drive}" for drive in range(self._drives)]
+
+    def log(self, node: int) -> str:
+        """Return the output of all runs of a node."""
+        return (self.folder / f"node-{node}.log").read_text(encoding="utf-8")
+
+    def start(self, node: int, code: Path = CURRENT, options: Sequence[str] = ()) -> None:
+        """Start a node with the `objstore` package in `code`, without waiting for it."""
+        for directory in self.directories(node):
+            directory.mkdir(parents=True, exist_ok=True)
+        words = ["serve", *map(str, self.directories(node)), *options]
+        words += ["--address", self._address(node, 0), "--console-address", self._address(node, 1)]
+        if len(self.nodes) > 1:
+            if not self._secret.exists():
+                self._secret.touch(mode=0o600)
+                self._secret.write_text(self.run(code, "cluster", "secret").stdout)
+            members = ",".join(self._address(other, 2) for other in self.nodes)
+            words += ["--join", members, *self._peer_options(node)]
+        self.code[node] = code
+        with (self.folder / f"node-{node}.log").open("ab") as log:
+            self.processes[node] = subprocess.Popen(
+                ["setpriv", "--pdeathsig", "KILL", *self._command(words)],
+                env=_environment(code),
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+            )
+
+    def wait_ready(self, node: int) -> None:
+        """Wait until a node reports that it is ready. Raises `RuntimeError` if it exits instead."""
+
+        def is_ready() -> bool:
+            if self.processes[node].poll() is not None:
+                raise RuntimeError(f"node {node} exited:\n{self.log(node)[-4000:]}")
+            with suppress(OSError):
+                return bool(http_get(f"{self.url(node)}/_/health/ready"))
+            return False
+
+        wait_until(is_ready, f"node {node} to be ready")
+
+    def start_all(self, code: Path = CURRENT, options: Sequence[str] = ()) -> None:
+        """Start all nodes with the same code, and wait until they are ready."""
+        for node in self.nodes:
+            self.start(node, code, options)
+        for node in self.nodes:
+            self.wait_ready(node)
+
+    def stop(self, *nodes: int) -> None:
+        """Shut down nodes with SIGTERM. Raises `RuntimeError` unless they exit with code 0."""
+        for node in nodes:
+            self.processes[node].terminate()
+        for node in nodes:
+            exit_code = self.processes[node].wait(_TIMEOUT_S)
+            del self.processes[node]
+            if exit_code:
+                raise RuntimeError(
+                    f"node {node} exited with {exit_code}:\n{self.log(node)[-4000:]}"
+                )
+
+    def restart(self, node: int, code: Path = CURRENT, options: Sequence[str] = ()) -> None:
+        """Stop a node, start it with the given code, and wait until it is ready."""
+        self.stop(node)
+        self.start(node, code, options)
+        self.wait_ready(node)
+
+    def client(
+        self, node: int, service: str = "s3", keys: Sequence[str] = ROOT_KEYS, attempts: int = 1
+    ) -> Any:
+        """Return a boto3 client. `keys` are the access key, the secret key and an optional session token."""
+        names = ("aws_access_key_id", "aws_secret_access_key", "aws_session_token")
+        config = Config(retries={"mode": "standard", "total_max_attempts": attempts}, proxies={})
+        return self._session.client(
+            service,
+            "us-east-1",
+            endpoint_url=self.url(node),
+            config=config,
+            **dict(zip(names, keys, strict=False)),
+        )
+
+    def admin(
+        self,
+        node: int,
+        path: str,
+        method: str = "GET",
+        body: object = None,
+        keys: Sequence[str] = ROOT_KEYS,
+    ) -> Any:
+        """Call a node's admin API and return the decoded response. Raises `OSError` for an error status."""
+        url = f"{self.url(node)}/_/api/v1/{path}"
+        data = None if body is None else json.dumps(body).encode()
+        request = AWSRequest(method, url, {"Content-Type": "application/json"}, data)
+        S3SigV4Auth(Credentials(*keys), "s3", "us-east-1").add_auth(request)
+        signed = urllib.request.Request(url, data, dict(request.headers), method=method)
+        return json.loads(http_get(signed))
+
+    def run(self, code: Path, *words: str) -> subprocess.CompletedProcess[str]:
+        """Run an `objstore-node` command with the given code."""
+        return subprocess.run(
+            self._command(words),
+            env=_environment(code),
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=_TIMEOUT_S,
+            check=False,
+        )
+
+    def cluster_command(
+        self, node: int, *words: str, code: Path = CURRENT
+    ) -> subprocess.CompletedProcess[str]:
+        """Run an `objstore-node cluster` command against a node."""
+        return self.run(code, "cluster", *words, *self._peer_options(node))
+
+    def _address(self, node: int, offset: int) -> str:
+        return f"127.0.0.1:{self._first_port + node * _PORTS_PER_NODE + offset}"
+
+    def _peer_options(self, node: int) -> list[str]:
+        return [
+            "--peer-address",
+            self._address(node, 2),
+            "--cluster-secret-file",
+            str(self._secret),
+        ]
+
+    def _command(self, words: Sequence[str]) -> list[str]:
+        return [sys.executable, "-P", "-c", _LAUNCHER, str(self._clock_offset_s), *words]
+
+
+def _environment(code: Path) -> dict[str, str]:
+    """Return a node's environment. Worker processes inherit `PYTHONPATH`, so they run the same code."""
+    if not (code / "objstore" / "__init__.py").is_file():
+        raise FileNotFoundError(f"{code} has no objstore package")
+    foreign = ("OBJSTORE_", "PYTHON", "AWS_", "COVERAGE_", "NOTIFY_SOCKET", "WATCHDOG_")
+    kept = {name: value for name, value in os.environ.items() if not name.startswith(foreign)}
+    if etcd := find_etcd():
+        kept["PATH"] = f"{etcd.parent}{os.pathsep}{kept.get('PATH', '')}"
+    return kept | {
+        "PYTHONPATH": str(code),
+        "OBJSTORE_ROOT_ACCESS_KEY": ROOT_KEYS[0],
+        "OBJSTORE_ROOT_SECRET_KEY": ROOT_KEYS[1],
+    }

@@ -1,0 +1,198 @@
+"""Generator of the golden samples of a release's wire and stored formats: `formats.json` and `openapi.json`.
+
+Run it from the repository root, with the release's package first on the import path:
+
+    release=$(mktemp -d) && git archive fadf873 objstore | tar -x -C "$release"
+    PYTHONPATH=$release .venv/bin/python tests/samples/write_formats.py tests/samples/fadf873
+
+Never regenerate the samples of a release to make a test pass. Give a new release its own directory. The module names in
+this file are those of fadf873.
+"""
+
+import ast
+import base64
+import enum
+import inspect
+import itertools
+import re
+import sys
+import tempfile
+from pathlib import Path
+
+import msgspec
+from msgspec import inspect as types
+
+import objstore
+from tests.compatibility import discovery
+from tests.compatibility.released import dump_sample
+from tests.kit.machines.mixed_cluster import MixedCluster
+
+NOT_OUR_FORMATS = (
+    "objstore.cluster.etcd.",
+    "objstore.console.openid",
+    "objstore.service.iam.issuer_keys",
+    "objstore.service.iam.web_identity",
+)
+"""Modules that decode the formats of etcd and of OIDC providers."""
+WORKER_ASSIGNMENT = "Assignment"
+"""Contains the settings tree. The main process only sends it to workers of the same build."""
+CATALOG_CALLS = (
+    *("find", "find_parts", "find_upload", "list_current", "list_parts"),
+    *("list_uploads", "list_versions", "usage", "versioning"),
+)
+RPC_METHOD = re.compile(r"beat|nodes|(?!objstore)[a-z]+\.(?!sqlite|html|json)[-a-z_]+")
+CONTROL_KEY = re.compile(r"level|runs|steward|(?!application|binary|etcd|objstore|openid)[a-z]+/.*")
+RECORD_TYPES = (types.StructType, types.NamedTupleType)
+
+
+def decoded_types():
+    """Yield every type that the package passes to a msgspec decoder."""
+    for module in discovery.modules():
+        if module.__name__.startswith(NOT_OUR_FORMATS):
+            continue
+        yield from (v.type for v in vars(module).values() if isinstance(v, msgspec.msgpack.Decoder))
+        for node in ast.walk(discovery.syntax_tree(module)):
+            if isinstance(node, ast.Call) and ast.unparse(node.func).endswith("decode"):
+                texts = [ast.unparse(word.value) for word in node.keywords if word.arg == "type"]
+                for text in texts:
+                    if text not in {"kind", "question_of(asked.name)", WORKER_ASSIGNMENT}:
+                        yield eval(text, vars(module))
+
+
+def nested_types(info):
+    """Yield a type and all types that it contains."""
+    yield info
+    children = [field.type for field in getattr(info, "fields", ())]
+    children += [*getattr(info, "types", ()), *getattr(info, "item_types", ())]
+    children += [getattr(info, name, None) for name in ("item_type", "key_type", "value_type")]
+    for child in filter(None, children):
+        yield from nested_types(child)
+
+
+def serialized_classes():
+    """Return the structs, named tuples and enums that are stored or sent."""
+    roots = [*decoded_types(), *(codec._decoder.type for codec in discovery.record_codecs())]
+    roots += [discovery.catalog_call(name)[1] for name in CATALOG_CALLS]
+    for kind in discovery.classes():
+        is_array = issubclass(kind, msgspec.Struct) and kind.__struct_config__.array_like
+        if is_array and not kind.__subclasses__():
+            roots.append(kind)
+    return {
+        info.cls
+        for root in roots
+        for info in nested_types(types.type_info(root))
+        if isinstance(info, (*RECORD_TYPES, types.EnumType))
+    }
+
+
+def choices(info):
+    """Return the alternatives of a type that has a finite number of them."""
+    if isinstance(info, types.EnumType):
+        return list(info.cls)
+    if isinstance(info, types.BoolType):
+        return [True, False]
+    return getattr(info, "types", None) or getattr(info, "values", ())
+
+
+def example(info, variant, numbers):
+    """Return a value of a type. All scalars differ, and `variant` selects among alternatives."""
+    number = next(numbers)
+
+    def of(child):
+        return example(child, variant, numbers)
+
+    if options := choices(info):
+        chosen = options[variant % len(options)]
+        if isinstance(info, types.UnionType):
+            return example(chosen, variant // len(options), numbers)
+        return chosen
+    if isinstance(info, RECORD_TYPES):
+        return info.cls(**{field.name: of(field.type) for field in info.fields})
+    if isinstance(info, types.TupleType):
+        return [of(item) for item in info.item_types]
+    if isinstance(info, types.CollectionType):
+        return [of(info.item_type)]
+    if isinstance(info, types.DictType):
+        return {of(info.key_type): of(info.value_type)}
+    return {
+        types.IntType: number,
+        types.FloatType: number + 0.5,
+        types.StrType: f"s{number}",
+        types.BytesType: b"b%d" % number,
+        types.MemoryViewType: b"b%d" % number,
+        types.CustomType: b"b%d" % number,
+        types.AnyType: number,
+        types.RawType: number,
+        types.NoneType: None,
+    }[type(info)]
+
+
+def examples(kind, encode=msgspec.msgpack.encode, limit=None):
+    """Return encoded values of a type in Base64: one for each alternative of its widest union or enum."""
+    info = types.type_info(kind)
+    count = limit or max(1, *(len(choices(part)) for part in nested_types(info)))
+    values = (example(info, variant, itertools.count(1)) for variant in range(count))
+    return list(dict.fromkeys(base64.b64encode(encode(value)).decode() for value in values))
+
+
+def constants(pattern):
+    """Return the module-level string constants that match a pattern, each with its qualified name."""
+    return {
+        node.value.value: f"{module.__name__}.{node.target.id}"
+        for module in discovery.modules()
+        for node in discovery.syntax_tree(module).body
+        if isinstance(node, ast.AnnAssign) and isinstance(node.value, ast.Constant)
+        if pattern.fullmatch(str(node.value.value))
+    }
+
+
+def formats():
+    """Return the sections of `formats.json`."""
+    named = {f"{kind.__module__}.{kind.__name__}": kind for kind in serialized_classes()}
+    enums = {name: kind for name, kind in named.items() if issubclass(kind, enum.Enum)}
+    calls = {name: discovery.catalog_call(name) for name in CATALOG_CALLS}
+    catalog = discovery.class_named("Catalog")
+    return {
+        "records": {
+            name: {**discovery.layout_of(kind), "samples": examples(kind)}
+            for name, kind in named.items()
+            if name not in enums
+        },
+        "enums": {name: {one.name: one.value for one in kind} for name, kind in enums.items()},
+        "envelopes": {
+            envelope_name(codec._decoder.type): examples(codec._decoder.type, codec.encode, 1)[0]
+            for codec in discovery.record_codecs()
+        },
+        "errors": discovery.error_families(),
+        "catalog_calls": {
+            name: {
+                "parameters": list(inspect.signature(getattr(catalog, name)).parameters)[1:],
+                "requests": examples(request, limit=2),
+                "responses": examples(response, limit=2),
+            }
+            for name, (request, response) in calls.items()
+        },
+        "rpc_methods": constants(RPC_METHOD),
+        "control_keys": constants(CONTROL_KEY),
+    }
+
+
+def envelope_name(kind):
+    """Return a short name for the payload type of a `RecordCodec`."""
+    info = types.type_info(kind)
+    first = next(part.cls for part in nested_types(info) if isinstance(part, RECORD_TYPES))
+    return f"{first.__module__}.{first.__name__}" + ("" if first is kind else "[]")
+
+
+def write(directory):
+    """Write both samples."""
+    dump_sample(directory / "formats.json", formats())
+    with tempfile.TemporaryDirectory() as folder, MixedCluster(Path(folder)) as cluster:
+        cluster.start_all(Path(objstore.__file__).parents[1])
+        document = cluster.admin(0, "openapi.json")
+    sections = {"paths": document["paths"], "schemas": document["components"]["schemas"]}
+    dump_sample(directory / "openapi.json", sections)
+
+
+if __name__ == "__main__":
+    write(Path(sys.argv[1]))
