@@ -37,7 +37,7 @@ check: ## What CI runs: the wheel, a smoke run of it, `make run` on fresh machin
 
 # Called each time: a stamp in each environment tells whether there is anything to do.
 BOOTSTRAP = @command -v "$(PYTHON)" > /dev/null || { echo "setup: there is no $(PYTHON) here; on Debian and Ubuntu: apt install python3-venv" >&2; exit 1; }; \
-	"$(PYTHON)" -EsS deploy/bootstrap.py $(KEPT)
+	"$(PYTHON)" -EsS tools/bootstrap.py $(KEPT)
 
 setup: ## Make the environment in .venv/ from the lock file
 	$(BOOTSTRAP) dev
@@ -47,7 +47,7 @@ setup: ## Make the environment in .venv/ from the lock file
 
 # Tests load this one beside their own packages, so it is made for the same Python.
 .venv-clients-browser/.objstore-stamp: setup always
-	@$(BIN)/python -EsS deploy/bootstrap.py --this-python clients-browser
+	@$(BIN)/python -EsS tools/bootstrap.py --this-python clients-browser
 
 # Environments whose names began with `clients` before they became rare ones.
 RARE := $(patsubst requirements/more-%.lock,.venv-%/.objstore-stamp,$(wildcard requirements/more-clients-*.lock))
@@ -88,20 +88,20 @@ unit: needs setup clients etcd
 clients: $(patsubst requirements/%.lock,.venv-%/.objstore-stamp,$(wildcard requirements/clients*.lock))
 
 client-programs: ## Get clients that are not Python packages, as far as this machine can (as root, some are installed by apt-get)
-	@$(PYTHON) -I deploy/client_programs.py
+	@$(PYTHON) -I tools/client_programs.py
 
 clients-all: clients $(patsubst requirements/%.lock,.venv-%/.objstore-stamp,$(wildcard requirements/more-clients*.lock)) ## The same, large Python packages, and what takes many minutes to compile: new rclone and restic, litestream
-	@$(PYTHON) -I deploy/client_programs.py all
+	@$(PYTHON) -I tools/client_programs.py all
 
 etcd: setup ## Fetch the etcd that some tests need, where this machine has none
-	@$(BIN)/python deploy/etcd.py
+	@$(BIN)/python tools/etcd.py
 
 build: setup ## Build the wheel into dist/
 	rm -rf dist
 	$(BIN)/python -m build --wheel --no-isolation --outdir dist . > /dev/null
 
 smoke: build ## Install the wheel for the oldest and the newest Python, and use it (PYTHONS="3.12 /opt/bin/python3.14")
-	$(BIN)/python deploy/smoke.py $(PYTHONS)
+	$(BIN)/python tools/smoke.py $(PYTHONS)
 
 bench: setup ## Measure end to end; lines go to results/ (ARGS="--rounds 3")
 	$(BIN)/python benchmarks/e2e_bench.py $(ARGS)
@@ -115,7 +115,7 @@ sim: setup ## Replay one simulated schedule (SEED=n, ARGS=--trace to see it all)
 
 sim-campaign: setup ## Run SCHEDULES=n simulated schedules from SEED=n on, compiled for speed (needs a C compiler)
 	rm -rf build/simulator
-	$(BIN)/python deploy/compiled_simulator.py build/simulator
+	$(BIN)/python tools/compiled_simulator.py build/simulator
 	cd build/simulator && ../../$(BIN)/python -m tests.kit.log_simulation --seed $(SEED) --schedules $(SCHEDULES)
 
 sim-exhaustive: setup ## Visit every schedule of the larger of the small scopes, and break rules in them
@@ -131,18 +131,18 @@ conformance-keycloak: setup .venv-s3tests/.objstore-stamp ## Run its tests that 
 	$(BIN)/python -m tests.conformance.run_keycloak_tests $(S3_TESTS)
 
 docs: setup ## Write the pages that are made from tables
-	$(BIN)/python -m deploy.pages.settings
-	$(BIN)/python -m deploy.pages.limits
-	$(BIN)/python -m deploy.pages.preloads
+	$(BIN)/python -m tools.pages.settings
+	$(BIN)/python -m tools.pages.limits
+	$(BIN)/python -m tools.pages.preloads
 
 pictures: .venv-clients-browser/.objstore-stamp etcd ## Take the pictures of the web console in docs/images/ again
-	PYTHONPATH=. $(BIN)/python deploy/pictures.py
+	PYTHONPATH=. $(BIN)/python tools/pictures.py
 
 vendor: ## Write the libraries of the web console again, from npm (ARGS=--check only compares)
-	@$(PYTHON) deploy/vendor.py $(ARGS)
+	@$(PYTHON) tools/vendor.py $(ARGS)
 
 fresh-machines: ## Try `make run` on new machines with Debian 12 and 13, as root (ARGS="--release 13 --user root run test")
-	@$(PYTHON) deploy/fresh_machines.py $(ARGS)
+	@$(PYTHON) tools/fresh_machines.py $(ARGS)
 
 clean: ## Remove what was built; environments and data stay
 	rm -rf dist build .contracts.log .mypy_cache .ruff_cache .pytest_cache .import_linter_cache .coverage

@@ -21,15 +21,15 @@ from pathlib import Path
 
 import uvloop
 
+from objstore.cli.bench.local_server import LocalServer, serving
+from objstore.cli.bench.machine import commit, file_system, machine
+from objstore.cli.bench.results import Figures
+from objstore.cli.bench.session import Plan, Screen, run_plan
+from objstore.cli.bench.signer import Credentials
+from objstore.cli.bench.target import Target, parse_endpoint
+from objstore.cli.bench.units import parse_duration
+from objstore.config.settings import Secret
 from objstore.model.limits import KIB, MIB
-from objstore.server.bench.amounts import parse_duration
-from objstore.server.bench.figures import Figures
-from objstore.server.bench.machine import commit, file_system, machine
-from objstore.server.bench.own_server import OwnServer, serving
-from objstore.server.bench.session import Plan, Screen, run_plan
-from objstore.server.bench.signer import Credentials
-from objstore.server.bench.target import Target, parse_endpoint
-from objstore.server.settings.tree import Secret
 
 RESULTS = Path(__file__).resolve().parents[1] / "results"
 PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
@@ -124,7 +124,7 @@ def one_round(data: Path, lines: Lines, arguments: argparse.Namespace) -> None:
         lines.add({"case": "memory loaded", **after, "rss_mb": lines.rss_mb_max})
 
 
-def target_of(server: OwnServer) -> Target:
+def target_of(server: LocalServer) -> Target:
     host, port, is_tls = parse_endpoint(server.endpoint)
     keys = Credentials(server.access_key, Secret(server.secret_key), "us-east-1")
     return Target(host, port, is_tls, keys)

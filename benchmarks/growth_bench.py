@@ -48,6 +48,14 @@ from growth_meter import (
     times,
 )
 
+from objstore.cli.bench.bodies import Bodies
+from objstore.cli.bench.bucket import elements
+from objstore.cli.bench.cases import complete_request
+from objstore.cli.bench.connection import Connection, open_connection
+from objstore.cli.bench.machine import commit, file_system, machine
+from objstore.cli.bench.request import Request, Script
+from objstore.cli.bench.signer import Signer
+from objstore.clock import SystemClock
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME, SqliteControlStore
 from objstore.metadata import CatalogStore, SqlCatalog
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
@@ -55,14 +63,6 @@ from objstore.model.limits import KIB, MIB
 from objstore.model.names import ObjectKey, UploadId
 from objstore.model.objects import BucketRecord, Upload
 from objstore.s3.signature.canonical import canonical_query, encode_component
-from objstore.server.bench.bodies import Bodies
-from objstore.server.bench.bucket import elements
-from objstore.server.bench.cases import complete_request
-from objstore.server.bench.connection import Connection, open_connection
-from objstore.server.bench.machine import commit, file_system, machine
-from objstore.server.bench.request import Request, Script
-from objstore.server.bench.signer import Signer
-from objstore.server.process.clock import SystemClock
 from objstore.service.ports import Ids
 from objstore.service.registry import BucketRegistry
 from objstore.testing.server import S3Server

@@ -16,18 +16,18 @@ from typing import NamedTuple
 import uvloop
 from e2e_bench import session_pids
 
+from objstore.cli.bench.bodies import Bodies
+from objstore.cli.bench.bucket import Store
+from objstore.cli.bench.cases import CASES, Workload
+from objstore.cli.bench.load import Limits, run_load
+from objstore.cli.bench.request import Answer, OperationFailed, Request, Script
+from objstore.cli.bench.results import percentile
+from objstore.cli.bench.signer import Credentials
+from objstore.cli.bench.target import Target
+from objstore.clock import SystemClock
+from objstore.config.settings import Secret
 from objstore.model.limits import KIB
 from objstore.s3.signature.canonical import canonical_query, encode_component, hash_of_text
-from objstore.server.bench.bodies import Bodies
-from objstore.server.bench.bucket import Store
-from objstore.server.bench.cases import CASES, Workload
-from objstore.server.bench.figures import percentile
-from objstore.server.bench.load import Limits, run_load
-from objstore.server.bench.request import Answer, OperationFailed, Request, Script
-from objstore.server.bench.signer import Credentials
-from objstore.server.bench.target import Target
-from objstore.server.process.clock import SystemClock
-from objstore.server.settings.tree import Secret
 from objstore.testing.server import S3Server
 
 CLIENTS = 16

@@ -16,7 +16,7 @@ from time import process_time
 import uvloop
 
 from objstore.cluster.peers.bulk_pool import BulkPool
-from objstore.cluster.peers.calling import talk_to
+from objstore.cluster.peers.dial import dial
 from tests.kit.fakes.framed_pair import beside
 from tests.kit.fakes.peer_nodes import node, open_door
 
@@ -52,7 +52,7 @@ async def main() -> None:
         return body, ()
 
     async with open_door(node("b"), {"echo": echo}, {"echo": echo_bulk}) as (address, _):
-        async with talk_to(address, node("a")) as answered:
+        async with dial(address, node("a")) as answered:
             talk = answered.connection
             await measure("talk", lambda: talk.call("echo", BODY, deadline_s=60), CALLS)
         pool = BulkPool(address, node("a"))

@@ -28,6 +28,11 @@ import uvloop
 from uvicorn.config import Config
 from uvicorn.server import ServerState
 
+from objstore.cli.bench.request import Request
+from objstore.cli.bench.signer import Credentials, Signer
+from objstore.clock import SystemClock
+from objstore.config.settings import Secret
+from objstore.config.sources import load_settings
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.model.limits import KIB
@@ -36,15 +41,10 @@ from objstore.s3.request import RawRequest
 from objstore.s3.resolve import resolve
 from objstore.s3.signature import Authenticator, SignedParts, SigningKeyCache
 from objstore.s3.target import parse_target
-from objstore.server.bench.request import Request
-from objstore.server.bench.signer import Credentials, Signer
 from objstore.server.bootstrap import Node, open_node
 from objstore.server.http.fast_protocol import FastHttpProtocol
 from objstore.server.http.head import HeadDate, render_head
 from objstore.server.http.protocol import ConnectionLimits, HttpProtocol
-from objstore.server.process.clock import SystemClock
-from objstore.server.settings.sources import load_settings
-from objstore.server.settings.tree import Secret
 
 KEYS = ("BENCHACCESSKEY000000", "benchsecretkey00000000000000000000000001")
 HOST = b"127.0.0.1:9000"

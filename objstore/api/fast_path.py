@@ -27,16 +27,16 @@ from objstore.model.instant import Instant
 from objstore.model.objects import BucketRecord, ObjectVersion
 from objstore.s3.access import may_read_tags
 from objstore.s3.acl import takes_acls
-from objstore.s3.asked import FactAway, Signed
+from objstore.s3.auth_context import AuthorizationContext, FactAway, Signed
 from objstore.s3.cors import shared_headers
 from objstore.s3.errors import error_reply
 from objstore.s3.outputs import PutObjectOutput
 from objstore.s3.repeated_head import Meaning, Recognised, RepeatedHead, learn
 from objstore.s3.reply import HeaderPairs, Reply
 from objstore.s3.request import Transport
-from objstore.s3.rules import Asked, judge
+from objstore.s3.rules import judge
 from objstore.s3.signature import Mechanism
-from objstore.service.at_once import ObjectsAtOnce
+from objstore.service.fast_path import FastObjectService
 from objstore.service.ports import Buffer
 from objstore.service.versions import written_id
 
@@ -90,7 +90,7 @@ class _Case(NamedTuple):
 class FastPath:
     """Answers recognised requests of one process."""
 
-    def __init__(self, edge: Edge, pipeline: Pipeline, objects: ObjectsAtOnce) -> None:
+    def __init__(self, edge: Edge, pipeline: Pipeline, objects: FastObjectService) -> None:
         self._pipeline = pipeline
         self._objects = objects
         self._registry = edge.registry
@@ -144,7 +144,7 @@ class FastPath:
             case = _Case(head.meaning, found, bucket, now, started_s, len(data) - end)
             caller = self._identities.caller_of(head.meaning.access_key)
             meaning = head.meaning
-            asked = Asked(
+            asked = AuthorizationContext(
                 caller, meaning.operation, bucket, found.key, meaning.request, now, _SIGNED
             )
             judge(asked)
@@ -161,7 +161,7 @@ class FastPath:
             return Taken.IN_VAIN
         return Taken.YES if is_taken else Taken.IN_VAIN
 
-    def _read(self, case: _Case, asked: Asked, begin: Begin) -> bool:
+    def _read(self, case: _Case, asked: AuthorizationContext, begin: Begin) -> bool:
         meaning = case.meaning
         output = self._objects.find(
             case.bucket,

@@ -44,13 +44,19 @@ from objstore.model.limits import PART_BYTES_MAX
 from objstore.model.objects import BucketRecord
 from objstore.policy.caller import Caller
 from objstore.s3 import xml
-from objstore.s3.asked import Asked, Signed
+from objstore.s3.auth_context import AuthorizationContext, Signed
 from objstore.s3.bodies.aws_chunked import AwsChunkedDecoder
 from objstore.s3.checksums import expected_checksums, require_digest
 from objstore.s3.control import is_control, wrapped
 from objstore.s3.cors import shared_headers
 from objstore.s3.errors import error_reply
-from objstore.s3.meant import buckets_in_doubt, explained, for_browser, in_doubt, missing_bucket
+from objstore.s3.misdirected import (
+    buckets_in_doubt,
+    explained,
+    for_browser,
+    in_doubt,
+    missing_bucket,
+)
 from objstore.s3.operation import Access, BodyKind, Operation, Scope
 from objstore.s3.reply import HeaderPairs, Reply
 from objstore.s3.request import RawRequest, S3Request
@@ -300,13 +306,13 @@ class _Exchange:
         bucket: BucketRecord | None,
         proof: Authenticated | Anonymous,
         now: Instant,
-    ) -> Asked:
+    ) -> AuthorizationContext:
         """Say what the rules judge."""
         client = self._scope.get("client")
         signed = Signed()
         if isinstance(proof, Authenticated):
             signed = Signed(proof.mechanism, proof.timestamp)
-        return Asked(
+        return AuthorizationContext(
             caller,
             operation,
             bucket,

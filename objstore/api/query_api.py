@@ -36,9 +36,9 @@ from objstore.s3.signature import (
 from objstore.service.iam.actions import UNSIGNED, UnknownAction
 from objstore.service.iam.call import Handler, IamCall, Origin
 from objstore.service.iam.directory import Directory
+from objstore.service.iam.errors import QueryRefusal
 from objstore.service.iam.parameters import Parameters
 from objstore.service.iam.permission import require
-from objstore.service.iam.refusals import QueryRefusal
 from objstore.service.identities import NOBODY
 
 __all__ = ["QueryApi", "is_query_request"]

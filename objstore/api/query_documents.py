@@ -9,7 +9,7 @@ from objstore.model.errors import ObjstoreError
 from objstore.s3.errors import error_code
 from objstore.s3.reply import Reply
 from objstore.s3.xml import escape_text
-from objstore.service.iam.refusals import QueryRefusal
+from objstore.service.iam.errors import QueryRefusal
 
 __all__ = ["NAMESPACES", "refusal", "result"]
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from objstore.console.admin.api import AdminApi
-from objstore.console.gate import require_own_origin, require_page
+from objstore.console.origin_checks import require_own_origin, require_page
 from objstore.console.request import Request
 from objstore.console.session import SessionRoute
 from objstore.s3.reply import Reply

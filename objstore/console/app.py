@@ -11,7 +11,7 @@ from typing import Final
 from objstore.console.admin.api import told
 from objstore.console.answers import Receive, Refusal, Scope, Send, send_reply
 from objstore.console.assets import Assets
-from objstore.console.gate import require_known_host
+from objstore.console.origin_checks import require_known_host
 from objstore.console.request import Request
 from objstore.model.errors import ObjstoreError
 from objstore.s3.reply import Reply

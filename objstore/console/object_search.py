@@ -16,7 +16,7 @@ import anyio.lowlevel
 import msgspec
 
 from objstore.console.answers import Refusal
-from objstore.console.asker import Asker
+from objstore.console.principal import AdminPrincipal
 from objstore.metadata.catalog import Catalog
 from objstore.model.instant import Instant
 from objstore.model.names import ObjectKey
@@ -105,7 +105,7 @@ class ObjectSearch:
         self._catalog = catalog
         self._running: WeakValueDictionary[str, anyio.Lock] = WeakValueDictionary()
 
-    async def search(self, asker: Asker, asked: SearchAsked) -> Found:
+    async def search(self, asker: AdminPrincipal, asked: SearchAsked) -> Found:
         """Look through a folder. Raises `Refusal` for somebody who may not list it."""
         bucket = await self._registry.find(asked.bucket)
         if bucket is None:

@@ -23,17 +23,17 @@ import msgspec
 import structlog
 
 from objstore.console.answers import Refusal
-from objstore.console.asker import Asker
-from objstore.console.gate import own_hosts, require_own_origin
+from objstore.console.origin_checks import own_hosts, require_own_origin
+from objstore.console.principal import AdminPrincipal
 from objstore.console.request import Request
 from objstore.model.errors import CorruptRecord, ObjstoreError
 from objstore.model.instant import MS_PER_SECOND, Clock, Instant
 from objstore.model.names import CanonicalId
 from objstore.service.iam.call import Handler
 from objstore.service.iam.directory import Directory
+from objstore.service.iam.errors import Denied
 from objstore.service.iam.issuer_keys import DISCOVERY, may_ask
 from objstore.service.iam.records import Entity, Kind, Provider, account_id_of
-from objstore.service.iam.refusals import Denied
 from objstore.service.identities import NOBODY
 
 __all__ = ["PATH", "Arrival", "Exchange", "OpenId", "SecretFor"]
@@ -257,7 +257,7 @@ class OpenId:
         self, provider: Provider, token: str, claims: _Claims, request: Request
     ) -> Mapping[str, Any]:
         """Return credentials of the first role, by name, that trusts the token."""
-        asker = Asker(NOBODY, self._clock.now(), request.scope, self._region)
+        asker = AdminPrincipal(NOBODY, self._clock.now(), request.scope, self._region)
         roles = await self._directory.list(self._account, Kind.ROLE)
         for role in sorted(roles, key=lambda one: one.name):
             if provider.name not in role.trust:

@@ -11,7 +11,7 @@ from typing import Any, Final
 from urllib.parse import quote
 
 from objstore.console.answers import Refusal
-from objstore.console.gate import require_own_origin
+from objstore.console.origin_checks import require_own_origin
 from objstore.console.request import Request
 from objstore.console.s3_route import DEAD, AsCaller, scope_for, with_headers
 from objstore.console.session import SessionRoute

@@ -11,7 +11,7 @@ from typing import Any, Final, TypeAlias
 from urllib.parse import quote, unquote_to_bytes
 
 from objstore.console.answers import Receive, Scope, Send
-from objstore.console.gate import require_own_origin, require_page
+from objstore.console.origin_checks import require_own_origin, require_page
 from objstore.console.request import Request
 from objstore.console.session import SessionRoute
 from objstore.policy.caller import Caller

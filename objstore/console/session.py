@@ -11,15 +11,15 @@ import msgspec
 import structlog
 
 from objstore.console.answers import Refusal, Scope, json_reply
-from objstore.console.asker import Asker
 from objstore.console.cookies import Cookies, Session
-from objstore.console.ended import EndedSessions
-from objstore.console.gate import require_own_origin, require_page
+from objstore.console.login_throttle import LoginThrottle
 from objstore.console.openid import PATH as OPENID_PATH
 from objstore.console.openid import OpenId
-from objstore.console.patience import Patience
+from objstore.console.origin_checks import require_own_origin, require_page
+from objstore.console.permissions import menu_of
+from objstore.console.principal import AdminPrincipal
 from objstore.console.request import Request
-from objstore.console.rights import menu_of
+from objstore.console.revoked_sessions import RevokedSessions
 from objstore.model.errors import ExpiredToken, InvalidAccessKeyId, InvalidToken
 from objstore.model.instant import Clock, Instant
 from objstore.policy.caller import Caller
@@ -41,7 +41,7 @@ class SignedIn(NamedTuple):
     """Who asks."""
 
     session: Session
-    asker: Asker
+    asker: AdminPrincipal
 
     @property
     def caller(self) -> Caller:
@@ -56,7 +56,7 @@ class SessionRoute:
         self,
         *,
         cookies: Cookies,
-        ended: EndedSessions,
+        ended: RevokedSessions,
         identities: Identities,
         clock: Clock,
         server: Callable[[Scope], Mapping[str, Any]],
@@ -71,7 +71,7 @@ class SessionRoute:
         self._server = server
         self._sleep = sleep
         self._openid = openid
-        self._patience = Patience()
+        self._patience = LoginThrottle()
 
     async def find(self, request: Request) -> SignedIn | None:
         """Return who asks, or None where nobody is signed in; a session that is used goes on."""
@@ -101,8 +101,8 @@ class SessionRoute:
             return self._identities.session_of(session.access_key, session.token, now)
         return self._identities.caller_of(session.access_key)
 
-    def _asker(self, caller: Caller, request: Request) -> Asker:
-        return Asker(
+    def _asker(self, caller: Caller, request: Request) -> AdminPrincipal:
+        return AdminPrincipal(
             caller, self._clock.now(), request.scope, self._server(request.scope)["region"]
         )
 

@@ -11,8 +11,8 @@ import anyio
 import anyio.lowlevel
 
 from objstore.console.answers import Refusal
-from objstore.console.asker import client_headers
-from objstore.console.gate import require_own_origin
+from objstore.console.origin_checks import require_own_origin
+from objstore.console.principal import client_headers
 from objstore.console.request import Request
 from objstore.console.s3_route import AsCaller, attachment
 from objstore.console.session import SessionRoute, SignedIn

@@ -8,7 +8,7 @@ from objstore.metadata.lookups import CatalogStore, SqlCatalog
 from objstore.metadata.partitioning import PARTITIONS_COUNT, partition_of, partitions_of
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.metadata.sqlite.reader import CatalogReader
-from objstore.metadata.sqlite.stats import CatalogStats
+from objstore.observability.catalog_stats import CatalogStats
 
 __all__ = [
     "CATALOG_FILE_NAME",

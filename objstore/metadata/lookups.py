@@ -18,16 +18,15 @@ from typing import Any, Final, Protocol, Self
 import xxhash
 
 from objstore.metadata.catalog import ListPage, UploadsPage, VersionsPage, VersionState
-from objstore.metadata.kept_versions import KeptVersions
 from objstore.metadata.listing import Page, Position, Row, Steps, start_after, walk
 from objstore.metadata.partitioning import partition_of, partitions_of
 from objstore.metadata.queues import Queue, oldest
-from objstore.metadata.sqlite.reader import CatalogReader, ShardView
+from objstore.metadata.sqlite.reader import BucketPartitionView, CatalogReader
 from objstore.metadata.sqlite.reference_walk import Reference, ReferencePosition
-from objstore.metadata.sqlite.stats import CatalogStats
 from objstore.metadata.state_machine.commands import Command, CommandResult, Garbage
 from objstore.metadata.state_machine.records import UPLOAD_CODEC, RepairItem, RepairPosition
 from objstore.metadata.unreplicated.writer import CatalogWriter
+from objstore.metadata.version_cache import VersionCache
 from objstore.model.errors import (
     BucketNotEmpty,
     InvalidPart,
@@ -38,6 +37,7 @@ from objstore.model.errors import (
 from objstore.model.instant import Instant
 from objstore.model.names import DataId, ObjectKey, OpId, PartitionId, UploadId, VersionId
 from objstore.model.objects import BucketRecord, Extent, Part, Upload, Usage, Versioning
+from objstore.observability.catalog_stats import CatalogStats
 
 __all__ = ["CatalogStore", "SqlCatalog", "Store", "Stores", "Writer", "sum_usages"]
 
@@ -166,7 +166,7 @@ class SqlCatalog:
     def __init__(
         self,
         stores: Sequence[Store] | Stores,
-        versions: KeptVersions | None = None,
+        versions: VersionCache | None = None,
         *,
         among: Collection[PartitionId] | None = None,
     ) -> None:
@@ -412,7 +412,7 @@ class SqlCatalog:
         """See `Catalog`."""
         return self._stores.at(partition).reader.references(partition, after, limit)
 
-    def _view(self, bucket: BucketRecord, partition: PartitionId) -> ShardView:
+    def _view(self, bucket: BucketRecord, partition: PartitionId) -> BucketPartitionView:
         try:
             reader = self._stores.at(partition).reader
             return reader.shard(bucket.bucket_id, partition)

@@ -22,7 +22,7 @@ from typing import Any, Final, Protocol, TypeAlias
 import msgspec
 import xxhash
 
-from objstore.late_modules import importing
+from objstore.lazy_imports import importing
 from objstore.model.checksum import ChecksumAlgorithm, ChecksumType
 from objstore.model.errors import check
 

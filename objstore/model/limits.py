@@ -1,6 +1,6 @@
 """Every fixed limit of the store, with its unit and its reason.
 
-What an operator may tune is a setting (`server/settings/tree.py`); what S3 or a format fixes is a constant here.
+What an operator may tune is a setting (`config/settings.py`); what S3 or a format fixes is a constant here.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Floor 3: copies of data over drives: coding, quorum writes, verified reads, repair."""
 
 from objstore.replication.block_writer import WriteTimes
-from objstore.replication.homes import DamageReport, Drives, Homes
+from objstore.replication.locations import DamageReport, Drives, ShardLocations
 from objstore.replication.scheme import scheme_for
 from objstore.replication.store import BodyReader, DataStore
 
@@ -10,7 +10,7 @@ __all__ = [
     "DamageReport",
     "DataStore",
     "Drives",
-    "Homes",
+    "ShardLocations",
     "WriteTimes",
     "scheme_for",
 ]

@@ -31,8 +31,8 @@ from objstore.model.names import DriveId
 from objstore.model.objects import Extent
 from objstore.replication.coding import rebuild, shard_bytes
 from objstore.replication.gather import gather
-from objstore.replication.homes import DamageReport, Drives, Homes, Ways, located
-from objstore.replication.second_chance import first_answer
+from objstore.replication.hedged_read import hedged_read
+from objstore.replication.locations import DamageReport, Drives, ShardLocations, Ways, located
 from objstore.storage import Buffer, ShardId
 
 __all__ = ["CODING_THREAD_BYTES_MIN", "BlockReader"]
@@ -52,7 +52,7 @@ class BlockReader:
         extent: Extent,
         *,
         drives: Drives,
-        homes: Homes,
+        homes: ShardLocations,
         on_damage: DamageReport,
         ways: Ways | None = None,
     ) -> None:
@@ -161,9 +161,9 @@ class BlockReader:
             return await read()
         times, clock = self._ways.times, asyncio.get_running_loop().time
         begun_s = clock()
-        patience_s = times.patience_s(begun_s)
-        answer = await first_answer(
-            read, other, patience_s=patience_s, may_ask_again=times.may_ask_again
+        retry_timeout_s = times.retry_timeout_s(begun_s)
+        answer = await hedged_read(
+            read, other, retry_timeout_s=retry_timeout_s, may_ask_again=times.may_ask_again
         )
         times.note(clock() - begun_s, clock())
         return answer

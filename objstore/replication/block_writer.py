@@ -20,7 +20,7 @@ from objstore.model.names import DriveId
 from objstore.model.objects import Misplaced
 from objstore.replication.background import Background
 from objstore.replication.domains import Nodes
-from objstore.replication.homes import Drives
+from objstore.replication.locations import Drives
 from objstore.replication.write import BlockWrite, Send
 from objstore.storage import NewShard
 

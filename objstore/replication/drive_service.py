@@ -10,7 +10,7 @@ import msgspec
 from objstore.model.errors import CorruptRecord, DriveUnavailable
 from objstore.model.names import DriveId
 from objstore.replication import drive_calls as calls
-from objstore.replication.homes import Drives
+from objstore.replication.locations import Drives
 from objstore.storage import Buffer, Drive, NewShard
 
 __all__ = ["DriveService"]

@@ -31,7 +31,7 @@ class ReadTimes:
     def __init__(self) -> None:
         self._taken: deque[tuple[float, float]] = deque(maxlen=_SAMPLES_MAX)
         """When each read ended, and how long it took."""
-        self._patience_s = _PATIENCE_S_FIRST
+        self._retry_timeout_s = _PATIENCE_S_FIRST
         self._judge_at_s = 0.0
         self._credit = 1.0
 
@@ -39,7 +39,7 @@ class ReadTimes:
         """Take note of a read that was answered."""
         self._taken.append((now_s, took_s))
 
-    def patience_s(self, now_s: float) -> float:
+    def retry_timeout_s(self, now_s: float) -> float:
         """Count one more read, and return after how long it may be asked again elsewhere."""
         self._credit = min(self._credit + 1 / _TWICE_OF, 2.0)
         if now_s >= self._judge_at_s:
@@ -48,10 +48,10 @@ class ReadTimes:
                 self._taken.popleft()
             if len(self._taken) >= _SAMPLES_MIN:
                 took = sorted(took_s for _, took_s in self._taken)
-                self._patience_s = max(PATIENCE_S_MIN, took[len(took) * 95 // 100])
+                self._retry_timeout_s = max(PATIENCE_S_MIN, took[len(took) * 95 // 100])
             else:
-                self._patience_s = _PATIENCE_S_FIRST
-        return self._patience_s
+                self._retry_timeout_s = _PATIENCE_S_FIRST
+        return self._retry_timeout_s
 
     def may_ask_again(self) -> bool:
         """Tell whether one more read may be asked twice, and count it."""

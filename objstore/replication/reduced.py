@@ -14,7 +14,7 @@ from objstore.model.names import DataId
 from objstore.model.objects import Extent, Scheme
 from objstore.replication.coding import has_code
 from objstore.replication.domains import node_of
-from objstore.replication.homes import Drives, Homes, block_id
+from objstore.replication.locations import Drives, ShardLocations, block_id
 from objstore.replication.scheme import scheme_of_reduced
 from objstore.storage.offline_drive import OfflineDrive
 
@@ -29,7 +29,7 @@ _COPIES_WIDTH_MAX: Final = 2
 class ReducedWay:
     """Knows whether there are places enough."""
 
-    def __init__(self, drives: Drives, homes: Homes) -> None:
+    def __init__(self, drives: Drives, homes: ShardLocations) -> None:
         self._drives = drives
         self._homes = homes
         self._wary_until_s = 0.0
@@ -53,7 +53,7 @@ class ReducedWay:
         self._wary_until_s = _now_s() + _WARY_S
 
 
-def is_reduced(extent: Extent, homes: Homes) -> bool:
+def is_reduced(extent: Extent, homes: ShardLocations) -> bool:
     """Tell whether an extent was meant to survive one loss only; its ring is known.
 
     Two copies by a ring for two are all that there was, and are wanted as safe as others when there is more.

@@ -35,7 +35,14 @@ from objstore.model.objects import Extent, Misplaced
 from objstore.replication.coding import decode, encode
 from objstore.replication.domains import count_by_node, node_of
 from objstore.replication.gather import gather
-from objstore.replication.homes import Drives, Homes, block_id, located, shard_ids, spares_for
+from objstore.replication.locations import (
+    Drives,
+    ShardLocations,
+    block_id,
+    handoff_drives,
+    located,
+    shard_ids,
+)
 from objstore.storage import Buffer, NewShard, ShardHeader
 
 __all__ = ["BlockRepair"]
@@ -50,7 +57,7 @@ class BlockRepair:
         block: int,
         *,
         drives: Drives,
-        homes: Homes,
+        homes: ShardLocations,
         lost_drives: tuple[DriveId, ...],
     ) -> None:
         self._extent = extent
@@ -177,7 +184,7 @@ class BlockRepair:
         if not is_good:
             taken = [drive for drive in self._places if drive is not None]
             others_than = (*self._homes, *taken, *self._leaving)
-            spares = spares_for(self._drives, others_than, self._name)
+            spares = handoff_drives(self._drives, others_than, self._name)
             if self._nodes:
                 others = (d for s, d in enumerate(self._places) if d is not None and s != shard)
                 left = [drive for drive in others if drive not in self._lost_drives]

@@ -44,25 +44,25 @@ from objstore.replication.block_writer import BlockWriter, WriteTimes
 from objstore.replication.coding import encode, has_code, require_code
 from objstore.replication.domains import is_safe
 from objstore.replication.gather import gather
-from objstore.replication.homes import (
+from objstore.replication.locations import (
     DamageReport,
     Drives,
-    Homes,
+    ShardLocations,
     Ways,
     block_id,
+    handoff_drives,
     located,
     shard_ids,
-    spares_for,
 )
-from objstore.replication.read_times import ReadTimes
-from objstore.replication.reduced import ReducedWay, is_reduced, other_name
-from objstore.replication.rehoming import (
-    Standing,
+from objstore.replication.migration import (
+    ExtentPlacement,
     as_placed_by,
     gone_for_good,
     left_behind,
     standing_of,
 )
+from objstore.replication.read_times import ReadTimes
+from objstore.replication.reduced import ReducedWay, is_reduced, other_name
 from objstore.replication.repair import BlockRepair
 from objstore.replication.scheme import (
     SMALL_BYTES_MAX,
@@ -118,7 +118,7 @@ class DataStore:
     def __init__(
         self,
         drives: Drives,
-        homes: Homes,
+        homes: ShardLocations,
         *,
         on_damage: DamageReport,
         block_bytes: int,
@@ -349,10 +349,10 @@ class DataStore:
         )
         return await repair.run(expected)
 
-    async def standing(self, extent: Extent) -> Standing:
+    async def standing(self, extent: Extent) -> ExtentPlacement:
         """Return how an extent is kept, against how it should be. With one node there is no other place to be."""
         if self._ways is None:
-            return Standing(is_at_home=True, lost=0)
+            return ExtentPlacement(is_at_home=True, lost=0)
         await self._homes.catch_up(extent.ring_version)
         return standing_of(extent, self._homes, gone_for_good(self._drives, self._homes))
 
@@ -428,7 +428,7 @@ class DataStore:
         name = block_id(extent.data_id, extent.part, block)
         homes = self._homes.homes(name, extent.ring_version)[: extent.scheme.width]
         leaving = self._homes.leaving
-        spares = [d for d in spares_for(self._drives, homes, name) if d not in leaving]
+        spares = [d for d in handoff_drives(self._drives, homes, name) if d not in leaving]
         return await self._writer.write(
             shards, homes, spares, self._homes.nodes, has_other_way=has_other_way
         )
@@ -525,7 +525,7 @@ def _lives(drives: Drives) -> dict[DriveId, DriveId]:
     }
 
 
-def _with_replaced(upload: _Upload, homes: Homes, drives: Drives) -> list[Misplaced]:
+def _with_replaced(upload: _Upload, homes: ShardLocations, drives: Drives) -> list[Misplaced]:
     """Return what is misplaced, with the shards that went to drives which another one has replaced since.
 
     Whoever fills the new drive goes by the catalogue, which does not know an upload before its end. Raises `DriveUnavailable`
@@ -548,7 +548,11 @@ def _with_replaced(upload: _Upload, homes: Homes, drives: Drives) -> list[Mispla
 
 
 def _replaced(
-    homes: Homes, drives: Drives, extent: Extent, block: int, before: Mapping[DriveId, DriveId]
+    homes: ShardLocations,
+    drives: Drives,
+    extent: Extent,
+    block: int,
+    before: Mapping[DriveId, DriveId],
 ) -> list[tuple[int, DriveId]]:
     """Return the shards of a block whose slot has another drive now than before, with the slot."""
     now = _lives(drives)
@@ -590,7 +594,7 @@ def _at_hand(
     return reader.read_cached(block, start=offset, length=size)
 
 
-def _shards_by_drive(homes: Homes, extent: Extent) -> dict[DriveId, list[ShardId]]:
+def _shards_by_drive(homes: ShardLocations, extent: Extent) -> dict[DriveId, list[ShardId]]:
     by_drive: dict[DriveId, list[ShardId]] = {}
     for block in range(extent.blocks_count):
         places = located(homes, extent, block)

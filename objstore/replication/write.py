@@ -52,7 +52,7 @@ class BlockWrite:
         self._spares = list(reversed(spares))
         self._nodes = nodes or {}
         self._failed: list[DriveId] = []
-        self._under_way: dict[Send, None] = {}
+        self._in_flight: dict[Send, None] = {}
         self._stored: dict[int, list[DriveId]] = {}
         self._errors: list[ObjstoreError] = []
 
@@ -62,22 +62,22 @@ class BlockWrite:
         Each shard to its home, to a spare where the ring names too few.
         """
         sends = [Send(shard, drive) for shard, drive in enumerate(self._homes)]
-        self._under_way.update(dict.fromkeys(sends))
+        self._in_flight.update(dict.fromkeys(sends))
         for shard in range(len(self._homes), self._scheme.width):
             sends.extend(self._send_to_spare(shard))
         return tuple(sends)
 
     def on_stored(self, send: Send) -> None:
         """A shard is durable on a drive."""
-        self._under_way.pop(send)
+        self._in_flight.pop(send)
         self._stored.setdefault(send.shard, []).append(send.drive)
 
     def on_failed(self, send: Send, error: ObjstoreError) -> tuple[Send, ...]:
         """A drive did not take a shard; return where to send it instead."""
-        self._under_way.pop(send)
+        self._in_flight.pop(send)
         self._errors.append(error)
         self._failed.append(send.drive)
-        has_shard = send.shard in self._stored or self._is_under_way(send.shard)
+        has_shard = send.shard in self._stored or self._is_in_flight(send.shard)
         if has_shard and not self.is_lost:
             return ()
         return self._send_to_spare(send.shard)
@@ -86,7 +86,7 @@ class BlockWrite:
         """Drives keep the block from being durable; return second sends for what they owe."""
         if self.is_durable:
             return ()
-        owed = dict.fromkeys(send.shard for send in self._under_way)
+        owed = dict.fromkeys(send.shard for send in self._in_flight)
         return tuple(
             send
             for shard in owed
@@ -103,14 +103,14 @@ class BlockWrite:
     def is_lost(self) -> bool:
         """Tell whether the block can no longer become durable."""
         possible = {shard: list(drives) for shard, drives in self._stored.items()}
-        for send in self._under_way:
+        for send in self._in_flight:
             possible.setdefault(send.shard, []).append(send.drive)
         return not is_safe(self._scheme, possible, self._nodes)
 
     @property
     def is_settled(self) -> bool:
         """Tell whether nothing is under way."""
-        return not self._under_way
+        return not self._in_flight
 
     def misplaced(self, block: int) -> tuple[Misplaced, ...]:
         """Return the shards that are not at home, as the extent records them."""
@@ -170,14 +170,14 @@ class BlockWrite:
         home = self._home(shard)
         return home if home is not None and home in drives else drives[0]
 
-    def _is_under_way(self, shard: int) -> bool:
-        return any(send.shard == shard for send in self._under_way)
+    def _is_in_flight(self, shard: int) -> bool:
+        return any(send.shard == shard for send in self._in_flight)
 
     def _send_to_spare(self, shard: int) -> tuple[Send, ...]:
         if not self._spares:
             return ()
         send = Send(shard, self._take_spare())
-        self._under_way[send] = None
+        self._in_flight[send] = None
         return (send,)
 
     def _take_spare(self) -> DriveId:
@@ -185,7 +185,7 @@ class BlockWrite:
         if not self._nodes:
             return self._spares.pop()
         stored = [drive for drives in self._stored.values() for drive in drives]
-        under_way = [send.drive for send in self._under_way]
+        under_way = [send.drive for send in self._in_flight]
         crowd = count_by_node((*stored, *under_way), self._nodes)
         failures = count_by_node(self._failed, self._nodes)
 

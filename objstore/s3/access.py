@@ -21,7 +21,7 @@ from objstore.policy.document import compile_bucket_policy
 from objstore.policy.principals import meaning
 from objstore.policy.statement import Policy, Question, Statement
 from objstore.s3.acl import lists_of, owner_of, takes_acls
-from objstore.s3.asked import Asked, Fact, FactAway, actions_of, resource_of
+from objstore.s3.auth_context import AuthorizationContext, Fact, FactAway, actions_of, resource_of
 from objstore.s3.operation import Access
 
 __all__ = [
@@ -43,14 +43,14 @@ _ACCOUNT_ID: Final = re.compile(r"[0-9]{12}", re.ASCII)
 class Refusal(Exception):
     """Why policies refuse: the cause of an `AccessDenied`, for those who run the store. Clients are not told."""
 
-    def __init__(self, asked: Asked, action: str, decision: Decision) -> None:
+    def __init__(self, asked: AuthorizationContext, action: str, decision: Decision) -> None:
         super().__init__(action)
         self.asked = asked
         self.action = action
         self.decision = decision
 
 
-def authorise(asked: Asked) -> None:
+def authorise(asked: AuthorizationContext) -> None:
     """Let the request through or raise `AccessDenied`. Raises `FactAway` where a policy asks for what is not at hand."""
     access = asked.operation.access
     if access is Access.PUBLIC:
@@ -68,7 +68,7 @@ def authorise(asked: Asked) -> None:
         _require(asked, action)
 
 
-def _may_surely(asked: Asked) -> bool:
+def _may_surely(asked: AuthorizationContext) -> bool:
     """Tell the next ordinary case quickly: a user whose own policy is enough, and nothing else that could speak against it."""
     caller, bucket = asked.caller, asked.bucket
     if bucket is None or bucket.policy or bucket.owner != caller.principal.account:
@@ -82,19 +82,21 @@ def _may_surely(asked: Asked) -> bool:
     return True
 
 
-def require(asked: Asked, action: str) -> None:
+def require(asked: AuthorizationContext, action: str) -> None:
     """Raise `AccessDenied` unless the caller has one permission, given in lower case."""
     if not _is_free(asked.caller, asked.bucket):
         _require(asked, action)
 
 
-def _require(asked: Asked, action: str) -> None:
+def _require(asked: AuthorizationContext, action: str) -> None:
     decision = decision_on(asked, action)
     if not decision.is_allowed:
         raise AccessDenied from Refusal(asked, action, decision)
 
 
-def about(asked: Asked, bucket: BucketRecord, version: ObjectVersion | None) -> Asked:
+def about(
+    asked: AuthorizationContext, bucket: BucketRecord, version: ObjectVersion | None
+) -> AuthorizationContext:
     """Add the tags, ACL and owner of the addressed object, or of a missing one."""
     if version is None:
         return asked._replace(object_tags=(), object_acl="", object_owner=bucket.owner)
@@ -102,7 +104,9 @@ def about(asked: Asked, bucket: BucketRecord, version: ObjectVersion | None) -> 
     return asked._replace(object_tags=version.tags, object_acl=version.acl, object_owner=owner)
 
 
-def may_read_tags(asked: Asked, bucket: BucketRecord, version: ObjectVersion) -> bool:
+def may_read_tags(
+    asked: AuthorizationContext, bucket: BucketRecord, version: ObjectVersion
+) -> bool:
     """Tell whether a caller who reads an object may also see its tags. Can raise `FactAway` on the fast path."""
     action = "s3:getobjecttagging" if asked.version_id is None else "s3:getobjectversiontagging"
     return (
@@ -111,7 +115,7 @@ def may_read_tags(asked: Asked, bucket: BucketRecord, version: ObjectVersion) ->
     )
 
 
-def decision_on(asked: Asked, action: str) -> Decision:
+def decision_on(asked: AuthorizationContext, action: str) -> Decision:
     """Decide on one permission, given in lower case."""
     question = Question(asked.caller.principal, action, resource_of(asked), asked.lookup)
     rights = rights_of(asked.caller, asked.bucket, asked.object_acl or "")
@@ -123,7 +127,7 @@ def decision_on(asked: Asked, action: str) -> Decision:
     return decide(question, rights)
 
 
-def _is_on_object(asked: Asked, action: str) -> bool:
+def _is_on_object(asked: AuthorizationContext, action: str) -> bool:
     """Tell whether a permission is the object's owner's to give: on what is there, not on what is put or removed."""
     if asked.key is None:
         return False

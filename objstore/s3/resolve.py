@@ -27,7 +27,7 @@ from objstore.model.errors import (
     ObjstoreError,
     PreconditionFailed,
 )
-from objstore.s3.meant import require_level, require_named
+from objstore.s3.misdirected import require_level, require_named
 from objstore.s3.operation import Operation
 from objstore.s3.operations import OPERATIONS, OPERATIONS_BY_NAME, SUBRESOURCES
 from objstore.s3.request import Headers, Query, S3Request

@@ -11,9 +11,9 @@ from typing import Final
 from objstore.model.errors import AccessDenied, MethodNotAllowed
 from objstore.s3.access import authorise, check_expected_owner
 from objstore.s3.acl import judge_headers
-from objstore.s3.asked import Asked
+from objstore.s3.auth_context import AuthorizationContext
 
-__all__ = ["RULES", "Asked", "Rule", "judge"]
+__all__ = ["RULES", "AuthorizationContext", "Rule", "judge"]
 
 
 _WITH_LIST: Final = frozenset(
@@ -24,25 +24,25 @@ _WITH_LIST: Final = frozenset(
 )
 _ON_POLICY: Final = frozenset({"DeleteBucketPolicy", "GetBucketPolicy", "PutBucketPolicy"})
 
-Rule = Callable[[Asked], None]
+Rule = Callable[[AuthorizationContext], None]
 """Raises the error that the client gets; quick, because it is asked for every request.
 
 What a rule would have to wait for is `FactAway`: the pipeline fetches it and asks again.
 """
 
 
-def _is_for_its_owner(asked: Asked) -> None:
+def _is_for_its_owner(asked: AuthorizationContext) -> None:
     if asked.bucket is not None:
         check_expected_owner(asked.request.headers.get("x-amz-expected-bucket-owner"), asked.bucket)
 
 
-def _has_an_initiator(asked: Asked) -> None:
+def _has_an_initiator(asked: AuthorizationContext) -> None:
     """An upload belongs to whoever began it, who has to be somebody (s3 rule 6.12.2)."""
     if asked.operation.name == "CreateMultipartUpload" and asked.caller.identity.is_anonymous:
         raise AccessDenied
 
 
-def _keeps_policy_in_account(asked: Asked) -> None:
+def _keeps_policy_in_account(asked: AuthorizationContext) -> None:
     """As on AWS, no policy can hand the bucket policy to another account or to anonymous callers (s3 rule 7.4.4)."""
     if asked.bucket is not None and asked.operation.name in _ON_POLICY:
         principal = asked.caller.principal
@@ -50,7 +50,7 @@ def _keeps_policy_in_account(asked: Asked) -> None:
             raise MethodNotAllowed(method=asked.request.method, resource_type="BUCKETPOLICY")
 
 
-def _takes_its_list(asked: Asked) -> None:
+def _takes_its_list(asked: AuthorizationContext) -> None:
     """A list of access is kept where it is in force, and refused elsewhere (s3 rule 4.18.1)."""
     if asked.bucket is not None and asked.operation.name in _WITH_LIST:
         judge_headers(asked.request.headers, asked.bucket)
@@ -66,7 +66,7 @@ RULES: Final[list[Rule]] = [
 """In the order in which they speak."""
 
 
-def judge(asked: Asked) -> None:
+def judge(asked: AuthorizationContext) -> None:
     """Let a request through, or raise what the first rule has against it."""
     for rule in RULES:
         rule(asked)

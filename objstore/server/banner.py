@@ -17,11 +17,11 @@ from importlib.util import find_spec
 from typing import Final, NamedTuple
 
 from objstore import __version__
+from objstore.config.addresses import ANY_HOST, Address, parse_address
+from objstore.config.root_keys import KeyOrigin, RootKeys
+from objstore.config.settings import ListenSettings, Settings
 from objstore.model.instant import Instant
 from objstore.server.http.tls import is_trusted
-from objstore.server.settings.addresses import ANY_HOST, Address, parse_address
-from objstore.server.settings.root_keys import KeyOrigin, RootKeys
-from objstore.server.settings.tree import ListenSettings, Settings
 
 __all__ = ["banner", "console_url", "endpoint_url", "ready_event"]
 

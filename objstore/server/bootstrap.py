@@ -24,55 +24,55 @@ from objstore.api.app import NodeApp
 from objstore.api.fast_path import FastPath
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME, SqliteControlStore
 from objstore.cluster.control.store import ControlStore
-from objstore.cluster.sqlite.kept_room import KEPT_BYTES
-from objstore.metadata.kept_versions import KEPT_VERSIONS_BYTES, KeptVersions
+from objstore.config.root_keys import RootKeys, find_root_keys_on
+from objstore.config.settings import Settings
+from objstore.console.admin.inside import Inside
+from objstore.drives.catalog_monitor import CatalogDriveMonitor
+from objstore.drives.degraded import Availability, degraded_state, why_none
+from objstore.drives.directories import DataDirectories
+from objstore.drives.ephemeral import ephemeral_directories
+from objstore.drives.file_limit import drive_settings
+from objstore.drives.file_owners import foreign_files, refuse_foreign
+from objstore.drives.store_key import open_store_key
+from objstore.drives.write_fence import write_fence
+from objstore.jobs.drive_gauges import DriveGauges
+from objstore.jobs.maintenance import (
+    Job,
+    Repairer,
+    run_worker,
+)
+from objstore.jobs.metrics_history import History
+from objstore.jobs.node_jobs import JobParts, NodeJobs, make_jobs
+from objstore.jobs.rebalance import is_in_place
+from objstore.jobs.usage_history import UsageSampler
 from objstore.metadata.lookups import CatalogStore, SqlCatalog
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
+from objstore.metadata.version_cache import VERSION_CACHE_BYTES, VersionCache
 from objstore.metadata.workers.writer import WriterEndpoint
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Clock, Instant
 from objstore.model.limits import INLINE_BYTES_ALONE, INLINE_BYTES_REPLICATED
 from objstore.model.names import BucketName
+from objstore.model.startup import StartupError
+from objstore.observability.fatal import end_process
+from objstore.observability.health import Readiness
+from objstore.observability.metrics import Metrics
+from objstore.replication import durability
+from objstore.replication.data_rings import DataRings, open_rings
 from objstore.replication.store import DataStore
 from objstore.s3.inputs import CreateBucketInput
 from objstore.s3.operations import require_sound_table
-from objstore.server import durability
-from objstore.server.console.inside import Inside
-from objstore.server.console.late import ConsoleApps, LateConsole
+from objstore.server.console.lazy import ConsoleApps, LazyConsole
 from objstore.server.gateway.build import Gateway, GatewayParts, open_gateway
-from objstore.server.jobs import JobParts, NodeJobs, make_jobs
-from objstore.server.monitoring.drive_gauges import DriveGauges
-from objstore.server.monitoring.health import Readiness
-from objstore.server.monitoring.history import History
-from objstore.server.monitoring.metrics import Metrics
-from objstore.server.process.ending import end_process
-from objstore.server.process.file_limit import drive_settings
 from objstore.server.processes import open_processes, processes_notice
-from objstore.server.settings.refusal import StartRefused
-from objstore.server.settings.root_keys import RootKeys, find_root_keys_on
-from objstore.server.settings.tree import Settings
-from objstore.server.stores.container_layer import passing
-from objstore.server.stores.data_floor import data_floor
-from objstore.server.stores.data_rings import DataRings, open_rings
-from objstore.server.stores.file_owners import foreign_files, refuse_foreign
-from objstore.server.stores.home_watch import HomeWatch
-from objstore.server.stores.shortfall import Reach, shortfall, why_none
-from objstore.server.stores.store_key import open_store_key
-from objstore.server.stores.watched_drives import DriveSites
 from objstore.server.workers.owned import Methods, Owned
-from objstore.service.growth import GrowthSampler
-from objstore.service.maintenance import (
-    Repairer,
-    Worker,
-    run_worker,
-)
-from objstore.service.mover import is_in_place
 from objstore.service.ports import Call, Ids
+from objstore.sqlite.ballast import KEPT_BYTES
 from objstore.storage.timed_system import TimedSystem
 
 if TYPE_CHECKING:
-    from objstore.cluster.links.shared_page import SharedPage
     from objstore.metadata.replicas.catalog import ReplicatedCatalog
+    from objstore.rpc.shared_page import SharedPage
     from objstore.server.workers.group import WorkerGroup
 
 __all__ = ["Node", "create_buckets", "growth_sampler", "make_console", "open_node"]
@@ -91,7 +91,7 @@ class Node(Struct, frozen=True):
     notices: tuple[str, ...]
     """Facts that the person at the terminal should know: durability, offline drives, number of processes."""
     metrics: Metrics
-    console: LateConsole
+    console: LazyConsole
     """The web console."""
     workers: WorkerGroup | None = None
     """The other processes that serve; None where this one is alone."""
@@ -104,18 +104,18 @@ class _Files(Struct, frozen=True):
     catalog: SqlCatalog | ReplicatedCatalog
     share: Callable[[SharedPage], Methods]
     """Lets workers read beside this process; returns what answers them."""
-    reach: Callable[[], Reach]
+    reach: Callable[[], Availability]
     """Tells how much of the store is in service at the moment."""
     keep_root_keys: Callable[[RootKeys], None]
     """Lets directories that come back have their copy."""
-    jobs: tuple[Worker, ...] = ()
+    jobs: tuple[Job, ...] = ()
 
 
 class _Stores(Struct, frozen=True):
     """The files of a node, open, and what works on them."""
 
     files: _Files
-    sites: DriveSites
+    sites: DataDirectories
     rings: DataRings
     data: DataStore
     repairer: Repairer
@@ -127,7 +127,7 @@ class _Stores(Struct, frozen=True):
 async def open_node(
     settings: Settings, readiness: Readiness | None = None, *, clock: Clock
 ) -> AsyncIterator[Node]:
-    """Open a node and keep it open for the length of the block. Raises `StartRefused`.
+    """Open a node and keep it open for the length of the block. Raises `StartupError`.
 
     Whoever gives a `readiness` can tell meanwhile how far the start is.
     """
@@ -164,7 +164,7 @@ async def open_node(
         await create_buckets(settings, gateway, parts.root_keys, clock)
         readiness.on_drain(gateway.pipeline.drain)
         _tell_of_directories(readiness, stores, settings)
-        console = LateConsole()
+        console = LazyConsole()
         view = partial(_cluster_view, stores, is_reduced=settings.s3.is_reduced)
         owned = Owned(stores.sites, stores.repairer, stores.files.share, view)
         pages, workers = await open_processes(stack, owned, parts, gateway, readiness, console)
@@ -194,9 +194,9 @@ async def open_node(
             group.cancel_scope.cancel()
 
 
-def growth_sampler(parts: GatewayParts, gateway: Gateway) -> GrowthSampler:
+def growth_sampler(parts: GatewayParts, gateway: Gateway) -> UsageSampler:
     """Return the job that notes how large buckets are."""
-    return GrowthSampler(parts.control, gateway.registry, parts.catalog, parts.clock)
+    return UsageSampler(parts.control, gateway.registry, parts.catalog, parts.clock)
 
 
 def make_console(
@@ -210,11 +210,11 @@ def make_console(
 
 async def _open_sites(
     stack: AsyncExitStack, settings: Settings, clock: Clock, metrics: Metrics
-) -> DriveSites:
-    """Open the directories for what they are; raises `StartRefused`."""
+) -> DataDirectories:
+    """Open the directories for what they are; raises `StartupError`."""
     storage = settings.storage
     find = partial(
-        DriveSites.find,
+        DataDirectories.find,
         storage.dirs,
         clock,
         drive_settings(settings),
@@ -223,13 +223,13 @@ async def _open_sites(
     )
     sites = await anyio.to_thread.run_sync(find)
     stack.callback(sites.close)
-    stack.callback(sites.sign_off)
+    stack.callback(sites.record_clean_shutdown)
     _require_own_files(sites)
     sites.open()
     return sites
 
 
-def _require_own_files(sites: DriveSites) -> None:
+def _require_own_files(sites: DataDirectories) -> None:
     """Refuse a start that could not open the catalogue; a minority of its copies is done without, and told."""
     directories = [site.directory for site in sites.sites]
     foreign = foreign_files(directories)
@@ -240,7 +240,7 @@ def _require_own_files(sites: DriveSites) -> None:
         raise refuse_foreign(foreign)
 
 
-def _as_opened(settings: Settings, sites: DriveSites) -> Settings:
+def _as_opened(settings: Settings, sites: DataDirectories) -> Settings:
     """Return the settings with what follows from how the store is kept; the directory with the catalogue comes first."""
     storage = settings.storage
     limit = INLINE_BYTES_REPLICATED if sites.is_replicated else INLINE_BYTES_ALONE
@@ -253,7 +253,7 @@ def _as_opened(settings: Settings, sites: DriveSites) -> Settings:
 async def _open_stores(
     stack: AsyncExitStack,
     settings: Settings,
-    sites: DriveSites,
+    sites: DataDirectories,
     clock: Clock,
     metrics: Metrics,
 ) -> _Stores:
@@ -265,7 +265,7 @@ async def _open_stores(
     sites.end_founding()
     directories = [site.directory for site in sites.sites if site.drive is not None]
     ids = Ids(
-        os.urandom, floor=await anyio.to_thread.run_sync(data_floor, directories, clock.now())
+        os.urandom, floor=await anyio.to_thread.run_sync(write_fence, directories, clock.now())
     )
     repairer = Repairer(files.catalog, ids, clock)
     data = await stack.enter_async_context(
@@ -286,9 +286,11 @@ async def _open_stores(
     return _Stores(files, sites, rings, data, repairer, ids, root_keys)
 
 
-async def _open_on_several(stack: AsyncExitStack, sites: DriveSites, metrics: Metrics) -> _Files:
+async def _open_on_several(
+    stack: AsyncExitStack, sites: DataDirectories, metrics: Metrics
+) -> _Files:
     """Open a catalogue that is replicated over the directories."""
-    from objstore.server.stores.replicated import open_replicated  # noqa: PLC0415 - most have one directory
+    from objstore.server.replicated import open_replicated  # noqa: PLC0415 - most have one directory
     from objstore.server.workers.sharing import share_replicated  # noqa: PLC0415
 
     node = await open_replicated(stack, sites, metrics)
@@ -302,12 +304,12 @@ async def _open_on_several(stack: AsyncExitStack, sites: DriveSites, metrics: Me
 
 
 async def _open_on_one(
-    stack: AsyncExitStack, sites: DriveSites, metrics: Metrics, *, is_shared: bool
+    stack: AsyncExitStack, sites: DataDirectories, metrics: Metrics, *, is_shared: bool
 ) -> _Files:
     """Open a catalogue that lies in the first directory."""
     home = sites.sites[0]
     if home.drive is None:
-        raise StartRefused(
+        raise StartupError(
             f"{home.directory} cannot be used: {home.cause}",
             next_step="it holds the catalogue: end the other server that uses it, or mount its drive",
         )
@@ -324,10 +326,10 @@ async def _open_on_one(
             reserve_bytes=sites.reserve_bytes,
         )
     metrics.count_stores(lambda: [store.stats])
-    versions = store.writer.versions = KeptVersions(KEPT_VERSIONS_BYTES)
+    versions = store.writer.versions = VersionCache(VERSION_CACHE_BYTES)
     catalog = SqlCatalog([await stack.enter_async_context(store)], versions)
     others = [site.drive for site in sites.sites[1:] if site.drive is not None]
-    watch = HomeWatch(home.drive, others, on_fatal=end_process)
+    watch = CatalogDriveMonitor(home.drive, others, on_fatal=end_process)
     return _Files(
         control,
         catalog,
@@ -338,10 +340,10 @@ async def _open_on_one(
     )
 
 
-def _reach_of_one(sites: DriveSites, watch: HomeWatch) -> Reach:
+def _reach_of_one(sites: DataDirectories, watch: CatalogDriveMonitor) -> Availability:
     away = len(sites.away) + watch.others_away + (not watch.is_there)
     count = len(sites.sites) + len(sites.unnamed)
-    return Reach(count, away, readable=int(watch.is_there), writable=int(watch.is_there))
+    return Availability(count, away, readable=int(watch.is_there), writable=int(watch.is_there))
 
 
 @contextmanager
@@ -350,12 +352,12 @@ def _refusing(path: Path) -> Iterator[Path]:
     try:
         yield path
     except apsw.FullError as error:
-        raise StartRefused(
+        raise StartupError(
             f"{path} cannot be opened: {error}",
             next_step=f"make room on the drive of {path.parent}",
         ) from error
     except (apsw.Error, ObjstoreError, OSError) as error:
-        raise StartRefused(
+        raise StartupError(
             f"{path} cannot be opened: {error}",
             next_step="mend what its drive says, or put the file back from a backup",
         ) from error
@@ -396,14 +398,14 @@ async def create_buckets(
         try:
             await buckets.create_bucket(call, CreateBucketInput(BucketName(name)))
         except ObjstoreError as error:
-            raise StartRefused(f"bucket {name} cannot be made: {error}") from error
+            raise StartupError(f"bucket {name} cannot be made: {error}") from error
 
 
 def _tell_of_directories(readiness: Readiness, stores: _Stores, settings: Settings) -> None:
     """Say on the page of health what fails while some are away."""
     reach, rings = stores.files.reach, stores.rings
     tell = partial(
-        shortfall,
+        degraded_state,
         inline_limit_bytes=settings.storage.inline_bytes_max,
         is_reduced=settings.s3.is_reduced,
     )
@@ -422,14 +424,14 @@ def _cluster_view(stores: _Stores, *, is_reduced: bool) -> Mapping[str, object]:
     }
 
 
-async def _look_at_copy(sites: DriveSites) -> tuple[str, ...]:
+async def _look_at_copy(sites: DataDirectories) -> tuple[str, ...]:
     """Say what is missing where all directories are copies of a running store; nothing else has touched their trash."""
     if not sites.is_live_copy:
         return ()
-    from objstore.server.stores.copy_check import mend_copy  # noqa: PLC0415 - for copies alone
+    from objstore.integrity.copy_check import repair_copy  # noqa: PLC0415 - for copies alone
 
     directories = [site.directory for site in sites.sites if site.drive is not None]
-    lost = await anyio.to_thread.run_sync(mend_copy, directories)
+    lost = await anyio.to_thread.run_sync(repair_copy, directories)
     copy = "COPY          made while the store was running"
     if not lost:
         return (f"{copy}; all objects that it names are there",)
@@ -452,7 +454,7 @@ def _notices(stores: _Stores, settings: Settings, *, is_whole: bool) -> tuple[st
             "its loss is not covered by the others"
         )
     if not settings.dev:
-        for path, why in passing(settings.storage.dirs).items():
+        for path, why in ephemeral_directories(settings.storage.dirs).items():
             _log.warning("data_will_not_last", directory=str(path), cause=why)
             notices.append(f"TEMPORARY     {path} {why}")
     notices += [f"OFFLINE       {path}: {cause}" for path, cause in stores.sites.away.items()]

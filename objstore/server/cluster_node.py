@@ -16,78 +16,78 @@ from typing import NamedTuple
 
 import anyio
 
-from objstore.cluster.control.asked_store import STATE_WORD, AskedEndpoint
-from objstore.cluster.control.following_store import FollowingControlStore
-from objstore.cluster.control.patient_store import PatientStore
+from objstore.cluster.control.etcd_mirror import EtcdMirror
+from objstore.cluster.control.proxy_store import STATE_WORD, ProxyEndpoint
+from objstore.cluster.control.retrying_store import RetryingControlStore
 from objstore.cluster.control.store import ControlStore
-from objstore.cluster.links.shared_page import SharedPage
+from objstore.cluster.drive_records import DRIVES, records_in, slot_of
 from objstore.cluster.peers.peers import Peers
 from objstore.cluster.peers.secret import ClusterSecret
-from objstore.metadata.nodes.node import CatalogNode
-from objstore.model.instant import Clock, Instant
-from objstore.model.limits import INLINE_BYTES_REPLICATED
-from objstore.model.names import BucketId, NodeId
-from objstore.replication.store import DataStore
-from objstore.s3.operations import require_sound_table
-from objstore.server import durability
-from objstore.server.bootstrap import Node, create_buckets, growth_sampler, make_console
-from objstore.server.cluster.absence import AbsenceWatch
-from objstore.server.cluster.activity import ActivityDesk
-from objstore.server.cluster.catalogue import open_catalogue
-from objstore.server.cluster.checking import ClusterCheck
-from objstore.server.cluster.control import KeptControl, kept_control, needed_program
-from objstore.server.cluster.drives import ClusterDrives
-from objstore.server.cluster.duty import run_on_duty
-from objstore.server.cluster.founding import (
-    Founder,
+from objstore.config.cluster_secret import read_secret_file
+from objstore.config.nodes import SURVIVES, own_node
+from objstore.config.root_keys import copy_root_keys
+from objstore.config.settings import Secret, Settings
+from objstore.console.admin.inside import Inside
+from objstore.console.admin.others import Others
+from objstore.drives.cluster_drives import ClusterDrives
+from objstore.drives.control_mirror import FOLDER
+from objstore.drives.directories import DataDirectories, DataDirectory
+from objstore.drives.monitor import DriveMonitor
+from objstore.drives.write_fence import write_fence
+from objstore.integrity.cluster_check import ClusterCheck
+from objstore.jobs.activity import ActivityHandler
+from objstore.jobs.drive_gauges import DriveGauges
+from objstore.jobs.duty import run_on_duty
+from objstore.jobs.maintenance import Job, Repairer, run_worker
+from objstore.jobs.metrics_history import History
+from objstore.jobs.node_jobs import JobParts, NodeJobs, make_jobs
+from objstore.membership.bootstrap import (
+    Bootstrapper,
     awaited,
     begin_cluster,
     require_first,
     require_no_other,
 )
-from objstore.server.cluster.growth import forget_control, store_of_before
-from objstore.server.cluster.joining import joined, nodes_notice
-from objstore.server.cluster.offer import offer_changes, offer_drives
-from objstore.server.cluster.others import Others
-from objstore.server.cluster.own_drives import (
-    Owner,
-    had_part_of_catalogue,
+from objstore.membership.catalog import open_catalog
+from objstore.membership.control_store import ClusterControl, needed_program, open_cluster_control
+from objstore.membership.join import joined, nodes_notice
+from objstore.membership.local_drives import (
+    DriveOwner,
+    had_catalog_replica,
     name_without_disks,
-    open_own_drives,
+    open_local_drives,
     owner_of,
     record_gateway,
 )
-from objstore.server.cluster.own_replicas import OwnReplicas
-from objstore.server.cluster.policy_warnings import policy_warning_methods
-from objstore.server.cluster.safety import SafetyDesk
-from objstore.server.cluster.shared_keys import other_root_key, shared_root_keys
-from objstore.server.console.inside import Inside
-from objstore.server.console.late import LateConsole
+from objstore.membership.local_replicas import LocalReplicas
+from objstore.membership.mark_out import MarkOutJob
+from objstore.membership.policy_warnings import policy_warning_methods
+from objstore.membership.redundancy import RedundancyHandler
+from objstore.membership.root_keys import other_root_key, shared_root_keys
+from objstore.membership.standalone_migration import forget_control, standalone_store
+from objstore.metadata.nodes.node import CatalogNode
+from objstore.model.instant import Clock, Instant
+from objstore.model.limits import INLINE_BYTES_REPLICATED
+from objstore.model.names import BucketId, NodeId
+from objstore.model.startup import StartupError
+from objstore.observability.health import Readiness
+from objstore.observability.metrics import Metrics
+from objstore.replication import durability
+from objstore.replication.data_rings import DataRings, open_rings
+from objstore.replication.store import DataStore
+from objstore.rpc.shared_page import SharedPage
+from objstore.s3.operations import require_sound_table
+from objstore.server.bootstrap import Node, create_buckets, growth_sampler, make_console
+from objstore.server.console.lazy import LazyConsole
 from objstore.server.gateway.build import Gateway, GatewayParts, open_gateway
-from objstore.server.jobs import JobParts, NodeJobs, make_jobs
-from objstore.server.monitoring.drive_gauges import DriveGauges
-from objstore.server.monitoring.health import Readiness
-from objstore.server.monitoring.history import History
-from objstore.server.monitoring.metrics import Metrics
-from objstore.server.process.scratch_folder import ScratchFolder
+from objstore.server.offer import register_changes, register_drives
 from objstore.server.processes import open_processes, processes_notice
-from objstore.server.settings.cluster_secret import read_secret_file
-from objstore.server.settings.nodes import SURVIVES, own_node
-from objstore.server.settings.refusal import StartRefused
-from objstore.server.settings.root_keys import copy_root_keys
-from objstore.server.settings.tree import Secret, Settings
-from objstore.server.stores.data_floor import data_floor
-from objstore.server.stores.data_rings import DataRings, open_rings
-from objstore.server.stores.drive_records import DRIVES, records_in, slot_of
-from objstore.server.stores.drive_watch import DriveWatch
-from objstore.server.stores.shared_control import FOLDER
-from objstore.server.stores.watched_drives import DriveSites, Site
-from objstore.server.workers.drive_news import SiteEndpoint
+from objstore.server.workers.denials import gather_from_nodes
+from objstore.server.workers.drive_updates import DirectoryEndpoint
 from objstore.server.workers.messages import NodePlace
 from objstore.server.workers.owned import Methods, Owned
-from objstore.server.workers.refusals import gather_from_nodes
-from objstore.service.maintenance import Repairer, Worker, run_worker
 from objstore.service.ports import Ids
+from objstore.storage.scratch_folder import ScratchFolder
 from objstore.storage.timed_system import TimedSystem
 
 __all__ = ["open_cluster_node"]
@@ -99,18 +99,18 @@ class _Place(NamedTuple):
     """What a node has of its own, and how it reaches the others."""
 
     peers: Peers
-    kept: KeptControl
-    control: FollowingControlStore
+    kept: ClusterControl
+    control: EtcdMirror
     patient: ControlStore
     """The same for what a start has to write."""
-    sites: DriveSites
+    sites: DataDirectories
 
 
 class _Stores(NamedTuple):
     """The catalogue and the data of all nodes, as this one has them."""
 
     catalogue: CatalogNode
-    replicas: OwnReplicas
+    replicas: LocalReplicas
     drives: ClusterDrives
     rings: DataRings
     ids: Ids
@@ -119,16 +119,16 @@ class _Stores(NamedTuple):
     is_reduced: bool
     """New data survives one loss only, where nobody says otherwise."""
 
-    def is_steward(self) -> bool:
+    def is_coordinator(self) -> bool:
         """Tell whether this node does what one does for all."""
-        return self.catalogue.stewardship.driver.is_steward
+        return self.catalogue.stewardship.driver.is_coordinator
 
 
 @asynccontextmanager
 async def open_cluster_node(
     settings: Settings, readiness: Readiness, *, clock: Clock
 ) -> AsyncIterator[Node]:
-    """Open a node, as `open_node` opens one that is alone. Raises `StartRefused`."""
+    """Open a node, as `open_node` opens one that is alone. Raises `StartupError`."""
     require_sound_table()
     async with AsyncExitStack() as stack:
         metrics = Metrics()
@@ -140,15 +140,15 @@ async def open_cluster_node(
         jobs = _jobs(place, stores, parts)
         jobs.show(metrics)
         gateway = stack.enter_context(open_gateway(parts))
-        console = LateConsole()
+        console = LazyConsole()
         owned = _owned(settings, place, stores)
         pages, workers = await open_processes(stack, owned, parts, gateway, readiness, console)
         membership = place.kept.membership
         forget_etcd = None if membership is None else membership.remove
         place.peers.methods |= gather_from_nodes(gateway.refused, place.peers.others)
-        others = offer_changes(place.peers, parts, gateway, forget_etcd=forget_etcd)
+        others = register_changes(place.peers, parts, gateway, forget_etcd=forget_etcd)
         place.peers.methods |= _check(place, stores, gateway).methods
-        safety = SafetyDesk(
+        safety = RedundancyHandler(
             place.control,
             catalogue.holdings,
             stores.drives,
@@ -169,7 +169,7 @@ async def open_cluster_node(
                 gateway.follow,
                 history.run,
                 *_chores(place, stores, parts, jobs),
-                partial(run_on_duty, stores.is_steward, _duties(place, parts, jobs, gateway)),
+                partial(run_on_duty, stores.is_coordinator, _duties(place, parts, jobs, gateway)),
             ]
             for each in work:
                 group.start_soon(each)
@@ -192,14 +192,14 @@ async def _open_stores(
     """Open the catalogue, and then the data that it speaks of."""
     sites, peers = place.sites, place.peers
     readiness.step = "opening the catalogue"
-    replicas = await open_catalogue(stack, place.control, place.patient, sites, peers, readiness)
+    replicas = await open_catalog(stack, place.control, place.patient, sites, peers, readiness)
     catalogue = replicas.node
     readiness.step = "opening the data"
     drives = ClusterDrives(sites.cluster_id, peers.others, peers.watch, sites.drives)
     await drives.look()
     records = records_in(await place.control.list(DRIVES)).values()
     rings = await open_rings(place.patient, [slot_of(record) for record in records])
-    floor = await asyncio.to_thread(data_floor, _directories(sites), clock.now())
+    floor = await asyncio.to_thread(write_fence, _directories(sites), clock.now())
     ids = Ids(os.urandom, floor=floor)
     repairer = Repairer(catalogue.catalog, ids, clock)
     data = DataStore(
@@ -238,13 +238,13 @@ async def _parts(
     )
 
 
-def _directories(sites: DriveSites) -> list[Path]:
+def _directories(sites: DataDirectories) -> list[Path]:
     return [site.directory for site in sites.sites if site.drive is not None]
 
 
 def _secrets(settings: Settings) -> Sequence[ClusterSecret]:
     if settings.cluster.cluster_secret_file is None:
-        raise StartRefused("cluster_secret_file is missing")
+        raise StartupError("cluster_secret_file is missing")
     return read_secret_file(settings.cluster.cluster_secret_file)
 
 
@@ -254,7 +254,7 @@ async def _find_place(
     """Find the cluster, and bring the own directories into it."""
     cluster, directories = settings.cluster, settings.storage.dirs
     system = TimedSystem(metrics.flush_seconds)
-    async with store_of_before(settings, clock, system) as before:
+    async with standalone_store(settings, clock, system) as before:
         marked = await asyncio.to_thread(owner_of, directories)
         fresh = (
             NodeId(os.urandom(8).hex()) if directories else name_without_disks(own_node(cluster))
@@ -270,24 +270,24 @@ async def _find_place(
         if before is not None and not (directories[0] / FOLDER).exists():
             await require_no_other(cluster, peers, before.store_id)
         home = await asyncio.to_thread(_home, stack, directories)
-        had_part = await asyncio.to_thread(had_part_of_catalogue, directories)
-        keeping = kept_control(cluster, peers, home, program, clock, had_part=had_part)
+        had_part = await asyncio.to_thread(had_catalog_replica, directories)
+        keeping = open_cluster_control(cluster, peers, home, program, clock, had_part=had_part)
         kept = await stack.enter_async_context(keeping)
         readiness.add_notice("removed", kept.removed.notice)
         control = kept.home.control
         readiness.step = awaited(control.cluster, cluster)
         is_blank = bool(directories) and not (had_part or marked.store)
-        founder = Founder(before, _secrets(settings)[0]) if before or is_blank else None
+        founder = Bootstrapper(before, _secrets(settings)[0]) if before or is_blank else None
         await begin_cluster(control, peers, cluster, founder)
-    patient = PatientStore(control)
+    patient = RetryingControlStore(control)
     readiness.step = "opening the directories"
-    owner = Owner(control.cluster, name)
-    open_sites = open_own_drives if directories else record_gateway
+    owner = DriveOwner(control.cluster, name)
+    open_sites = open_local_drives if directories else record_gateway
     sites = await open_sites(settings, clock, system, control=patient, owner=owner)
     stack.callback(sites.close)
-    stack.callback(sites.sign_off)
+    stack.callback(sites.record_clean_shutdown)
     await asyncio.to_thread(forget_control, _directories(sites))
-    offer_drives(peers, sites)
+    register_drives(peers, sites)
     kept.home.site = next((site for site in sites.sites if site.directory == home), None)
     return _Place(peers, kept, control, patient, sites)
 
@@ -303,12 +303,12 @@ def _home(stack: AsyncExitStack, directories: Sequence[Path]) -> Path:
 def _chores(place: _Place, stores: _Stores, parts: GatewayParts, jobs: NodeJobs) -> list[_Work]:
     """Return what each node does: for its own drives, and for the partitions that it leads."""
 
-    def greet(site: Site) -> None:
+    def greet(site: DataDirectory) -> None:
         copy_root_keys(parts.root_keys, [site.directory])
         place.kept.home.join()
 
     return [
-        DriveWatch(place.sites, place.kept.home, stores.replicas, on_return=greet).run,
+        DriveMonitor(place.sites, place.kept.home, stores.replicas, on_return=greet).run,
         DriveGauges(place.sites.drives, parts.metrics).run,
         *(partial(run_worker, job) for job in (jobs.purger, jobs.collector, jobs.repairer)),
     ]
@@ -343,11 +343,9 @@ def _jobs(place: _Place, stores: _Stores, parts: GatewayParts) -> NodeJobs:
     return make_jobs(job_parts, parts.settings.storage, begun_at=Instant(0), judges_copies=False)
 
 
-def _duties(
-    place: _Place, parts: GatewayParts, jobs: NodeJobs, gateway: Gateway
-) -> Sequence[Worker]:
+def _duties(place: _Place, parts: GatewayParts, jobs: NodeJobs, gateway: Gateway) -> Sequence[Job]:
     """Return what one node does for all: the steward."""
-    absence = AbsenceWatch(place.control, place.peers.others, place.peers.views, parts.clock)
+    absence = MarkOutJob(place.control, place.peers.others, place.peers.views, parts.clock)
     return absence, jobs.rebuilder, jobs.mover, jobs.sweeper, growth_sampler(parts, gateway)
 
 
@@ -360,8 +358,8 @@ def _inside(
     history: History,
 ) -> Inside:
     """Return what the administration looks at; of jobs it sees those of all nodes."""
-    count_own = partial(jobs.count, stores.catalogue.catalog, stores.is_steward)
-    desk = ActivityDesk(count_own, place.peers.others)
+    count_own = partial(jobs.count, stores.catalogue.catalog, stores.is_coordinator)
+    desk = ActivityHandler(count_own, place.peers.others)
     place.peers.methods |= desk.methods
     return Inside(
         place.sites,
@@ -393,7 +391,7 @@ def _owned(settings: Settings, place: _Place, stores: _Stores) -> Owned:
 
     def share(page: SharedPage) -> Methods:
         place.control.publish_to(partial(page.__setitem__, STATE_WORD))
-        control, drives = AskedEndpoint(place.control), SiteEndpoint(sites)
+        control, drives = ProxyEndpoint(place.control), DirectoryEndpoint(sites)
         return {**control.methods, **drives.methods, **catalogue.methods}
 
     secrets = Secret("\n".join(secret.text for secret in _secrets(settings)))

@@ -1,48 +1,5 @@
-"""The entry point of `objstore-node`: sees to signals before anything that takes time is imported.
+"""Released import path of `objstore.cli.entry`. Scripts that an older version installed still use it."""
 
-The first process of a container gets only the signals that it handles: a container that was stopped in the second after its start
-would run on until it was killed. Python's own answer to Ctrl-C would be a traceback out of an import.
-
-Standard streams that whoever started this has closed lead nowhere, instead of into the next file that is opened.
-"""
-
-from __future__ import annotations
-
-import gc
-import os
-import signal
-import sys
+from objstore.cli.entry import main
 
 __all__ = ["main"]
-
-_SIGNALLED = 128
-_YOUNG_OBJECTS_MAX = 100_000
-"""Imports make many objects and leave nothing to collect; looking for it takes a tenth of a start."""
-
-
-def main() -> None:
-    """Run the command line; whoever ends it early ends nothing but imports."""
-    _fill_streams()
-    gc.set_threshold(_YOUNG_OBJECTS_MAX)
-    is_first = os.getpid() == 1
-    for number in (signal.SIGTERM, signal.SIGINT):
-        if signal.getsignal(number) is not signal.SIG_IGN:
-            signal.signal(number, _end if is_first else signal.SIG_DFL)
-    from objstore.server.process.terminal import outlast_reloads  # noqa: PLC0415 - see the module docstring
-
-    outlast_reloads()
-    from objstore.server.main import main as run  # noqa: PLC0415 - see the module docstring
-
-    run()
-
-
-def _fill_streams() -> None:
-    for number, name in enumerate(("stdin", "stdout", "stderr")):
-        if getattr(sys, name) is None:
-            nowhere = os.open(os.devnull, os.O_RDWR)  # the lowest free number: this one
-            os.set_inheritable(nowhere, True)
-            setattr(sys, name, os.fdopen(nowhere, "w" if number else "r"))
-
-
-def _end(number: int, _frame: object) -> None:
-    os._exit(_SIGNALLED + number)

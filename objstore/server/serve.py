@@ -31,27 +31,28 @@ import structlog
 
 from objstore import machine
 from objstore.api.fast_path import FastPath
-from objstore.late_modules import load_late_modules
+from objstore.clock import SystemClock
+from objstore.config.addresses import Address, host_names, parse_address
+from objstore.config.root_keys import RootKeys
+from objstore.config.settings import ListenSettings, Settings
+from objstore.config.sockets import bind, bind_first
+from objstore.drives.file_limit import raise_file_limit
+from objstore.lazy_imports import preload_lazy_imports
+from objstore.model.startup import StartupError
+from objstore.observability.health import Readiness, health_app
+from objstore.observability.metrics import Metrics
 from objstore.server.banner import banner, ready_event
-from objstore.server.console.late import LateConsole
+from objstore.server.console.lazy import LazyConsole
 from objstore.server.console.port import ConsolePort
-from objstore.server.http.doorstep import Doorstep
-from objstore.server.http.listener import AsgiApp, Listener, bind, bind_first
-from objstore.server.http.renewals import see_files, watch_files
+from objstore.server.http.certificate_watch import see_files, watch_files
+from objstore.server.http.listener import AsgiApp, Listener
+from objstore.server.http.startup_gate import StartupGate
 from objstore.server.http.tls import expiry_notice, expiry_s, load_tls, reload_tls
-from objstore.server.monitoring.health import Readiness, health_app
-from objstore.server.monitoring.metrics import Metrics
 from objstore.server.process.allocator import keep_freed_memory, settle_objects
-from objstore.server.process.clock import SystemClock
-from objstore.server.process.end_signals import EXIT_IN_ORDER, EndSignals
 from objstore.server.process.event_loop import new_event_loop
-from objstore.server.process.file_limit import raise_file_limit
+from objstore.server.process.signals import EXIT_IN_ORDER, ShutdownSignals
 from objstore.server.process.supervisor import Supervisor
 from objstore.server.process.thread_limit import require_threads
-from objstore.server.settings.addresses import Address, host_names, parse_address
-from objstore.server.settings.refusal import StartRefused
-from objstore.server.settings.root_keys import RootKeys
-from objstore.server.settings.tree import ListenSettings, Settings
 
 __all__ = ["OpenNode", "ServedNode", "Workers", "reload_certificate", "run"]
 
@@ -94,7 +95,7 @@ class ServedNode(Protocol):
         ...
 
     @property
-    def console(self) -> LateConsole:
+    def console(self) -> LazyConsole:
         """The web console."""
         ...
 
@@ -127,7 +128,7 @@ def run(
     announce: Callable[[str], None],
     started_s: float | None = None,
 ) -> int:
-    """Serve until a signal comes; return the exit code. Raises `StartRefused` when it cannot start.
+    """Serve until a signal comes; return the exit code. Raises `StartupError` when it cannot start.
 
     `started_s` is the monotonic time that the banner counts from.
     """
@@ -158,10 +159,10 @@ async def _serve(
     readiness = Readiness()
     metrics = Metrics()
     pages = health_app(readiness=readiness, metrics=metrics, clock=SystemClock(), cluster=dict)
-    doorstep = Doorstep(pages, host_names(listen, machine=socket.gethostname()))
+    doorstep = StartupGate(pages, host_names(listen, machine=socket.gethostname()))
     listener = Listener(doorstep, listen, tls=tls)
     supervisor = Supervisor.from_environment(os.environ)
-    signals = EndSignals()
+    signals = ShutdownSignals()
     reloads: list[Callable[[], object]] = [lambda: reload_certificate(tls, settings)]
     reload = partial(_reload, reloads, supervisor)
     with signals.heard(reload):
@@ -194,7 +195,7 @@ async def _serve(
             if signals.asked.is_set():
                 return EXIT_IN_ORDER  # the start was given up
             raise
-        except StartRefused:
+        except StartupError:
             await listener.drain(
                 0.0
             )  # who waits for the node must not be the last thing that the log tells of
@@ -277,16 +278,16 @@ def reload_certificate(tls: ssl.SSLContext | None, settings: Settings) -> None:
         return
     try:
         reload_tls(tls, cert, key)
-    except StartRefused as refusal:
+    except StartupError as refusal:
         _log.error("certificate_kept", cause=str(refusal))
     else:
         notice = expiry_notice(expiry_s(tls), SystemClock().now())
         _log.info("certificate_reloaded", file=str(cert), **({"notice": notice} if notice else {}))
 
 
-def _load_the_rest(metrics: Metrics, console: LateConsole | None) -> None:
+def _load_the_rest(metrics: Metrics, console: LazyConsole | None) -> None:
     """Import what a start need not wait for, before the first request has to."""
-    load_late_modules()
+    preload_lazy_imports()
     metrics.load_exposition()
     if console is not None:
         console.load()

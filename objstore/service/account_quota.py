@@ -23,7 +23,7 @@ from objstore.model.objects import BucketRecord, Quota
 from objstore.s3.inputs import CopyObjectInput, UploadPartCopyInput
 from objstore.service.ports import Call
 from objstore.service.registry import BucketRegistry
-from objstore.service.writes_under_way import UnderWay, WritesUnderWay
+from objstore.service.writes_in_flight import InFlight, WritesInFlight
 
 __all__ = ["GROWING", "AccountQuotas"]
 
@@ -52,9 +52,9 @@ class AccountQuotas:
         self._registry = registry
         self._catalog = catalog
         self._numbers = count(1)
-        self.own_writes = WritesUnderWay(clock.now())
+        self.own_writes = WritesInFlight(clock.now())
         """Those of all processes, where this one owns the data."""
-        self.under_way: UnderWay = self.own_writes
+        self.under_way: InFlight = self.own_writes
         """Set where another process does."""
 
     def keep(self, name: str, handler: _Handler) -> _Handler:

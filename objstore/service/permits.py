@@ -15,7 +15,7 @@ from objstore.model.names import ObjectKey, VersionId
 from objstore.model.objects import BucketRecord, ObjectVersion, Tags
 from objstore.s3.access import about, authorise, may_read_tags, require
 from objstore.s3.acl import takes_acls
-from objstore.s3.asked import Asked, Fact, FactAway, action_of
+from objstore.s3.auth_context import AuthorizationContext, Fact, FactAway, action_of
 from objstore.s3.rules import judge
 
 __all__ = ["FindVersion", "Permits"]
@@ -29,13 +29,15 @@ FindVersion = Callable[[BucketRecord, ObjectKey, str | None], Awaitable[ObjectVe
 class Permits:
     """Asks the rules for one request; satisfies `objstore.service.ports.Permission`."""
 
-    def __init__(self, asked: Asked, find_version: FindVersion) -> None:
+    def __init__(self, asked: AuthorizationContext, find_version: FindVersion) -> None:
         self._asked = asked
         self._find_version = find_version
         self._read = asked
         """What is read last: the target, or the source of a copy."""
         self._waits_for_document = False
-        self._on_object: tuple[Callable[[Asked], None], Asked] | None = None
+        self._on_object: (
+            tuple[Callable[[AuthorizationContext], None], AuthorizationContext] | None
+        ) = None
         """The last question about `_read`, if its answer depended on the object's tags, ACL or owner."""
 
     async def to_begin(self) -> None:
@@ -110,7 +112,9 @@ class Permits:
             return False
         return True
 
-    async def _ask(self, rule: Callable[[Asked], None], asked: Asked) -> None:
+    async def _ask(
+        self, rule: Callable[[AuthorizationContext], None], asked: AuthorizationContext
+    ) -> None:
         """Ask, and fetch what the object itself may say: its tags, or a list of access that lets the caller in."""
         try:
             rule(asked)
@@ -125,7 +129,10 @@ class Permits:
             self._ask_about(found, rule, asked)
 
     def _ask_about(
-        self, version: ObjectVersion | None, rule: Callable[[Asked], None], asked: Asked
+        self,
+        version: ObjectVersion | None,
+        rule: Callable[[AuthorizationContext], None],
+        asked: AuthorizationContext,
     ) -> None:
         """Ask with the object's tags, ACL and owner. A caller who may list the bucket learns that the key is missing."""
         asked = about(asked, cast("BucketRecord", asked.bucket), version)
@@ -138,7 +145,7 @@ class Permits:
             raise NoSuchKey(key=(asked.key or b"").decode("utf-8", "replace")) from refusal
 
 
-def _is_refused_read(refusal: AccessDenied | FactAway, asked: Asked) -> bool:
+def _is_refused_read(refusal: AccessDenied | FactAway, asked: AuthorizationContext) -> bool:
     """Tell whether nothing but a missing right keeps somebody from reading what may not be there.
 
     Who may list the names learns that it is not (s3 rule 6.3.11). What other rules refuse stays refused.

@@ -8,9 +8,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from objstore.cluster.links.shared_page import PageReader, SharedPage
 from objstore.metadata import CatalogStore, SqlCatalog
-from objstore.metadata.kept_versions import KEPT_VERSIONS_BYTES, KeptVersions
 from objstore.metadata.partitioning import partition_of
 from objstore.metadata.replicas.catalog import ReplicatedCatalog
 from objstore.metadata.state_machine.commands import (
@@ -25,6 +23,7 @@ from objstore.metadata.state_machine.commands import (
     SetTags,
     SetVersioning,
 )
+from objstore.metadata.version_cache import VERSION_CACHE_BYTES, VersionCache
 from objstore.metadata.workers.replicas import FollowedReplicas
 from objstore.metadata.workers.serving_board import ServingBoard
 from objstore.metadata.workers.writer import RemoteStore, WriterEndpoint
@@ -41,6 +40,7 @@ from objstore.model.errors import (
 )
 from objstore.model.limits import PART_BYTES_MIN
 from objstore.model.objects import ExtentBody, InlineBody, Usage, Versioning
+from objstore.rpc.shared_page import PageReader, SharedPage
 from tests.kit.catalogues.commands import CommandKit, bucket_record, md5_of
 from tests.kit.catalogues.node_group import make_small, open_nodes
 from tests.kit.catalogues.replica_group import open_group
@@ -52,7 +52,7 @@ KEY = b"k"
 @asynccontextmanager
 async def open_sql(directory):
     async with CatalogStore(directory / "catalog.sqlite", on_fatal=lambda _error: None) as store:
-        versions = store.writer.versions = KeptVersions(KEPT_VERSIONS_BYTES)
+        versions = store.writer.versions = VersionCache(VERSION_CACHE_BYTES)
         yield SqlCatalog([store], versions)
 
 

@@ -10,15 +10,15 @@ from functools import partial
 
 import pytest
 
-from objstore.cluster.control.asked_store import STATE_WORD, AskedControlStore, AskedEndpoint
+from objstore.cluster.control.proxy_store import STATE_WORD, ControlStoreProxy, ProxyEndpoint
 from objstore.cluster.control.remote_store import ControlEndpoint, RemoteControlStore
 from objstore.cluster.control.replicated_store import ReplicatedControlStore
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.cluster.control.store import VALUE_BYTES_MAX, Change
 from objstore.cluster.etcd.members import EtcdSettings
 from objstore.cluster.etcd.store import EtcdControlStore
-from objstore.cluster.links.shared_page import PageReader, SharedPage
 from objstore.model.errors import InvariantError
+from objstore.rpc.shared_page import PageReader, SharedPage
 from tests.kit.fakes.followed import following
 from tests.kit.fakes.framed_pair import beside
 from tests.kit.machines.etcd_members import Shaken
@@ -75,9 +75,9 @@ async def open_asked(directory, etcd):
         open_following(directory, etcd) if etcd else open_replicated(directory, None) as owned
     ):
         owned.publish_to(partial(page.__setitem__, STATE_WORD))
-        methods = {**ControlEndpoint(owned).methods, **AskedEndpoint(owned).methods}
+        methods = {**ControlEndpoint(owned).methods, **ProxyEndpoint(owned).methods}
         async with beside(directory, methods) as owner:
-            yield AskedControlStore(owner, reader)
+            yield ControlStoreProxy(owner, reader)
     reader.close()
     page.close()
 

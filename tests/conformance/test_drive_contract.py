@@ -22,7 +22,7 @@ from objstore.storage import (
     format_drive,
 )
 from objstore.storage.format import CHUNK_BYTES, PREFIX_BYTES, directory_name
-from tests.kit.fakes.far_node import FarNode
+from tests.kit.fakes.far_node import RemoteNode
 from tests.kit.fakes.memory_drive import MemoryDrive
 
 
@@ -114,7 +114,7 @@ class MemoryBench:
 
 @pytest.fixture(scope="module")
 def far_node():
-    with FarNode() as node:
+    with RemoteNode() as node:
         yield node
 
 

@@ -9,7 +9,7 @@ from dataclasses import replace
 
 import pytest
 
-from objstore.cluster.control.store import Held
+from objstore.cluster.control.store import Precondition
 from objstore.cluster.control.view import ControlView
 from objstore.cluster.etcd.client import EtcdClient
 from objstore.cluster.etcd.members import EtcdSettings, EtcdTls
@@ -450,7 +450,7 @@ def test_a_change_can_depend_on_what_somebody_holds(server):
 
     async def scenario():
         async with opened(server) as store:
-            held = Held("steward", await store.put("steward", b"a"))
+            held = Precondition("steward", await store.put("steward", b"a"))
             first = await store.put("a", b"1", expected_revision=0, while_held=held)
             assert await store.put("a", b"2", while_held=held) > first
             await store.put("steward", b"b")

@@ -11,7 +11,7 @@ import random
 
 import pytest
 
-from objstore.cluster.control.founding import join_cluster
+from objstore.cluster.control.cluster_id import join_cluster
 from objstore.cluster.etcd.client import EtcdClient
 from objstore.cluster.etcd.membership import list_members
 from objstore.cluster.etcd.program import find_program

@@ -9,12 +9,12 @@ import pytest
 from structlog.testing import capture_logs
 
 from objstore.cluster.etcd.client import EtcdClient
-from objstore.cluster.etcd.first_members import Standing
+from objstore.cluster.etcd.initial_members import MemberState
 from objstore.cluster.etcd.membership import list_members
 from objstore.cluster.etcd.program import find_program
 from objstore.cluster.etcd.store import EtcdControlStore
+from objstore.membership.removal import EtcdMembership
 from objstore.model.errors import InvalidArgument, Unavailable
-from objstore.server.cluster.removal import EtcdMembership
 from tests.kit.machines.etcd_nodes import EtcdNodes
 
 
@@ -47,7 +47,7 @@ def test_a_member_without_its_data_joins_the_others(program, tmp_path, lose):
             lose(cluster, first)
             member = cluster.start(first)
             await member.serving.wait()
-            assert member.part.standing is Standing.MEMBER
+            assert member.part.standing is MemberState.MEMBER
             await cluster.kill(second)  # from now on the new one is needed
             assert (await patiently(lambda: store.get("a"))).value == b"1"
         client = EtcdClient(cluster.settings)

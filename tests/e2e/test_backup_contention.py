@@ -17,9 +17,9 @@ import pytest
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
-from objstore.server.backup.restore import restore_backup
-from objstore.server.backup.take import take_backup
-from objstore.server.commands.check import check_store
+from objstore.integrity.backup.create import create_backup
+from objstore.integrity.backup.restore import restore_backup
+from objstore.integrity.store_check import check_store
 from objstore.testing import S3Server
 
 LAYOUTS = [(1, 1), (3, 2), (1, 2), (3, 1), (5, 1)]
@@ -149,7 +149,7 @@ def test_every_live_backup_restores_whole(tmp_path, count, workers):
         for number in range(rounds):
             with writing(writers):
                 acknowledged = {writer.counter: writer.acknowledged for writer in writers}
-                made = take_backup(directories, tmp_path / "backups", keep=1)
+                made = create_backup(directories, tmp_path / "backups", keep=1)
             places = [tmp_path / f"restored-{directory.name}" for directory in directories]
             faults = faults_after_restore(made.folder, places, acknowledged)
             if faults := [*made.manifest.unreadable, *faults]:

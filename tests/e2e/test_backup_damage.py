@@ -15,15 +15,15 @@ import msgspec
 import pytest
 from click.testing import CliRunner
 
+from objstore.cli.backup import backup, restore
 from objstore.cluster.control.reader import digest_of
 from objstore.cluster.control.store import CLUSTER_KEY
+from objstore.integrity.backup.create import create_backup
+from objstore.integrity.backup.manifest import MANIFEST_NAME, backups_in
+from objstore.integrity.database_check import check_databases
+from objstore.integrity.store_check import check_store
+from objstore.integrity.store_reader import read_layout
 from objstore.metadata.sqlite.row_scan import DamagedRow, scan_partition
-from objstore.server.backup.command import backup, restore
-from objstore.server.backup.manifest import MANIFEST_NAME, backups_in
-from objstore.server.backup.take import take_backup
-from objstore.server.commands.check import check_store
-from objstore.server.stores.database_check import check_databases
-from objstore.server.stores.reading import read_layout
 from objstore.testing import S3Server
 
 SMALL = b"small-object" + os.urandom(1_000)
@@ -115,7 +115,7 @@ def test_damage_in_the_only_catalog_is_named_and_the_good_backup_stays(store, ma
 
 def test_restore_finds_damage_that_happened_to_the_backup(store, tmp_path):
     """The manifest cannot list what a bad backup disk changed later."""
-    folder = take_backup([store], tmp_path / "backups").folder
+    folder = create_backup([store], tmp_path / "backups").folder
     flip(folder / "1" / "catalog.sqlite", b"small-object")
     code, errors = run(restore, folder, "--to", tmp_path / "restored")
     assert (code, "  data/small\n" in errors) == (1, True), errors
@@ -129,7 +129,7 @@ def test_a_damaged_record_does_not_hide_the_other_objects_of_its_partition(store
         "size, etag, storage_class, checksum_algorithm, checksum_type, owner, NULL, x'00' FROM objects WHERE key=?",
         b"large",
     )
-    manifest = take_backup([store], tmp_path / "backups").manifest
+    manifest = create_backup([store], tmp_path / "backups").manifest
     assert (manifest.unreadable, manifest.shards) == (("data/a",), 1)
 
 
@@ -138,7 +138,7 @@ def test_damage_of_unknown_extent_stops_the_removal_of_backups(store, tmp_path, 
     """If the lost objects cannot be listed, any earlier backup may be the last to hold one."""
     to = tmp_path / "backups"
     for _ in range(2):
-        take_backup([store], to)
+        create_backup([store], to)
     if table:
         wipe_table(store / name, table)
     else:
@@ -156,7 +156,7 @@ def test_damage_of_unknown_extent_stops_the_removal_of_backups(store, tmp_path, 
 def test_one_damaged_replica_is_a_warning(tmp_path, damage):
     """The other replicas restore everything, but the backup does not displace the last flawless one."""
     directories, to = make_store([tmp_path / name for name in "abc"]), tmp_path / "backups"
-    good = take_backup(directories, to).folder
+    good = create_backup(directories, to).folder
     catalog = directories[0] / "catalog.sqlite"
     flip(catalog, b"small-object")
     if damage == "page":
@@ -216,13 +216,13 @@ def test_an_object_that_is_damaged_in_all_replicas_is_named(tmp_path):
     directories = make_store([tmp_path / name for name in "abc"])
     for directory in directories:
         flip(directory / "catalog.sqlite", b"small-object")
-    assert take_backup(directories, tmp_path / "backups").manifest.unreadable == ("data/small",)
+    assert create_backup(directories, tmp_path / "backups").manifest.unreadable == ("data/small",)
 
 
 def test_a_store_with_a_dead_disk_is_saved_and_restored(tmp_path):
     """A degraded store needs its backup most, and the scheduled command does not change when a disk fails."""
     directories, to = make_store([tmp_path / name for name in "abcd"]), tmp_path / "backups"
-    complete = take_backup(directories, to).folder
+    complete = create_backup(directories, to).folder
     shutil.rmtree(directories[1])
     without = [directories[0], *directories[2:]]
     for named, why in ((without, "was not named"), (directories, "cannot be read")):
@@ -246,20 +246,20 @@ def test_backups_of_earlier_versions_stay_until_there_is_a_complete_one(store, t
     """Their manifests do not record problems, so the newest of them may not be the complete one."""
     to = tmp_path / "backups"
     for _ in range(2):
-        path = take_backup([store], to).folder / MANIFEST_NAME
+        path = create_backup([store], to).folder / MANIFEST_NAME
         fields = msgspec.json.decode(path.read_bytes())
         del fields["problems"]
         path.write_bytes(msgspec.json.encode(fields))
-    take_backup([store, tmp_path / "absent"], to, keep=1)
+    create_backup([store, tmp_path / "absent"], to, keep=1)
     assert len(folders(to)) == 3
     assert run(restore, folders(to)[0], "--to", tmp_path / "restored") == (0, "")
-    newest = take_backup([store], to, keep=1).folder
+    newest = create_backup([store], to, keep=1).folder
     assert folders(to) == [newest]
 
 
 def test_a_write_error_names_the_file_and_the_cause(store, tmp_path):
     """SQLite's own message for a failed copy is "not an error"."""
-    program = [sys.executable, "-B", "-m", "objstore.server.main", "backup", store]
+    program = [sys.executable, "-B", "-m", "objstore.cli.main", "backup", store]
     done = subprocess.run(
         [*program, "--to", tmp_path / "backups"],
         preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_FSIZE, (65_536, 65_536)),
@@ -290,5 +290,5 @@ def test_a_cluster_node_is_refused_with_the_alternatives(store, tmp_path, was_st
 
 def test_the_copied_size_includes_the_databases(store, tmp_path):
     """A store of small objects has all its data in the catalog."""
-    made = take_backup([store], tmp_path / "backups")
+    made = create_backup([store], tmp_path / "backups")
     assert made.copied_bytes >= sum(p.stat().st_size for p in made.folder.glob("1/*.sqlite"))

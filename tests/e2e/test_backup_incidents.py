@@ -8,13 +8,14 @@ import stat
 
 import pytest
 
+from objstore.clock import SystemClock
+from objstore.integrity.backup import create as take
+from objstore.integrity.backup import snapshot as moment
+from objstore.integrity.backup.create import create_backup
+from objstore.integrity.backup.manifest import MANIFEST_NAME, backups_in
+from objstore.integrity.backup.restore import restore_backup
 from objstore.model.instant import Instant
-from objstore.server.backup import moment, take
-from objstore.server.backup.manifest import MANIFEST_NAME, backups_in
-from objstore.server.backup.restore import restore_backup
-from objstore.server.backup.take import take_backup
-from objstore.server.process.clock import SystemClock
-from objstore.server.settings.refusal import StartRefused
+from objstore.model.startup import StartupError
 from objstore.storage.layout import read_identity
 from objstore.storage.posix_drive import DriveSettings, PosixDrive
 from objstore.testing import S3Server
@@ -62,14 +63,14 @@ def test_buckets_that_come_and_go_during_a_backup(server, tmp_path, monkeypatch)
         client.create_bucket(Bucket="later")
 
     before_first_call(monkeypatch, moment, "_copy", replace_bucket)
-    folder = take_backup(server.directories, tmp_path / "backups").folder
+    folder = create_backup(server.directories, tmp_path / "backups").folder
     assert keys_after_restore(folder, tmp_path / "restored") == {"data": ["key"]}
 
 
 def test_a_server_restart_during_a_backup(server, tmp_path, monkeypatch):
     """With the run number of before the restart, the restored store would be refused as a mix of old and new files."""
     before_first_call(monkeypatch, take, "copy_databases", server.restart)
-    folder = take_backup(server.directories, tmp_path / "backups").folder
+    folder = create_backup(server.directories, tmp_path / "backups").folder
     assert keys_after_restore(folder, tmp_path / "restored") == {"data": ["key"]}
 
 
@@ -96,23 +97,23 @@ def test_the_trash_is_not_purged_during_a_backup(server, tmp_path, monkeypatch):
         asyncio.run(purge())
 
     before_first_call(monkeypatch, take, "_save_shards", delete_and_purge)
-    assert take_backup([store], tmp_path / "backups").manifest.unreadable == ()
+    assert create_backup([store], tmp_path / "backups").manifest.unreadable == ()
     assert asyncio.run(purge()) == 1
 
 
 def test_keep_spares_the_last_backup_that_holds_a_lost_object(server, tmp_path):
     """A nightly job must not replace the only copy of an object with backups that lack it."""
     to = tmp_path / "backups"
-    whole = take_backup(server.directories, to).folder
+    whole = create_backup(server.directories, to).folder
     server.stop()
     next(tmp_path.glob("store/shards/*/*")).unlink()
     # Out of sight for one run, so that nothing is linked from it.
     whole.rename(tmp_path / "aside")
-    lacking = take_backup(server.directories, to).folder
+    lacking = create_backup(server.directories, to).folder
     lacking.rename(to / "2001-01-01T00-00-00Z")
     whole = (tmp_path / "aside").rename(to / "2000-01-01T00-00-00Z")
     for _ in range(2):
-        newest = take_backup(server.directories, to, keep=1)
+        newest = create_backup(server.directories, to, keep=1)
         assert newest.manifest.unreadable == ("data/key",)
         assert [path for path, _ in backups_in(to)] == [whole, newest.folder]
 
@@ -120,20 +121,20 @@ def test_keep_spares_the_last_backup_that_holds_a_lost_object(server, tmp_path):
 def test_keep_never_removes_the_new_backup(server, tmp_path):
     """After the clock was set back, the new backup has the oldest name."""
     to = tmp_path / "backups"
-    take_backup(server.directories, to).folder.rename(to / "2999-01-01T00-00-00Z")
-    newest = take_backup(server.directories, to, keep=1)
+    create_backup(server.directories, to).folder.rename(to / "2999-01-01T00-00-00Z")
+    newest = create_backup(server.directories, to, keep=1)
     assert list(to.iterdir()) == [newest.folder]
 
 
 def test_other_content_of_the_folder_is_left_alone(server, tmp_path):
     """One damaged manifest must not stop all later backups, and only our own unfinished folders are removed."""
     to = tmp_path / "backups"
-    damaged = take_backup(server.directories, to).folder
+    damaged = create_backup(server.directories, to).folder
     (damaged / MANIFEST_NAME).write_bytes(b"")
     others = [to / "photos.part", to / "2000-01-01T00-00-00Z.part"]
     for path in others:
         path.mkdir()
-    newest = take_backup(server.directories, to, keep=1)
+    newest = create_backup(server.directories, to, keep=1)
     assert set(to.iterdir()) == {damaged, others[0], newest.folder}
 
 
@@ -141,13 +142,13 @@ def test_a_directory_that_was_not_named_is_reported(tmp_path):
     """A cron job is easily forgotten when a store gets another directory."""
     directories = [tmp_path / name for name in "ab"]
     with S3Server(directories, syncs=False):
-        (warning,) = take_backup(directories[:1], tmp_path / "backups").warnings
+        (warning,) = create_backup(directories[:1], tmp_path / "backups").warnings
     assert warning.startswith(f"{directories[1]} belongs to the store")
 
 
 def test_an_incomplete_copy_of_a_backup_is_reported(server, tmp_path):
     """A transfer that was cut off must not restore as a success."""
-    folder = take_backup(server.directories, tmp_path / "backups").folder
+    folder = create_backup(server.directories, tmp_path / "backups").folder
     next(folder.glob("1/shards/*/*")).unlink()
     restored = restore_backup(folder, [tmp_path / "restored"])
     assert restored.unreadable == ["data/key"]
@@ -158,14 +159,14 @@ def test_an_incomplete_copy_of_a_backup_is_reported(server, tmp_path):
         in (restore_backup(folder, [tmp_path / "second"]).warnings[1])
     )
     (folder / "1" / "catalog.sqlite").unlink()
-    with pytest.raises(StartRefused, match=r"has no catalog\.sqlite"):
+    with pytest.raises(StartupError, match=r"has no catalog\.sqlite"):
         restore_backup(folder, [tmp_path / "third"])
     assert not (tmp_path / "third").exists()
 
 
 def test_restored_files_get_their_own_mode(server, tmp_path):
     """A write-protected backup must give a store that can be written, with keys that only its owner reads."""
-    folder = take_backup(server.directories, tmp_path / "backups").folder
+    folder = create_backup(server.directories, tmp_path / "backups").folder
     names = ["catalog.sqlite", "control.sqlite", "store-key"]
     for name in names:
         (folder / "1" / name).chmod(0o444)

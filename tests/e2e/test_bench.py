@@ -10,14 +10,14 @@ import boto3
 import pytest
 from botocore.config import Config
 
-from objstore.server.bench.cases import CASES
+from objstore.cli.bench.cases import CASES
 from objstore.testing import S3Server
 
 
 def bench(server: S3Server, *arguments: str, **environ: str) -> subprocess.CompletedProcess[str]:
     """Run the command against a server, its keys in the environment unless others are given."""
     keys = {"AWS_ACCESS_KEY_ID": server.access_key, "AWS_SECRET_ACCESS_KEY": server.secret_key}
-    command = [sys.executable, "-m", "objstore.server.main", "bench"]
+    command = [sys.executable, "-m", "objstore.cli.main", "bench"]
     command += ["--endpoint", server.endpoint_url, *arguments]
     return subprocess.run(
         command,
@@ -122,7 +122,7 @@ def test_a_private_authority_is_asked_for(tls_files) -> None:
 
 def test_without_an_endpoint_it_brings_its_own_server(tmp_path) -> None:
     """The first thing that anybody types."""
-    command = [sys.executable, "-m", "objstore.server.main", "bench", "--data", str(tmp_path)]
+    command = [sys.executable, "-m", "objstore.cli.main", "bench", "--data", str(tmp_path)]
     command += ["--case", "put,get", "--size", "4KiB", "--concurrency", "2", "--duration", "1s"]
     done = subprocess.run(
         [*command, "--json", "-"], capture_output=True, text=True, check=False, timeout=600

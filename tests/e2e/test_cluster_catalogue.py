@@ -24,17 +24,17 @@ import pytest
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
+from objstore.cli.admin.client import Ask, _over_http
+from objstore.cli.cluster.backup import ask_for_recovery
+from objstore.cli.cluster.changes import ask_for_change
+from objstore.cli.cluster.check import check_cluster
+from objstore.cli.cluster.status import ask_node
 from objstore.cluster.peers.secret import new_secret
-from objstore.metadata.nodes.holdings import HOLDINGS, Holdings, can_spare
-from objstore.server.administration.store import Ask, _over_http
-from objstore.server.cluster.changing import ask_for_change
-from objstore.server.cluster.policy_warnings import POLICY_WARNINGS
-from objstore.server.cluster.saving import ask_for_recovery
-from objstore.server.cluster.status import ask_node
-from objstore.server.commands.cluster_check import check_cluster
-from objstore.server.settings.refusal import StartRefused
-from objstore.server.settings.root_keys import KeyOrigin, RootKeys
-from objstore.server.settings.tree import Secret
+from objstore.config.root_keys import KeyOrigin, RootKeys
+from objstore.config.settings import Secret
+from objstore.membership.policy_warnings import POLICY_WARNINGS
+from objstore.metadata.nodes.replication_status import HOLDINGS, ReplicationStatus, can_spare
+from objstore.model.startup import StartupError
 from objstore.storage.layout import read_identity
 from objstore.testing.own_client import OwnClient
 from objstore.testing.ports import free_port
@@ -51,11 +51,11 @@ ROUNDS = int(os.environ.get("OBJSTORE_CLUSTER_ROUNDS", "1"))
 HOSTS = ("127.0.0.1", "127.0.0.2", "127.0.0.3", "127.0.0.4")
 DEADLINE_S = 300.0
 TUNED = QUICK | {
-    "objstore.server.cluster.catalogue.METADATA_PARTITIONS": PARTITIONS,
-    "objstore.metadata.nodes.catalog.PATIENCE_S": DEADLINE_S,
-    "objstore.server.cluster.quota_writes._ANSWER_S": DEADLINE_S,
-    "objstore.service.maintenance._IDLE_S": 0.1,
-    "objstore.service.mover._IDLE_S": 0.1,
+    "objstore.membership.catalog.METADATA_PARTITIONS": PARTITIONS,
+    "objstore.metadata.nodes.catalog.RETRY_TIMEOUT_S": DEADLINE_S,
+    "objstore.service.quota_writes._ANSWER_S": DEADLINE_S,
+    "objstore.jobs.maintenance._IDLE_S": 0.1,
+    "objstore.jobs.rebalance._IDLE_S": 0.1,
 }
 """On a machine that is busy with other tests a new majority of etcd, or an answer, may take longer than somebody waits for it."""
 CONFIG = Config(retries={"max_attempts": 0}, read_timeout=DEADLINE_S)
@@ -474,7 +474,7 @@ def shards_on(node):
 def can_lose(node, nodes):
     """Tell whether all that is committed keeps its majority without a node: a new drive takes a while until it votes."""
     asked = [ask_node(each.given, {}, None, HOLDINGS) for each in nodes]
-    told = [msgspec.msgpack.decode(answer, type=Holdings) for answer in asked]
+    told = [msgspec.msgpack.decode(answer, type=ReplicationStatus) for answer in asked]
     return can_spare(read_identity(node.directories[0]).drive_id, PARTITIONS, told)
 
 
@@ -511,7 +511,7 @@ def test_a_removed_machine_counts_no_longer_and_can_be_taken_back(nodes):
     address, etcd = third.given["peer_address"], []
 
     def is_removed():
-        with suppress(StartRefused):  # for a moment it is taken for alive
+        with suppress(StartupError):  # for a moment it is taken for alive
             etcd.extend(ask_for(first, drain=address, is_gone=True).etcd)
         return etcd
 
@@ -521,7 +521,7 @@ def test_a_removed_machine_counts_no_longer_and_can_be_taken_back(nodes):
     until(lambda: "this node was removed from the cluster" in third.log_path.read_text())
 
     def is_wanted():
-        with suppress(StartRefused):  # etcd may have no leader at this moment
+        with suppress(StartupError):  # etcd may have no leader at this moment
             return ask_for(second, add=address)
 
     until(is_wanted)
@@ -576,7 +576,7 @@ def test_a_cluster_whose_etcd_is_lost_begins_anew_with_what_its_nodes_know(nodes
         recovered = []
 
         def is_recovered():
-            with suppress(StartRefused):  # until all nodes are there
+            with suppress(StartupError):  # until all nodes are there
                 recovered.append(ask_for_recovery(second.given, {}, None, ()))
             return recovered
 

@@ -44,7 +44,7 @@ import time
 from pathlib import Path
 
 from objstore.cluster import level
-from objstore.server.process.clock import SystemClock
+from objstore.clock import SystemClock
 
 for function in (level.join_level, level.require_level):
     function.__kwdefaults__["own"] = level.OWN_LEVEL + int(os.environ.get("NEWER", 0))

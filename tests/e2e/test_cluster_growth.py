@@ -11,8 +11,8 @@ from time import monotonic, sleep
 
 import pytest
 
+from objstore.cli.cluster.status import ask_for_safety
 from objstore.cluster.peers.secret import new_secret
-from objstore.server.cluster.status import ask_for_safety
 from objstore.testing.server import ServerFailed
 from tests.kit.fakes.peer_nodes import silent_address
 from tests.kit.machines.warm_server import PARTITIONS, QUICK, WarmServer
@@ -21,9 +21,9 @@ from tests.samples.write_stores import LARGE, contents_of, fill, go_on_with_uplo
 HOSTS = ("127.0.0.1", "127.0.0.2", "127.0.0.3")
 DEADLINE_S = 300.0
 TUNED = QUICK | {
-    "objstore.server.cluster.catalogue.METADATA_PARTITIONS": PARTITIONS,
-    "objstore.service.maintenance._IDLE_S": 0.1,
-    "objstore.service.mover._IDLE_S": 0.1,
+    "objstore.membership.catalog.METADATA_PARTITIONS": PARTITIONS,
+    "objstore.jobs.maintenance._IDLE_S": 0.1,
+    "objstore.jobs.rebalance._IDLE_S": 0.1,
 }
 
 

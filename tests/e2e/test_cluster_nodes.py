@@ -20,13 +20,13 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from objstore.cli.cluster.status import ask_for_nodes
+from objstore.clock import SystemClock
 from objstore.cluster.failure_detector import DetectorSettings, Health, Reason
 from objstore.cluster.peers.credentials import credentials_of
 from objstore.cluster.peers.peer import BEAT, NodeView
 from objstore.cluster.peers.peers import VIEWS, Peers
 from objstore.cluster.peers.secret import new_secret
-from objstore.server.cluster.status import ask_for_nodes
-from objstore.server.process.clock import SystemClock
 from objstore.testing.server import ServerFailed
 from tests.kit.fakes.peer_nodes import node, silent_address
 from tests.kit.machines.cut_link import Cut, open_link
@@ -39,8 +39,8 @@ SECRET = new_secret(bytes(range(32)))
 HOSTS = ("127.0.0.2", "127.0.0.3")
 DEADLINE_S = 120.0
 TUNED = QUICK | {
-    "objstore.server.cluster.catalogue.METADATA_PARTITIONS": PARTITIONS,
-    "objstore.server.cluster.catalogue.WIDTH": len(HOSTS),
+    "objstore.membership.catalog.METADATA_PARTITIONS": PARTITIONS,
+    "objstore.membership.catalog.WIDTH": len(HOSTS),
 }
 """The test has no part of the catalogue, which would wait for it."""
 

@@ -21,7 +21,7 @@ import pytest
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
-from objstore.server.commands.check import check_store
+from objstore.integrity.store_check import check_store
 from objstore.storage.layout import read_identity
 from objstore.testing import S3Server
 from tests.kit.catalogues.replica_directories import roles_of
@@ -336,7 +336,7 @@ OPENING = """
 import sys
 from pathlib import Path
 import apsw
-from objstore.cluster.sqlite.file import open_writer
+from objstore.sqlite.file import open_writer
 try:
     open_writer(Path(sys.argv[1]), application_id=7, cache_kib=1024)
 except apsw.FullError:

@@ -12,16 +12,16 @@ import boto3
 import pytest
 from botocore.config import Config
 
-from objstore.server.commands.check import check_store
+from objstore.integrity.store_check import check_store
 from objstore.testing import S3Server
 from tests.kit.machines.warm_server import WarmServer
 
 MIB = 1024 * 1024
 REDUCED = "REDUCED_REDUNDANCY"
 SOON = {
-    "objstore.server.stores.drive_watch.LOOK_EVERY_S": 0.05,
-    "objstore.service.maintenance._IDLE_S": 0.1,
-    "objstore.service.rebuild._IDLE_S": 0.1,
+    "objstore.drives.monitor.LOOK_EVERY_S": 0.05,
+    "objstore.jobs.maintenance._IDLE_S": 0.1,
+    "objstore.jobs.rebuild._IDLE_S": 0.1,
 }
 DEADLINE_S = 600.0
 

@@ -8,9 +8,9 @@ from __future__ import annotations
 import boto3
 import pytest
 
-from objstore.server.settings.refusal import StartRefused
-from objstore.server.stores.directory_look import look_at_directories
-from objstore.server.stores.opening import decide
+from objstore.drives.discovery import discover_directories
+from objstore.drives.startup_plan import decide
+from objstore.model.startup import StartupError
 from objstore.testing import S3Server
 from objstore.testing.server import ServerFailed
 
@@ -44,8 +44,8 @@ def test_an_upgrade_and_the_way_back(tmp_path, next_version, count):
     with S3Server(directories, environment=next_version) as server:
         assert get(server, "before")
         put(server, "after")
-    with pytest.raises(StartRefused, match="control.sqlite was written by a newer version"):
-        decide(*look_at_directories(directories))
+    with pytest.raises(StartupError, match="control.sqlite was written by a newer version"):
+        decide(*discover_directories(directories))
     with pytest.raises(ServerFailed, match="newer version"):
         S3Server(directories).start()
     for directory in directories:

@@ -11,11 +11,11 @@ import apsw
 import boto3
 import pytest
 
+from objstore.integrity.store_check import check_store
+from objstore.integrity.store_reader import read_layout
 from objstore.metadata.replicas.comparison import read_replicas
 from objstore.metadata.sqlite.extent_owners import owners_of
-from objstore.server.commands.check import check_store
-from objstore.server.settings.refusal import StartRefused
-from objstore.server.stores.reading import read_layout
+from objstore.model.startup import StartupError
 from objstore.testing import S3Server
 
 BUCKET = "check"
@@ -61,7 +61,7 @@ def test_what_is_whole_and_what_is_not(tmp_path):
     assert [len(checked.missing) for checked in result.directories] == [1, 0, 0]
     assert [len(checked.damaged) for checked in result.directories] == [0, 1, 0]
     assert [finding.split(" (")[0].split(": ")[1] for finding in result.findings] == ["different"]
-    program = [sys.executable, "-m", "objstore.server.main", "check", *map(str, directories)]
+    program = [sys.executable, "-m", "objstore.cli.main", "check", *map(str, directories)]
     done = subprocess.run(program, check=False, capture_output=True, text=True)
     assert done.returncode == 1
     assert f"{lost}: 2 shards verified, 1 missing, 0 damaged" in done.stdout
@@ -70,7 +70,7 @@ def test_what_is_whole_and_what_is_not(tmp_path):
 
 def test_directories_without_a_store_are_refused_by_name(tmp_path):
     """To say that nothing is wrong would be a lie; the fault may be a slip of the keyboard."""
-    with pytest.raises(StartRefused) as refused:
+    with pytest.raises(StartupError) as refused:
         check_store([tmp_path, tmp_path / "slip"])
     assert [cause.split(": ", 1) for cause in refused.value.causes] == [
         [str(tmp_path), "there is no catalog in it"],
@@ -128,7 +128,7 @@ def test_a_directory_without_its_catalogue_is_told(tmp_path, monkeypatch, is_mea
         return found
 
     if is_meanwhile:
-        monkeypatch.setattr("objstore.server.commands.check.read_replicas", read_and_lose)
+        monkeypatch.setattr("objstore.integrity.store_check.read_replicas", read_and_lose)
     else:
         gone.unlink()
     problems = [bool(checked.problem) for checked in check_store(directories).directories]

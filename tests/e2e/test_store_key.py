@@ -8,10 +8,10 @@ import sys
 import pytest
 from botocore.exceptions import ClientError
 
-from objstore.server.backup.manifest import backups_in
-from objstore.server.backup.restore import restore_backup
-from objstore.server.backup.take import take_backup
-from objstore.server.commands.check import check_store
+from objstore.integrity.backup.create import create_backup
+from objstore.integrity.backup.manifest import backups_in
+from objstore.integrity.backup.restore import restore_backup
+from objstore.integrity.store_check import check_store
 from objstore.testing import S3Server
 from objstore.testing.server import ServerFailed
 
@@ -76,7 +76,7 @@ def test_a_lost_key_stops_the_start_until_the_operator_decides(tmp_path):
         with pytest.raises(ServerFailed, match=r"(?s)store-key is missing.*store-key\.reset"):
             server.start()
         offline = subprocess.run(
-            [sys.executable, "-m", "objstore.server.main", "user", "list", "--data", str(store)],
+            [sys.executable, "-m", "objstore.cli.main", "user", "list", "--data", str(store)],
             env={
                 "OBJSTORE_ADDRESS": f"127.0.0.1:{server.port}",
                 "OBJSTORE_ROOT_ACCESS_KEY": server.access_key,
@@ -121,9 +121,9 @@ def test_backup_and_restore_report_a_lost_key(tmp_path):
     store, to = tmp_path / "store", tmp_path / "backups"
     with S3Server([store], syncs=False) as server:
         is_accepted = new_user(server, "app")
-        earlier = take_backup([store], to)
+        earlier = create_backup([store], to)
         damage(store / "store-key")
-        made = take_backup([store], to, keep=1)
+        made = create_backup([store], to, keep=1)
     assert earlier.warnings == ()
     assert "no directory has an intact store-key" in made.warnings[0]
     assert len(list(backups_in(to))) == 2

@@ -14,9 +14,9 @@ from itertools import combinations
 import boto3
 import pytest
 
-from objstore.server.settings.refusal import StartRefused
-from objstore.server.stores.directory_look import look_at_directories
-from objstore.server.stores.opening import decide
+from objstore.drives.discovery import discover_directories
+from objstore.drives.startup_plan import decide
+from objstore.model.startup import StartupError
 from objstore.testing import S3Server
 from tests.kit.machines.old_stores import contents_then, unpack_store
 from tests.samples.write_stores import LARGE, contents_of, go_on_with_upload
@@ -33,8 +33,8 @@ def store(tmp_path):
 
 def opens(directories):
     try:
-        decide(*look_at_directories(directories))
-    except StartRefused:
+        decide(*discover_directories(directories))
+    except StartupError:
         return False
     return True
 
@@ -54,8 +54,8 @@ def test_of_two_directories_the_one_with_the_catalogue_opens(store):
     first, second = store(2)
     assert opens([second, first])
     assert opens([first])
-    with pytest.raises(StartRefused, match="catalogue is in another directory") as refusal:
-        decide(*look_at_directories([second]))
+    with pytest.raises(StartupError, match="catalogue is in another directory") as refusal:
+        decide(*discover_directories([second]))
     assert str(first) in refusal.value.next_step
 
 

@@ -10,10 +10,11 @@ from http.client import HTTPSConnection
 
 import pytest
 
-from objstore.server.http.listener import Listener, bind
+from objstore.config.addresses import Address
+from objstore.config.settings import ListenSettings
+from objstore.config.sockets import bind
+from objstore.server.http.listener import Listener
 from objstore.server.http.tls import load_tls
-from objstore.server.settings.addresses import Address
-from objstore.server.settings.tree import ListenSettings
 from objstore.testing.raw_client import RawCall, RawClient
 
 

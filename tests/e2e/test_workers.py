@@ -25,9 +25,9 @@ import pytest
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 
-from objstore.server.administration.store import Ask, _over_http
-from objstore.server.settings.root_keys import KeyOrigin, RootKeys
-from objstore.server.settings.tree import Secret
+from objstore.cli.admin.client import Ask, _over_http
+from objstore.config.root_keys import KeyOrigin, RootKeys
+from objstore.config.settings import Secret
 from objstore.testing import S3Server
 from objstore.testing.own_client import OwnClient
 from objstore.testing.raw_client import RawCall
@@ -582,7 +582,7 @@ def test_a_renewed_certificate_reaches_every_process(tmp_path):
 def test_two_nodes_do_not_share_a_port_by_mistake(tmp_path):
     """Sharing a port is for one node's processes; with two nodes every second answer would be another store's."""
     with S3Server(arguments=["--workers", "2"]) as one:
-        command = [sys.executable, "-m", "objstore.server.main", "serve", str(tmp_path / "two")]
+        command = [sys.executable, "-m", "objstore.cli.main", "serve", str(tmp_path / "two")]
         other = subprocess.run(
             [*command, "--address", f"127.0.0.1:{one.port}", "--workers", "2"],
             capture_output=True,

@@ -9,9 +9,7 @@ from datetime import UTC, datetime
 import anyio
 import pytest
 
-from objstore.model.instant import Instant
-from objstore.server.bootstrap import open_node
-from objstore.server.settings.tree import (
+from objstore.config.settings import (
     AccessSettings,
     ListenSettings,
     S3Settings,
@@ -20,6 +18,8 @@ from objstore.server.settings.tree import (
     StorageSettings,
     UserSettings,
 )
+from objstore.model.instant import Instant
+from objstore.server.bootstrap import open_node
 from objstore.testing.raw_client import RawCall, RawClient
 
 START_MS = 1_750_000_000_000

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from objstore.policy.condition_keys import GLOBAL_KEYS
-from objstore.service.access_lists import AccessListService
+from objstore.service.acl import AclService
 from objstore.service.iam.documents import identity_policy_text
 from objstore.testing.raw_client import RawCall
 from tests.kit.clients.actor import S3, Actor, allow, deny, policy
@@ -214,7 +214,7 @@ def test_an_object_that_is_replaced_after_authorization_is_authorized_again(
     run, monkeypatch, method, path, query, headers
 ):
     """Otherwise the tags of the old object would grant access to the content of the new one."""
-    find, after_lookup = AccessListService.find_version, []
+    find, after_lookup = AclService.find_version, []
 
     async def find_then_overwrite(*arguments):
         found = await find(*arguments)
@@ -222,7 +222,7 @@ def test_an_object_that_is_replaced_after_authorization_is_authorized_again(
             await after_lookup.pop()()
         return found
 
-    monkeypatch.setattr(AccessListService, "find_version", find_then_overwrite)
+    monkeypatch.setattr(AclService, "find_version", find_then_overwrite)
 
     async def story(web):
         root = Actor(web)

@@ -10,10 +10,10 @@ from types import SimpleNamespace
 
 import pytest
 
+from objstore.config.root_keys import KeyOrigin, RootKeys
+from objstore.config.settings import ClusterSettings
+from objstore.observability.metrics import Metrics
 from objstore.server.gateway.build import GatewayParts, open_gateway
-from objstore.server.monitoring.metrics import Metrics
-from objstore.server.settings.root_keys import KeyOrigin, RootKeys
-from objstore.server.settings.tree import ClusterSettings
 from objstore.service.ports import Ids
 from tests.http.conftest import Clock, Web, settings_for
 from tests.kit.catalogues.node_group import make_small, open_nodes
@@ -74,7 +74,7 @@ def test_a_node_that_is_cut_off_says_503_and_never_404(tmp_path, monkeypatch):
                 for node, web in zip(group.nodes, webs, strict=True):
                     assert (await web.ask("GET", "/box")).status == 200
                     node.cut()  # one of them leads the bucket, and has every row of it
-                    node.catalog.patience_s = node.host.patience_s = 0.0
+                    node.catalog.retry_timeout_s = node.host.retry_timeout_s = 0.0
                     answers = {question: await web.ask(*question) for question in QUESTIONS}
                     assert {answer.status for answer in answers.values()} == {503}, answers
                     node.cut(is_cut=False)

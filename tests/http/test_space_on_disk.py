@@ -5,7 +5,7 @@ from __future__ import annotations
 import anyio
 import pytest
 
-from objstore.service.maintenance import GarbageCollector, TrashPurger, WorkerState
+from objstore.jobs.maintenance import GarbageCollector, TrashPurger, WorkerState
 
 BIG = bytes(range(256)) * 600
 

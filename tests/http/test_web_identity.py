@@ -14,8 +14,8 @@ from botocore.config import Config
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from objstore.server.gateway.issuer_documents import fetch_document
+from objstore.service.iam.errors import InvalidInput
 from objstore.service.iam.issuer_keys import issuer_name
-from objstore.service.iam.refusals import InvalidInput
 from tests.kit.clients.iam import Iam, Session
 from tests.kit.clients.issuer import running_issuer
 

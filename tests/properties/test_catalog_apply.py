@@ -10,7 +10,6 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from objstore.metadata.sqlite.file import open_catalog_writer
-from objstore.metadata.sqlite.stats import CatalogStats
 from objstore.metadata.state_machine.apply import apply
 from objstore.metadata.state_machine.commands import (
     AbortUpload,
@@ -30,6 +29,7 @@ from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Instant
 from objstore.model.names import BucketId, PartitionId, UploadId, VersionId
 from objstore.model.objects import ExtentBody, InlineBody, Usage, Versioning
+from objstore.observability.catalog_stats import CatalogStats
 from tests.kit.catalogues.commands import CommandKit, md5_of
 from tests.kit.fakes.memory_state import MemoryState
 

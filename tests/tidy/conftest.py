@@ -21,10 +21,6 @@ class Source:
     text: str = field(repr=False)
     tree: ast.Module = field(repr=False)
 
-    @property
-    def lines_count(self) -> int:
-        return self.text.count("\n")
-
 
 def project_files() -> list[str]:
     """Return the paths of all files that belong to the project, new ones included."""
@@ -38,7 +34,7 @@ def project_files() -> list[str]:
     if listed.returncode == 0:
         found = listed.stdout.splitlines()
     else:  # an unpacked source distribution has no history
-        tops = ("objstore", "tests", "deploy", "docs", "benchmarks", "requirements")
+        tops = ("objstore", "tests", "tools", "docs", "benchmarks", "requirements")
         found = [str(path.relative_to(ROOT)) for top in tops for path in (ROOT / top).rglob("*")]
     return sorted(path for path in found if (ROOT / path).is_file() and "__pycache__" not in path)
 
@@ -64,15 +60,3 @@ def sources(files) -> list[Source]:
             text = (ROOT / path).read_text(encoding="utf-8")
             found.append(Source(path, text, ast.parse(text, path)))
     return found
-
-
-@pytest.fixture(scope="session")
-def ratchet():
-    """Read a list of exceptions: one a line, `#` begins a comment. Such a list may only shrink."""
-
-    def read(name: str) -> set[str]:
-        text = (Path(__file__).parent / name).read_text(encoding="utf-8")
-        lines = (line.partition("#")[0].strip() for line in text.splitlines())
-        return {line for line in lines if line}
-
-    return read

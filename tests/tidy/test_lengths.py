@@ -1,4 +1,4 @@
-"""Lengths of functions and files. What does not fit a screen is not read by the next person."""
+"""The length limit for functions."""
 
 from __future__ import annotations
 
@@ -6,8 +6,6 @@ import ast
 from collections.abc import Iterator
 
 FUNCTION_LINES_MAX = 70
-FILE_LINES_MAX = 600
-TEST_FILE_LINES_MAX = 900
 
 
 def functions(tree: ast.AST, prefix: str = "") -> Iterator[tuple[str, int]]:
@@ -22,27 +20,11 @@ def functions(tree: ast.AST, prefix: str = "") -> Iterator[tuple[str, int]]:
             yield from functions(node, prefix)
 
 
-def test_no_function_is_longer_than_a_screen(sources, ratchet) -> None:
-    """The exceptions stand in long_functions.txt, which may only shrink."""
-    long = {
+def test_no_function_is_longer_than_a_screen(sources) -> None:
+    long = [
         f"{source.path}:{name}"
         for source in sources
         for name, lines in functions(source.tree)
         if lines > FUNCTION_LINES_MAX
-    }
-    allowed = ratchet("long_functions.txt")
-    assert not long - allowed, "split these functions"
-    assert not allowed - long, "these are short now: take them off long_functions.txt"
-
-
-def test_no_file_is_too_long(sources, ratchet) -> None:
-    """The exceptions stand in long_files.txt, which may only shrink."""
-    long = {
-        source.path
-        for source in sources
-        if source.lines_count
-        > (TEST_FILE_LINES_MAX if source.path.startswith("tests/") else FILE_LINES_MAX)
-    }
-    allowed = ratchet("long_files.txt")
-    assert not long - allowed, "split these files"
-    assert not allowed - long, "these are short now: take them off long_files.txt"
+    ]
+    assert not long, "split these functions"

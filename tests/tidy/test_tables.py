@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from deploy.pages.limits import kept_part, limits_page
-from deploy.pages.settings import settings_page
+from objstore.config.settings import setting_rows
 from objstore.model import errors, limits
 from objstore.s3.errors import ERROR_CODES
 from objstore.s3.operations import OPERATIONS, check_table
-from objstore.server.settings.tree import setting_rows
+from tools.pages.limits import kept_part, limits_page
+from tools.pages.settings import settings_page
 
 
 def test_every_error_leaf_has_its_row() -> None:

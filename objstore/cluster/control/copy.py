@@ -25,11 +25,11 @@ from objstore.cluster.control.sqlite_store import (
     open_control_writer,
 )
 from objstore.cluster.control.store import Change, Item
-from objstore.cluster.sqlite.file import FullAsSuch
-from objstore.cluster.sqlite.kept_room import KeptRoom, open_with
 from objstore.machine import ThreadPool
 from objstore.model.errors import CorruptRecord, DriveUnavailable
 from objstore.model.limits import MIB
+from objstore.sqlite.ballast import BallastFile, open_with
+from objstore.sqlite.file import FullAsSuch
 
 __all__ = ["MEMBERS_KEY", "TERM_KEY", "ControlCopy", "ControlState"]
 
@@ -97,7 +97,7 @@ class ControlCopy:
         self.failure: Exception | None = None
         self._path = path
         self._pending = 0
-        self._kept_room = KeptRoom(path, KEPT_BYTES)
+        self._ballast = BallastFile(path, KEPT_BYTES)
         self._connection = self._open()
         self._full_as_such = FullAsSuch(self._connection)
         self._wal_pages = 0
@@ -155,7 +155,7 @@ class ControlCopy:
         """Give the file up; a thread that hangs is left behind, and closes it when it goes on."""
         if self.failure is None and self._pending == 0:
             self._connection.close()
-            self._kept_room.close()
+            self._ballast.close()
         else:
             self._thread.submit(self._give_up_file)
         self._thread.shutdown(wait=False)
@@ -165,13 +165,13 @@ class ControlCopy:
         with contextlib.suppress(apsw.Error):
             self._connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
             self._connection.close()
-        self._kept_room.close()
+        self._ballast.close()
 
     def _open(self) -> apsw.Connection:
         try:
-            return open_with(self._kept_room, lambda: open_control_writer(self._path))
+            return open_with(self._ballast, lambda: open_control_writer(self._path))
         except BaseException:
-            self._kept_room.close()
+            self._ballast.close()
             raise
 
     async def _run(self, write: Callable[[], None]) -> None:
@@ -202,7 +202,7 @@ class ControlCopy:
         try:
             self._commit(write)
         except apsw.FullError:
-            if not (self._kept_room.give_up() or self._wal_pages):
+            if not (self._ballast.give_up() or self._wal_pages):
                 raise
             self._checkpoint()
             self._commit(write)
@@ -222,7 +222,7 @@ class ControlCopy:
     def _tend(self) -> None:
         if self._wal_pages * 4096 > CHECKPOINT_BYTES:
             self._checkpoint()
-        self._kept_room.take_if_due()
+        self._ballast.take_if_due()
 
     def _checkpoint(self) -> None:
         """Bring the WAL in, and keep its blocks if they are few; a reader in the way and a full drive are no errors."""

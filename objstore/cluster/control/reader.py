@@ -13,8 +13,8 @@ from typing import Any, Final
 import xxhash
 
 from objstore.cluster.control.store import Change, Item
-from objstore.cluster.sqlite.file import open_reader
 from objstore.model.errors import CorruptRecord, HistoryForgotten
+from objstore.sqlite.file import open_reader
 
 __all__ = ["CACHE_KIB", "TAKEN_OVER_KEY", "ControlReader", "digest_of"]
 

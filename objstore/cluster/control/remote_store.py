@@ -59,7 +59,7 @@ class Peer(Protocol):
     """Who can be asked: a `FramedConnection`."""
 
     async def call(self, method: str, body: bytes = b"", *, deadline_s: float) -> bytes:
-        """Ask and return the answer; see `objstore.cluster.links.framed_transport`."""
+        """Ask and return the answer; see `objstore.rpc.framed_transport`."""
         ...
 
 

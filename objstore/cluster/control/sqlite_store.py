@@ -23,15 +23,15 @@ import apsw
 
 from objstore.cluster.control.reader import CACHE_KIB, ControlReader, digest_of
 from objstore.cluster.control.store import Change, Item, check_value
-from objstore.cluster.sqlite.file import FullAsSuch, open_writer
-from objstore.cluster.sqlite.format import FileFormat, bring_up
-from objstore.cluster.sqlite.kept_room import KeptRoom, open_with
 from objstore.machine import ThreadPool
 from objstore.model.errors import (
     DriveUnavailable,
     StorageFull,
 )
 from objstore.model.limits import MIB
+from objstore.sqlite.ballast import BallastFile, open_with
+from objstore.sqlite.file import FullAsSuch, open_writer
+from objstore.sqlite.format import FileFormat, bring_up
 
 __all__ = [
     "CONTROL_FILE_NAME",
@@ -84,8 +84,8 @@ class SqliteControlStore:
         self._path = path
         self._on_fatal = on_fatal
         self._failure: Exception | None = None
-        self._kept_room = KeptRoom(path, KEPT_BYTES)
-        self._writer = open_with(self._kept_room, lambda: open_control_writer(path))
+        self._ballast = BallastFile(path, KEPT_BYTES)
+        self._writer = open_with(self._ballast, lambda: open_control_writer(path))
         self._full_as_such = FullAsSuch(self._writer)
         self._wal_bytes = 0
         self._page_bytes: int = self._writer.pragma("page_size")
@@ -112,7 +112,7 @@ class SqliteControlStore:
         if self._failure is None:
             self._checkpoint()
             self._writer.close()
-        self._kept_room.close()
+        self._ballast.close()
 
     # --- port
 
@@ -186,7 +186,7 @@ class SqliteControlStore:
                 self._writer.execute("COMMIT")
         except apsw.FullError as error:
             self._roll_back()
-            if self._kept_room.give_up():
+            if self._ballast.give_up():
                 self._checkpoint()
                 return self._transact(change)
             raise StorageFull("the control store's drive is full") from error
@@ -197,7 +197,7 @@ class SqliteControlStore:
             ) from error
         if self._wal_bytes > CHECKPOINT_BYTES:
             self._checkpoint()
-        self._kept_room.take_if_due()
+        self._ballast.take_if_due()
         return result
 
     def _put(self, key: str, value: bytes, expected_revision: int | None) -> int | None:

@@ -20,8 +20,8 @@ __all__ = [
     "VALUE_BYTES_MAX",
     "Change",
     "ControlStore",
-    "Held",
     "Item",
+    "Precondition",
     "check_value",
 ]
 
@@ -47,7 +47,7 @@ class Change(Struct, frozen=True):
     revision: int
 
 
-class Held(Struct, frozen=True):
+class Precondition(Struct, frozen=True):
     """An item that somebody holds for as long as it keeps the revision with which he wrote it."""
 
     key: str

@@ -16,8 +16,8 @@ from urllib.parse import urlsplit
 import httptools
 from msgspec import Struct
 
-from objstore.cluster.links.opening import connect, open_streams
 from objstore.model.limits import MIB
+from objstore.rpc.tcp import connect, open_streams
 
 __all__ = ["Endpoint", "HttpAnswer", "HttpConnection", "parse_endpoint"]
 

@@ -17,8 +17,8 @@ from contextlib import suppress
 from pathlib import Path
 from shutil import rmtree
 
-from objstore.cluster.etcd.first_members import NodeAddress
-from objstore.cluster.sqlite.file import sync_directory
+from objstore.cluster.etcd.initial_members import NodeAddress
+from objstore.sqlite.file import sync_directory
 
 __all__ = ["MemberFiles"]
 

@@ -13,7 +13,7 @@ from __future__ import annotations
 from typing import Final
 
 from objstore.cluster.etcd.client import EtcdClient
-from objstore.cluster.etcd.first_members import NodeAddress
+from objstore.cluster.etcd.initial_members import NodeAddress
 from objstore.cluster.etcd.messages import DeleteReply, MemberFound, MembersReply
 
 __all__ = ["add_member", "correct_address", "list_members", "remove_member"]

@@ -22,7 +22,7 @@ from contextlib import aclosing
 from types import TracebackType
 from typing import Any, Final, Self
 
-from objstore.cluster.control.store import Change, Held, Item, check_value
+from objstore.cluster.control.store import Change, Item, Precondition, check_value
 from objstore.cluster.etcd.client import EtcdClient, WatchStream
 from objstore.cluster.etcd.members import EtcdSettings
 from objstore.cluster.etcd.messages import DeleteReply, PutReply, RangeReply, TxnReply, range_end
@@ -98,7 +98,7 @@ class EtcdControlStore:
         value: bytes,
         *,
         expected_revision: int | None = None,
-        while_held: Held | None = None,
+        while_held: Precondition | None = None,
     ) -> int | None:
         """See `ControlStore`; with `while_held` it happens only if that item, too, still has its revision."""
         check(key.isascii(), "a key of the control store is not ASCII")
@@ -115,7 +115,11 @@ class EtcdControlStore:
         return await self.remove(key, expected_revision=expected_revision) > 0
 
     async def remove(
-        self, key: str, *, expected_revision: int | None = None, while_held: Held | None = None
+        self,
+        key: str,
+        *,
+        expected_revision: int | None = None,
+        while_held: Precondition | None = None,
     ) -> int:
         """Remove as `delete` does, and return the revision that this made; 0 where nothing was removed."""
         removal = {"key": self._key(key)}
@@ -236,7 +240,7 @@ class EtcdControlStore:
         await self._client.read_at(stream.endpoint, _RANGE, request, RangeReply)
 
 
-def _expected(key: str, revision: int | None, held: Held | None) -> dict[str, int]:
+def _expected(key: str, revision: int | None, held: Precondition | None) -> dict[str, int]:
     """Return the revisions that items must have for a change to happen."""
     expected = {} if held is None else {held.key: held.revision}
     return expected if revision is None else expected | {key: revision}
@@ -255,8 +259,8 @@ def _later_than(revision: int, changes: Sequence[Change]) -> Sequence[Change]:
 class _BackOff:
     """Waits longer and longer between attempts, and gives up after a while without success."""
 
-    def __init__(self, patience_s: float, jitter: random.Random) -> None:
-        self._patience_s = patience_s
+    def __init__(self, retry_timeout_s: float, jitter: random.Random) -> None:
+        self._retry_timeout_s = retry_timeout_s
         self._jitter = jitter
         self._delay_s = BACK_OFF_MIN_S
         self._failing_since_s: float | None = None
@@ -271,7 +275,7 @@ class _BackOff:
         now_s = asyncio.get_running_loop().time()
         if self._failing_since_s is None:
             self._failing_since_s = now_s
-        if now_s - self._failing_since_s >= self._patience_s:
+        if now_s - self._failing_since_s >= self._retry_timeout_s:
             raise error
         await asyncio.sleep(self._delay_s * self._jitter.uniform(0.5, 1.0))
         self._delay_s = min(2 * self._delay_s, BACK_OFF_MAX_S)

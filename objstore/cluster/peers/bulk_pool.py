@@ -4,7 +4,7 @@ Promises
     * `exchange` returns the answer, raises the error that the other side raised, or raises `Unavailable` when the connection is
       lost or the deadline passes: then it is unknown whether the request was carried out, and it is never sent again.
     * Cancelling a call stops the waiting, not the work.
-    * With all connections busy callers wait; after `PATIENCE_S` they get `SlowDown`, and nothing was sent.
+    * With all connections busy callers wait; after `RETRY_TIMEOUT_S` they get `SlowDown`, and nothing was sent.
 """
 
 from __future__ import annotations
@@ -17,7 +17,6 @@ from time import monotonic
 from typing import Final, NamedTuple
 
 from objstore import machine
-from objstore.cluster.links.opening import HANDSHAKE_S
 from objstore.cluster.peers.bulk_stream import (
     IDLE_S,
     Buffer,
@@ -27,15 +26,16 @@ from objstore.cluster.peers.bulk_stream import (
     TakeBuffer,
     fresh_buffer,
 )
-from objstore.cluster.peers.calling import CONNECT_S
-from objstore.cluster.peers.greeting import ClockReading, Kind, opening
-from objstore.cluster.peers.own_node import NodeRefused, OwnNode
+from objstore.cluster.peers.dial import CONNECT_S
+from objstore.cluster.peers.handshake import ClockReading, Kind, opening
+from objstore.cluster.peers.local_node import LocalNode, NodeRefused
 from objstore.model.errors import CorruptRecord, SlowDown, Unavailable, error_from_parts
+from objstore.rpc.tcp import HANDSHAKE_S
 
 __all__ = ["CONNECTIONS_MAX", "BulkAnswer", "BulkPool"]
 
 CONNECTIONS_MAX: Final = 8
-PATIENCE_S: Final = 5.0
+RETRY_TIMEOUT_S: Final = 5.0
 _IDLE_S: Final = IDLE_S / 2
 """The other side must not end a connection at the moment when it is used again."""
 
@@ -53,17 +53,17 @@ class BulkPool:
     def __init__(
         self,
         address: str,
-        own: OwnNode,
+        own: LocalNode,
         take: TakeBuffer = fresh_buffer,
         *,
-        patience_s: float = PATIENCE_S,
+        retry_timeout_s: float = RETRY_TIMEOUT_S,
         expected: Callable[[], str] = str,
     ) -> None:
         """Make it; `expected` tells the id of the node that has to answer, or nothing for any."""
         self._address = address
         self._own = own
         self._take = take
-        self._patience_s = patience_s
+        self._retry_timeout_s = retry_timeout_s
         self._expected = expected
         self._places = asyncio.Semaphore(CONNECTIONS_MAX)
         self._threads = machine.ThreadPool(CONNECTIONS_MAX, thread_name_prefix="bulk")
@@ -75,7 +75,7 @@ class BulkPool:
     ) -> BulkAnswer:
         """Ask the other node; see the module's promises for errors."""
         try:
-            async with asyncio.timeout(self._patience_s):
+            async with asyncio.timeout(self._retry_timeout_s):
                 await self._places.acquire()
         except TimeoutError:
             raise SlowDown from None
@@ -150,7 +150,7 @@ class BulkPool:
     def _greet(self, stream: BulkStream) -> None:
         asked = self._own.clock.now()
         stream.greet(self._own.greeting())
-        answer = stream.read_greeting()
+        answer = stream.read_handshake()
         self._own.judge(answer, ClockReading(asked, self._own.clock.now(), answer.clock))
         if self._expected() not in {"", answer.node_id}:
             raise ConnectionResetError("another node has taken its place")

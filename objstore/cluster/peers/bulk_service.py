@@ -10,7 +10,6 @@ from typing import cast
 
 import structlog
 
-from objstore.cluster.links.opening import HANDSHAKE_S
 from objstore.cluster.peers.bulk_stream import (
     IDLE_S,
     Buffer,
@@ -21,8 +20,8 @@ from objstore.cluster.peers.bulk_stream import (
     fresh_buffer,
 )
 from objstore.cluster.peers.credentials import Credentials
-from objstore.cluster.peers.greeting import objection
-from objstore.cluster.peers.own_node import OwnNode
+from objstore.cluster.peers.handshake import objection
+from objstore.cluster.peers.local_node import LocalNode
 from objstore.model.errors import (
     CorruptRecord,
     Draining,
@@ -30,6 +29,7 @@ from objstore.model.errors import (
     ObjstoreError,
     Unavailable,
 )
+from objstore.rpc.tcp import HANDSHAKE_S
 
 __all__ = ["BulkMethod", "BulkMethods", "BulkService"]
 
@@ -45,7 +45,7 @@ class BulkService:
 
     def __init__(
         self,
-        own: OwnNode,
+        own: LocalNode,
         methods: BulkMethods,
         take: TakeBuffer = fresh_buffer,
     ) -> None:
@@ -111,7 +111,7 @@ class BulkService:
     def _let_in(self, stream: BulkStream) -> None:
         stream.set_timeout(HANDSHAKE_S)
         stream.verify()
-        why = objection(self._own.about, stream.read_greeting())
+        why = objection(self._own.about, stream.read_handshake())
         stream.greet(self._own.greeting(why))
         if why:
             raise ConnectionRefusedError(why)

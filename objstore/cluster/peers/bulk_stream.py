@@ -18,12 +18,12 @@ from typing import Final, TypeVar
 import msgspec
 
 from objstore.cluster.peers.credentials import Credentials
-from objstore.cluster.peers.greeting import (
+from objstore.cluster.peers.handshake import (
     LENGTH_BYTES,
     NAME_FOR_TLS,
-    Greeting,
-    decode_greeting,
-    encode_greeting,
+    Handshake,
+    decode_handshake,
+    encode_handshake,
     length_of,
 )
 from objstore.model.errors import CorruptRecord
@@ -103,13 +103,13 @@ class BulkStream:
         """Whether the other side ended an idle connection: it has nothing else to say between requests."""
         return self._socket.pending() > 0 or bool(select.select([self._socket], (), (), 0)[0])
 
-    def greet(self, greeting: Greeting) -> None:
+    def greet(self, greeting: Handshake) -> None:
         """Say who speaks."""
-        self._socket.sendall(encode_greeting(greeting))
+        self._socket.sendall(encode_handshake(greeting))
 
-    def read_greeting(self) -> Greeting:
+    def read_handshake(self) -> Handshake:
         """Hear who speaks."""
-        return decode_greeting(self._read(length_of(self._read(LENGTH_BYTES))))
+        return decode_handshake(self._read(length_of(self._read(LENGTH_BYTES))))
 
     def send(self, frame: Order | Reply, payload: Sequence[Buffer] = ()) -> None:
         """Send a frame and its payload."""

@@ -11,16 +11,16 @@ from typing import Final
 import msgspec
 import structlog
 
-from objstore.cluster.links.framed_transport import FramedConnection
 from objstore.cluster.peers.bulk_pool import BulkAnswer, BulkPool
 from objstore.cluster.peers.bulk_stream import Buffer, TakeBuffer
-from objstore.cluster.peers.calling import Answered, talk_to
-from objstore.cluster.peers.greeting import CLOCK_ALARM_MS, ClockReading, Greeting, lists_differ
-from objstore.cluster.peers.own_node import NodeRefused, OwnNode
-from objstore.cluster.peers.watch import Watch
+from objstore.cluster.peers.dial import Answered, dial
+from objstore.cluster.peers.handshake import CLOCK_ALARM_MS, ClockReading, Handshake, lists_differ
+from objstore.cluster.peers.liveness import LivenessMonitor
+from objstore.cluster.peers.local_node import LocalNode, NodeRefused
 from objstore.model.errors import ObjstoreError, Unavailable
 from objstore.model.instant import Instant
 from objstore.model.names import NodeId
+from objstore.rpc.framed_transport import FramedConnection
 
 __all__ = ["BEAT", "Beat", "NodeView", "Peer"]
 
@@ -60,7 +60,9 @@ class NodeView(msgspec.Struct, frozen=True, kw_only=True):
 class Peer:
     """Another node of the list, for as long as `keep` runs."""
 
-    def __init__(self, address: str, own: OwnNode, watch: Watch, take: TakeBuffer) -> None:
+    def __init__(
+        self, address: str, own: LocalNode, watch: LivenessMonitor, take: TakeBuffer
+    ) -> None:
         self.address = address
         self.tried = asyncio.Event()
         """Set when the first call has had its outcome."""
@@ -70,7 +72,7 @@ class Peer:
         """Whether it is refused because one of the two has a copy of the other's drives."""
         self._own = own
         self._watch = watch
-        self._greeting: Greeting | None = None
+        self._greeting: Handshake | None = None
         self._connection: FramedConnection | None = None
         self._problem = ""
         self._ahead_ms = 0
@@ -112,7 +114,7 @@ class Peer:
 
     def view(self) -> NodeView:
         """Return what is known of it."""
-        greeting = self._greeting or Greeting()
+        greeting = self._greeting or Handshake()
         state = self._watch.health(self.node_id).name.lower() if self._greeting else "unreached"
         if self.refusal:
             state = "refused"
@@ -133,7 +135,7 @@ class Peer:
             while True:
                 self._called.clear()
                 try:
-                    async with talk_to(self.address, self._own) as answered:
+                    async with dial(self.address, self._own) as answered:
                         pause_s = 0.0
                         await self._listen(answered)
                 except NodeRefused as refusal:
@@ -179,7 +181,7 @@ class Peer:
             except TimeoutError:
                 continue
 
-    def _meet(self, greeting: Greeting) -> None:
+    def _meet(self, greeting: Handshake) -> None:
         if self.node_id != greeting.node_id:
             self._watch.remove(self.node_id)
             self._watch.add(NodeId(greeting.node_id))

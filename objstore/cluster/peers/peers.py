@@ -14,11 +14,11 @@ import structlog
 from objstore.cluster.failure_detector import DetectorSettings
 from objstore.cluster.peers.bulk_service import BulkMethod, BulkService
 from objstore.cluster.peers.bulk_stream import TakeBuffer, fresh_buffer
-from objstore.cluster.peers.door import Door
-from objstore.cluster.peers.greeting import Greeting
-from objstore.cluster.peers.own_node import OwnNode
+from objstore.cluster.peers.handshake import Handshake
+from objstore.cluster.peers.listener import PeerListener
+from objstore.cluster.peers.liveness import LivenessMonitor
+from objstore.cluster.peers.local_node import LocalNode
 from objstore.cluster.peers.peer import BEAT, Beat, NodeView, Peer
-from objstore.cluster.peers.watch import Watch
 
 __all__ = ["VIEWS", "Peers"]
 
@@ -34,7 +34,7 @@ class Peers:
 
     def __init__(
         self,
-        own: OwnNode,
+        own: LocalNode,
         listening: Sequence[socket.socket],
         detector: DetectorSettings = _USUAL,
         take: TakeBuffer = fresh_buffer,
@@ -47,7 +47,7 @@ class Peers:
         """What other nodes may ask for over talk connections: name -> body -> body. May get more at any time."""
         self.bulk_methods: dict[str, BulkMethod] = {}
         """The same over bulk connections."""
-        self.watch = Watch(own.clock, detector)
+        self.watch = LivenessMonitor(own.clock, detector)
         self.others = tuple(
             Peer(address, own, self.watch, take)
             for address in own.about.nodes
@@ -87,14 +87,14 @@ class Peers:
         views = {own.address: own} | {peer.address: peer.view() for peer in self.others}
         return [views[address] for address in about.nodes]
 
-    async def first_contact(self, patience_s: float) -> tuple[str, ...]:
+    async def first_contact(self, retry_timeout_s: float) -> tuple[str, ...]:
         """Call all others once, for so long at most; return why this node must not go on.
 
         One node that agrees is enough: what a third one has to object is its own trouble. Nobody there is no objection either.
         A copy of a node that runs is one too many whoever agrees: both would promise and forget under one name.
         """
         with suppress(TimeoutError):
-            async with asyncio.timeout(patience_s):
+            async with asyncio.timeout(retry_timeout_s):
                 for peer in self.others:
                     await peer.tried.wait()
         if copies := tuple(peer.refusal for peer in self.others if peer.is_copy):
@@ -108,7 +108,7 @@ class Peers:
         service = BulkService(self._own, self.bulk_methods, self._take)
         try:
             async with asyncio.TaskGroup() as group:
-                door = Door(self._listening, self._own, self.methods, service.take)
+                door = PeerListener(self._listening, self._own, self.methods, service.take)
                 door.on_call = self._note_call
                 group.create_task(door.run())
                 for peer in self.others:
@@ -122,7 +122,7 @@ class Peers:
         finally:
             await service.close()
 
-    def _note_call(self, greeting: Greeting) -> None:
+    def _note_call(self, greeting: Handshake) -> None:
         for peer in self.others:
             if peer.address == greeting.address:
                 peer.has_called()

@@ -13,14 +13,14 @@ import structlog
 from objstore.console.admin.openapi import describe
 from objstore.console.admin.operation import Operation
 from objstore.console.answers import Refusal, json_reply
-from objstore.console.asker import Asker
-from objstore.console.departure import while_there
+from objstore.console.disconnect import until_disconnect
+from objstore.console.permissions import require
+from objstore.console.principal import AdminPrincipal
 from objstore.console.request import Request
-from objstore.console.rights import require
 from objstore.model.errors import ObjstoreError
 from objstore.s3.errors import error_code
 from objstore.s3.reply import Reply
-from objstore.service.iam.refusals import QueryRefusal
+from objstore.service.iam.errors import QueryRefusal
 
 __all__ = ["PREFIX", "AdminApi", "refusal_of", "told"]
 
@@ -39,7 +39,7 @@ class AdminApi:
         self._plain = {(row.method, row.path): row for row in self._operations}
         self._document: Reply | None = None
 
-    async def answer(self, request: Request, path: str, asker: Asker) -> Reply:
+    async def answer(self, request: Request, path: str, asker: AdminPrincipal) -> Reply:
         """Answer a request for a path behind `/api/`. Raises `Refusal`, and what the store refuses."""
         name = path.removeprefix(PREFIX)
         if name == path:
@@ -59,7 +59,7 @@ class AdminApi:
             raise Refusal(400, "InvalidParameter", str(error)) from error
         work = partial(operation.serve, asker, typed)
         return json_reply(
-            await (while_there(request.receive, work) if operation.is_long else work())
+            await (until_disconnect(request.receive, work) if operation.is_long else work())
         )
 
     def _find(self, method: str, name: str) -> tuple[Operation, Mapping[str, str]]:

@@ -10,8 +10,9 @@ import msgspec
 
 from objstore.cluster.control.store import ControlStore
 from objstore.console.admin.public_access import honors_public_object_acls, public_grants
-from objstore.console.asker import Asker
-from objstore.console.rights import may
+from objstore.console.permissions import may
+from objstore.console.principal import AdminPrincipal
+from objstore.jobs.usage_history import Sample, read_samples
 from objstore.metadata.catalog import Catalog
 from objstore.model.limits import BUCKETS_PER_PAGE_MAX
 from objstore.model.names import BucketId
@@ -19,7 +20,6 @@ from objstore.model.objects import BucketRecord, Quota, Usage
 from objstore.s3.dates import iso_date
 from objstore.s3.inputs import ListBucketsInput
 from objstore.service.buckets import BucketService
-from objstore.service.growth import Sample, read_samples
 from objstore.service.permits import FindVersion
 from objstore.service.ports import Call
 from objstore.service.registry import BucketRegistry
@@ -122,7 +122,7 @@ class BucketViews:
         self._catalog = catalog
         self._control = control
 
-    async def list(self, asker: Asker, asked: BucketsAsked) -> Buckets:
+    async def list(self, asker: AdminPrincipal, asked: BucketsAsked) -> Buckets:
         """List the buckets that `ListBuckets` of S3 shows; for whoever may not ask that, those whose objects he may list."""
         sees_all = may(asker, "s3:ListAllMyBuckets")
         call = Call(identity=asker.caller.identity, now=asker.now)
@@ -143,7 +143,9 @@ class BucketViews:
             after = found.next_after
         return Buckets(shown, None)
 
-    async def _shown(self, asker: Asker, record: BucketRecord, samples: Sequence[Sample]) -> Bucket:
+    async def _shown(
+        self, asker: AdminPrincipal, record: BucketRecord, samples: Sequence[Sample]
+    ) -> Bucket:
         quota = record.quota or Quota()
         shown = Bucket(
             name=record.name,
@@ -168,11 +170,11 @@ class BucketViews:
             growth=list(_growth(samples, record.bucket_id, usage)),
         )
 
-    async def may(self, asker: Asker, asked: MayAsked) -> MayAnswers:
+    async def may(self, asker: AdminPrincipal, asked: MayAsked) -> MayAnswers:
         """Tell which of some actions the caller may do; no for a bucket that is not there."""
         return MayAnswers([await self._may(asker, question) for question in asked.questions])
 
-    async def _may(self, asker: Asker, question: MayQuestion) -> bool:
+    async def _may(self, asker: AdminPrincipal, question: MayQuestion) -> bool:
         bucket = await self._registry.find(question.bucket)
         if bucket is None:
             return False

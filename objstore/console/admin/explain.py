@@ -11,13 +11,13 @@ import msgspec
 import xxhash
 
 from objstore.console.answers import Refusal
-from objstore.console.asker import Asker
+from objstore.console.principal import AdminPrincipal
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.partitioning import partition_of
 from objstore.model.errors import Corrupt, DriveUnavailable, ObjstoreError, ShardMissing
 from objstore.model.names import DriveId, ObjectKey, PartitionId, VersionId
 from objstore.model.objects import BucketRecord, Extent, ExtentBody, ObjectVersion, PartsBody
-from objstore.replication.homes import Homes, block_id, located, shard_ids
+from objstore.replication.locations import ShardLocations, block_id, located, shard_ids
 from objstore.service.registry import BucketRegistry
 from objstore.storage import Drive, ShardId
 
@@ -28,7 +28,7 @@ _ANSWER_S: Final = 5.0
 State: TypeAlias = Literal["good", "missing", "damaged", "away"]
 
 
-class DataRing(Homes, Protocol):
+class DataRing(ShardLocations, Protocol):
     """The data ring, as somebody sees it who draws it."""
 
     def partition(self, block_id: bytes, ring_version: int) -> PartitionId:
@@ -96,7 +96,7 @@ class Explainer:
         self._ring = ring
         self._drives = drives
 
-    async def explain(self, asker: Asker, asked: ExplainAsked) -> Explanation:
+    async def explain(self, asker: AdminPrincipal, asked: ExplainAsked) -> Explanation:
         """Look an object up and ask its drives. Raises `Refusal` for one that is not there."""
         bucket = await self._registry.find(asked.bucket)
         if bucket is None:

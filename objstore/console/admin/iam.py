@@ -7,7 +7,7 @@ from typing import Any, Final
 from urllib.parse import unquote
 
 from objstore.console.admin.operation import Operation
-from objstore.console.asker import Asker
+from objstore.console.principal import AdminPrincipal
 from objstore.service.iam.actions import UNSIGNED
 from objstore.service.iam.call import Handler
 from objstore.service.iam.directory import Directory
@@ -39,8 +39,8 @@ def iam_operations(
 
 def _server(
     action: str, handler: Handler, directory: Directory
-) -> Callable[[Asker, Any], Awaitable[Any]]:
-    async def serve(asker: Asker, document: Mapping[str, Any]) -> Any:
+) -> Callable[[AdminPrincipal, Any], Awaitable[Any]]:
+    async def serve(asker: AdminPrincipal, document: Mapping[str, Any]) -> Any:
         call = asker.to_iam(dict(flattened(document)))
         await require(call, directory, action)
         return _readable(await handler(call))

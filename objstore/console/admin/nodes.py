@@ -6,7 +6,7 @@ from typing import Literal, TypeAlias
 
 import msgspec
 
-from objstore.service.move_job import MoveProgress
+from objstore.jobs.rebalance_progress import RebalanceProgress
 
 __all__ = ["NextLoss", "Node", "Nodes"]
 
@@ -44,5 +44,5 @@ class Nodes(msgspec.Struct, frozen=True, kw_only=True):
     """All data is where it belongs."""
     pace: int
     """How many hundredths of the time a move may take; 0 stops it."""
-    move: MoveProgress | None
+    move: RebalanceProgress | None
     """Of the present ring; null where none has begun."""

@@ -8,7 +8,7 @@ from typing import Any
 
 import msgspec
 
-from objstore.console.asker import Asker
+from objstore.console.principal import AdminPrincipal
 
 __all__ = ["Nothing", "Operation"]
 
@@ -26,7 +26,7 @@ class Operation:
     """Behind `/api/v1/`; `{name}` is a parameter."""
     meaning: str
     """A line for the documentation."""
-    serve: Callable[[Asker, Any], Awaitable[Any]]
+    serve: Callable[[AdminPrincipal, Any], Awaitable[Any]]
     takes: type[Any] = Nothing
     """Parameters: of the query for GET, of the JSON document for others."""
     gives: type[Any] = Nothing

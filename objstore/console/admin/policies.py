@@ -16,13 +16,13 @@ from objstore.console.admin.public_access import (
     without_grants,
 )
 from objstore.console.answers import Refusal
-from objstore.console.asker import Asker
+from objstore.console.principal import AdminPrincipal
 from objstore.policy.document import BUCKET_ARN
 from objstore.s3.access import policy_of
 from objstore.service.iam.directory import Directory
+from objstore.service.iam.errors import QueryRefusal
 from objstore.service.iam.permission import require
 from objstore.service.iam.principals import PrincipalIds
-from objstore.service.iam.refusals import QueryRefusal
 from objstore.service.policy_warnings import PolicyWarning, PolicyWarnings, find_policy_warnings
 from objstore.service.registry import BucketRegistry
 
@@ -81,7 +81,7 @@ class PolicyViews:
             is_long=True,
         )
 
-    async def _bucket_access(self, asker: Asker, query: BucketAccessQuery) -> BucketAccess:
+    async def _bucket_access(self, asker: AdminPrincipal, query: BucketAccessQuery) -> BucketAccess:
         bucket = await self._registry.find(query.bucket)
         if bucket is None:
             raise Refusal(404, "NoSuchBucket", "There is no such bucket.")
@@ -98,7 +98,7 @@ class PolicyViews:
             public_policy=with_public_read(text, bucket.name),
         )
 
-    async def _warnings(self, asker: Asker, _: Nothing) -> PolicyWarnings:
+    async def _warnings(self, asker: AdminPrincipal, _: Nothing) -> PolicyWarnings:
         caller = asker.caller
         is_root = caller.principal.is_administrator
         account = None if is_root else caller.identity.canonical_id
@@ -108,7 +108,7 @@ class PolicyViews:
         own = [one for one in found if one.account_id == caller.identity.account_id]
         return PolicyWarnings([one for one in own if await self._may_read(asker, one)])
 
-    async def _may_read(self, asker: Asker, warning: PolicyWarning) -> bool:
+    async def _may_read(self, asker: AdminPrincipal, warning: PolicyWarning) -> bool:
         """Authorize the request that would return the policy's text."""
         if warning.kind == "bucket":
             bucket = await self._registry.find(warning.arn.removeprefix(BUCKET_ARN))

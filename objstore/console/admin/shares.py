@@ -15,15 +15,15 @@ import msgspec
 
 from objstore.console.admin.operation import Nothing
 from objstore.console.answers import Refusal, Scope
-from objstore.console.asker import Asker, denial
+from objstore.console.principal import AdminPrincipal, denial
 from objstore.console.share_link import presigned_url
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.limits import PRESIGNED_EXPIRES_S_MAX
 from objstore.model.names import ObjectKey
 from objstore.s3.dates import iso_date
 from objstore.service.iam.directory import Directory, link_caller
-from objstore.service.iam.fetches import Fetched, ShareFetches
 from objstore.service.iam.records import Kind, Share
+from objstore.service.iam.share_counters import Fetched, ShareCounters
 from objstore.service.iam.users import new_id, new_key
 from objstore.service.permits import FindVersion
 from objstore.service.registry import BucketRegistry
@@ -78,7 +78,7 @@ class ShareViews:
         self,
         directory: Directory,
         registry: BucketRegistry,
-        fetches: ShareFetches,
+        fetches: ShareCounters,
         base_of: Callable[[Scope], str],
         find_version: FindVersion,
     ) -> None:
@@ -89,7 +89,7 @@ class ShareViews:
         self._fetches = fetches
         self._base_of = base_of
 
-    async def create(self, asker: Asker, asked: NewShare) -> ShownShare:
+    async def create(self, asker: AdminPrincipal, asked: NewShare) -> ShownShare:
         """Share an object that the caller may read."""
         bucket = await self._registry.find(asked.bucket)
         if bucket is None:
@@ -127,7 +127,7 @@ class ShareViews:
         await self._directory.save(caller.identity.canonical_id, Kind.SHARE, share, 0)
         return self._shown(asker, share, Fetched())
 
-    async def working(self, asker: Asker, _: Nothing) -> Shares:
+    async def working(self, asker: AdminPrincipal, _: Nothing) -> Shares:
         """List the links of the caller; the account sees those of all its users."""
         fetched = await self._fetches.of(asker.caller.identity.canonical_id)
         return Shares(
@@ -138,14 +138,14 @@ class ShareViews:
             ]
         )
 
-    async def revoke(self, asker: Asker, asked: ShareNamed) -> Nothing:
+    async def revoke(self, asker: AdminPrincipal, asked: ShareNamed) -> Nothing:
         """End a link at once, wherever it is."""
         if all(one.name != asked.id for one in self._own(asker)):
             raise Refusal(404, "NoSuchShare", "There is no such link.")
         await self._remove(asker, asked.id)
         return Nothing()
 
-    def _own(self, asker: Asker) -> list[Share]:
+    def _own(self, asker: AdminPrincipal) -> list[Share]:
         caller = asker.caller
         if caller.temporary is not None:
             return []
@@ -153,7 +153,7 @@ class ShareViews:
         owner_id = caller.facts["aws:userid"][0]
         return [one for one in found if caller.principal.is_account or one.owner_id == owner_id]
 
-    async def _forget_expired(self, asker: Asker) -> None:
+    async def _forget_expired(self, asker: AdminPrincipal) -> None:
         account = asker.caller.identity.canonical_id
         shares = self._directory.shares(account)
         await self._fetches.forget_all_but(account, {one.name for one in shares})
@@ -163,13 +163,13 @@ class ShareViews:
         if len(shares) >= _SHARES_MAX:
             raise Refusal(409, "TooManyShares", f"At most {_SHARES_MAX} links: revoke some first.")
 
-    async def _remove(self, asker: Asker, name: str) -> None:
+    async def _remove(self, asker: AdminPrincipal, name: str) -> None:
         account = asker.caller.identity.canonical_id
         held = await self._directory.load_share(account, name)
         if held is not None:
             await self._directory.remove(account, Kind.SHARE, name, held.revision)
 
-    def _shown(self, asker: Asker, share: Share, fetched: Fetched) -> ShownShare:
+    def _shown(self, asker: AdminPrincipal, share: Share, fetched: Fetched) -> ShownShare:
         access_key = share.keys[0].access_key
         url = presigned_url(
             self._base_of(asker.scope),

@@ -16,15 +16,21 @@ from msgspec.msgpack import Decoder, encode
 
 from objstore.metadata.catalog import ListPage, UploadsPage, VersionsPage, VersionState
 from objstore.metadata.lookups import SqlCatalog, sum_usages
-from objstore.metadata.nodes.far_node import FarNode
 from objstore.metadata.nodes.host import NodeHost
-from objstore.metadata.nodes.led import READ, SUBMIT, Asked, LedPartitions, Submitted
+from objstore.metadata.nodes.local_partitions import (
+    READ,
+    SUBMIT,
+    LocalPartitions,
+    PartitionRequest,
+    Submitted,
+)
 from objstore.metadata.nodes.pages import merge_lists, merge_uploads, merge_versions
 from objstore.metadata.nodes.partition_map import PartitionMap
-from objstore.metadata.nodes.questions import LARGE, Walk, position_bytes, position_of
+from objstore.metadata.nodes.remote_node import RemoteNode
+from objstore.metadata.nodes.requests import LARGE, Walk, position_bytes, position_of
 from objstore.metadata.partitioning import partition_of, partitions_of
 from objstore.metadata.replicas.catalog import given_up, turned_away
-from objstore.metadata.replicas.host import PATIENCE_S
+from objstore.metadata.replicas.host import RETRY_TIMEOUT_S
 from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.sqlite.reference_walk import Reference, ReferencePosition
 from objstore.metadata.state_machine.commands import Command, CommandResult, Garbage
@@ -40,7 +46,7 @@ T = TypeVar("T")
 CALL_S: Final = 15.0
 LOOK_S: Final = 0.05
 """How often it is asked again while a leader is about to begin."""
-TALK_BYTES_MAX: Final = 256 * 1024
+RPC_BYTES_MAX: Final = 256 * 1024
 """A longer question would hold up heartbeats."""
 
 _STATE: Final = Decoder(VersionState)
@@ -59,8 +65,8 @@ _REFERENCES: Final = Decoder(tuple[list[Reference], bytes])
 class ClusterCatalog:
     """Satisfies `Catalog`."""
 
-    def __init__(self, partitions: PartitionMap, host: NodeHost, led: LedPartitions) -> None:
-        self.patience_s = PATIENCE_S
+    def __init__(self, partitions: PartitionMap, host: NodeHost, led: LocalPartitions) -> None:
+        self.retry_timeout_s = RETRY_TIMEOUT_S
         self._map = partitions
         self._host = host
         self._led = led
@@ -219,7 +225,7 @@ class ClusterCatalog:
                 )
                 return own
             walk = encode(Walk(partition, position_bytes(after), limit))
-            question = encode(Asked(name, (partition,), walk))
+            question = encode(PartitionRequest(name, (partition,), walk))
             asking = _exchange(node, READ, question, is_large=True)
             found, further = decoder.decode(await self._unless_moved([partition], asking))
             return found, position_of(further)
@@ -257,7 +263,7 @@ class ClusterCatalog:
         arguments = {"bucket": bucket, **more}
 
         async def look() -> Sequence[T]:
-            led: dict[FarNode | None, list[PartitionId]] = {}
+            led: dict[RemoteNode | None, list[PartitionId]] = {}
             for partition in partitions:
                 led.setdefault(self._leader(partition), []).append(partition)
             asking = [
@@ -267,7 +273,7 @@ class ClusterCatalog:
 
         return await self._patiently(partitions, look)
 
-    def _leader(self, partition: PartitionId) -> FarNode | None:
+    def _leader(self, partition: PartitionId) -> RemoteNode | None:
         """Return the other node that leads a partition, None for this one; raise `NotLeader` where nobody can be asked."""
         if self._map.is_own(partition):
             return None
@@ -278,7 +284,7 @@ class ClusterCatalog:
 
     async def _read(
         self,
-        node: FarNode | None,
+        node: RemoteNode | None,
         name: str,
         partitions: Sequence[PartitionId],
         decoder: Decoder[T],
@@ -287,7 +293,7 @@ class ClusterCatalog:
         if node is None:
             own = self._led.read(name, partitions, arguments)
             return await own  # type: ignore[no-any-return]  # what the port says
-        question = encode(Asked(name, tuple(partitions), encode(arguments)))
+        question = encode(PartitionRequest(name, tuple(partitions), encode(arguments)))
         asking = _exchange(node, READ, question, is_large=name in LARGE)
         return decoder.decode(await self._unless_moved(partitions, asking))
 
@@ -309,7 +315,7 @@ class ClusterCatalog:
         self, partitions: Sequence[PartitionId], call: Callable[[], Awaitable[T]]
     ) -> T:
         """Make a call again and again until it is answered, or refused for lack of room."""
-        until = monotonic() + self.patience_s
+        until = monotonic() + self.retry_timeout_s
         failure: Exception | None = None
         while True:
             try:
@@ -351,8 +357,8 @@ class _Writers:
 
 
 async def _exchange(
-    node: FarNode, method: str, question: bytes, *, is_large: bool
+    node: RemoteNode, method: str, question: bytes, *, is_large: bool
 ) -> bytes | memoryview:
-    if is_large or len(question) > TALK_BYTES_MAX:
+    if is_large or len(question) > RPC_BYTES_MAX:
         return (await node.exchange(method, b"", [question], deadline_s=CALL_S))[1]
     return await node.call(method, question, deadline_s=CALL_S)

@@ -10,13 +10,13 @@ from typing import Any, Final
 import msgspec
 
 from objstore.consensus import ReplicaId
-from objstore.metadata.nodes.far_node import BulkMethods, FarNode
+from objstore.metadata.nodes.remote_node import BulkMethods, RemoteNode
 from objstore.metadata.replicas.copy_target import STAGE_S, CopyTarget
 from objstore.metadata.sqlite.partition_rows import CopyId, Slice
 from objstore.model.errors import DriveUnavailable
 from objstore.model.names import PartitionId
 
-__all__ = ["CopyService", "FarTarget"]
+__all__ = ["CopyService", "RemoteTarget"]
 
 STAGE: Final = "replicas.stage"
 """`_Staging`, with a slice as payload, or nothing where a copy begins -> 1 where it is kept."""
@@ -32,10 +32,12 @@ class _Staging(msgspec.Struct, frozen=True, array_like=True):
     copy: CopyId = (ReplicaId(""), 0)
 
 
-class FarTarget:
+class RemoteTarget:
     """A store of another node, as `CopyTarget`; `loop` is the one that talks to the node."""
 
-    def __init__(self, node: FarNode, replica: ReplicaId, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(
+        self, node: RemoteNode, replica: ReplicaId, loop: asyncio.AbstractEventLoop
+    ) -> None:
         self._node = node
         self._replica = replica
         self._loop = loop

@@ -8,13 +8,13 @@ from time import monotonic
 from typing import Final
 
 from objstore.consensus import ReplicaId
+from objstore.metadata.coordinator.core import NodeReport
 from objstore.metadata.nodes.partition_map import PartitionMap
-from objstore.metadata.nodes.proof import Claim, LeaderProof, Promises
+from objstore.metadata.nodes.quorum_read import Claim, Promises, QuorumReadCheck
 from objstore.metadata.replicas.events import Align, HandOver, HandOverReady, Lead, Rejoined, Told
 from objstore.metadata.replicas.host import ReplicaHost
-from objstore.metadata.replicas.leader_names import LeaderName
+from objstore.metadata.replicas.leader_assignments import LeaderAssignment
 from objstore.metadata.replicas.store import ReplicaStore
-from objstore.metadata.steward.core import NodeReport
 from objstore.model.errors import NotLeader
 from objstore.model.names import NodeId, PartitionId
 from objstore.placement import Ring
@@ -33,7 +33,7 @@ class NodeHost(ReplicaHost):
         super().__init__(partitions.names, {})
         self._map = partitions
         self._own = own
-        self.proof = LeaderProof(partitions.home_of, self.promises_of)
+        self.proof = QuorumReadCheck(partitions.home_of, self.promises_of)
         self.on_news: Callable[[], None] = lambda: None
         """Told when the steward should hear of something at once."""
         partitions.on_names = self._hear_names
@@ -59,7 +59,7 @@ class NodeHost(ReplicaHost):
         for store in self.stores:
             self._members.find(store.log_ends)
 
-    def _hear_names(self, news: Mapping[PartitionId, LeaderName]) -> None:
+    def _hear_names(self, news: Mapping[PartitionId, LeaderAssignment]) -> None:
         """Stop serving first: from now on somebody else may."""
         self._stop_serving(partition for partition in news if partition in self._serving)
         for partition, name in news.items():
@@ -156,7 +156,7 @@ class NodeHost(ReplicaHost):
             ticks += 1
             if ticks % ALIGN_EVERY == 0:
                 self._align()
-            await self._lateness.wait(self._wake, TICK_S)
+            await self._scheduling_lag.wait(self._wake, TICK_S)
 
     def _align(self) -> None:
         """Take steps towards the wanted members where the leader is here; one that is not wanted gives way to another."""

@@ -7,20 +7,20 @@ from collections.abc import Callable, Sequence
 
 from objstore.cluster.control.store import ControlStore
 from objstore.consensus import ReplicaId
+from objstore.metadata.coordinator.driver import Duty
+from objstore.metadata.coordinator.election import ElectionControl
+from objstore.metadata.nodes.bootstrap import found_replicas
 from objstore.metadata.nodes.catalog import ClusterCatalog
+from objstore.metadata.nodes.coordination import Coordination
 from objstore.metadata.nodes.copies import CopyService
-from objstore.metadata.nodes.far_node import BulkMethods, FarNode, TalkMethods
-from objstore.metadata.nodes.founding import found_replicas
-from objstore.metadata.nodes.holdings import HoldingsBoard
 from objstore.metadata.nodes.host import NodeHost
-from objstore.metadata.nodes.led import LedPartitions
+from objstore.metadata.nodes.local_partitions import LocalPartitions
 from objstore.metadata.nodes.partition_map import PartitionMap
-from objstore.metadata.nodes.stewardship import Stewardship
+from objstore.metadata.nodes.remote_node import BulkMethods, RemoteNode, RpcMethods
+from objstore.metadata.nodes.replication_status import ReplicationStatusBoard
 from objstore.metadata.nodes.transport import NodeTransport
 from objstore.metadata.replicas.catalog import ReplicatedCatalog
 from objstore.metadata.replicas.copy_target import CopyTarget, LocalTarget
-from objstore.metadata.steward.driver import Duty
-from objstore.metadata.steward.office import OfficeControl
 from objstore.model.names import NodeId
 
 __all__ = ["CatalogNode"]
@@ -31,9 +31,9 @@ class CatalogNode:
 
     def __init__(
         self,
-        control: OfficeControl,
+        control: ElectionControl,
         own: NodeId,
-        peers: Sequence[FarNode],
+        peers: Sequence[RemoteNode],
         is_down: Callable[[NodeId], bool],
         *,
         kept_bytes: int = 0,
@@ -45,12 +45,12 @@ class CatalogNode:
         self.host = NodeHost(self.map, own=own)
         self.local = ReplicatedCatalog(self.host, kept_bytes=kept_bytes)
         """Of what is led here."""
-        led = LedPartitions(self.host, self.local)
+        led = LocalPartitions(self.host, self.local)
         self.catalog = ClusterCatalog(self.map, self.host, led)
-        self.stewardship = Stewardship(control, own, self.map, self.host, peers, is_down)
-        self.holdings = HoldingsBoard(self.map, self.host, peers)
+        self.stewardship = Coordination(control, own, self.map, self.host, peers, is_down)
+        self.holdings = ReplicationStatusBoard(self.map, self.host, peers)
         copies = CopyService(self._own_target)
-        self.methods: TalkMethods = {
+        self.methods: RpcMethods = {
             **self.transport.methods,
             **self.host.proof.methods,
             **led.methods,

@@ -15,31 +15,31 @@ from objstore.cluster.control.store import Change, ControlStore
 from objstore.cluster.control.view import ControlView
 from objstore.cluster.rings import METADATA_RINGS
 from objstore.consensus import ReplicaId
-from objstore.metadata.nodes.far_node import FarNode
-from objstore.metadata.replicas.leader_names import KEY as LEADERS
-from objstore.metadata.replicas.leader_names import LeaderName, decode_names
-from objstore.metadata.steward.office import STEWARD_KEY, steward_in
+from objstore.metadata.coordinator.election import COORDINATOR_KEY, coordinator_in
+from objstore.metadata.nodes.remote_node import RemoteNode
+from objstore.metadata.replicas.leader_assignments import KEY as LEADERS
+from objstore.metadata.replicas.leader_assignments import LeaderAssignment, decode_assignments
 from objstore.model.names import NodeId, PartitionId
 from objstore.placement import Ring
 
-__all__ = ["FollowedNames", "PartitionMap"]
+__all__ = ["FollowedAssignments", "PartitionMap"]
 
 _NOBODY: Final = NodeId("")
-_NO_NAME: Final = LeaderName()
+_NO_NAME: Final = LeaderAssignment()
 
 
-class FollowedNames:
+class FollowedAssignments:
     """Who was named last, as far as it was heard."""
 
     def __init__(self) -> None:
-        self._names: Sequence[LeaderName] = ()
+        self._names: Sequence[LeaderAssignment] = ()
 
-    def __getitem__(self, partition: PartitionId) -> LeaderName:
+    def __getitem__(self, partition: PartitionId) -> LeaderAssignment:
         return self._names[partition] if partition < len(self._names) else _NO_NAME
 
-    def take(self, value: bytes) -> dict[PartitionId, LeaderName]:
+    def take(self, value: bytes) -> dict[PartitionId, LeaderAssignment]:
         """Take the item of the control store; return what is new in it. Epochs never fall."""
-        before, after = self._names, decode_names(value)
+        before, after = self._names, decode_assignments(value)
         known = [*before, *[_NO_NAME] * (len(after) - len(before))]
         news = {
             PartitionId(number): name
@@ -55,13 +55,13 @@ class FollowedNames:
 class PartitionMap:
     """The map of one node. Use from one event loop."""
 
-    def __init__(self, control: ControlStore, own: NodeId, peers: Sequence[FarNode]) -> None:
-        self.names = FollowedNames()
+    def __init__(self, control: ControlStore, own: NodeId, peers: Sequence[RemoteNode]) -> None:
+        self.names = FollowedAssignments()
         self.ring: Ring | None = None
         """Who is to hold the partitions; None before the first ring."""
         self.has_ring = asyncio.Event()
         self.steward = _NOBODY
-        self.on_names: Callable[[Mapping[PartitionId, LeaderName]], None] = _ignore
+        self.on_names: Callable[[Mapping[PartitionId, LeaderAssignment]], None] = _ignore
         """Told of leaders before anybody else here hears of them."""
         self.on_ring: Callable[[Ring], None] = _ignore
         self._own = own
@@ -69,14 +69,14 @@ class PartitionMap:
         self._homes: dict[ReplicaId, NodeId] = {}
         """Of all rings: who is wanted no longer votes until others do."""
         self._changed = asyncio.Event()
-        self._under_way: dict[PartitionId, set[asyncio.Task[object]]] = {}
+        self._in_flight: dict[PartitionId, set[asyncio.Task[object]]] = {}
         jitter = Random()  # noqa: S311 - spreads retries
         self._views = [
             ControlView(control, prefix, jitter=jitter, on_change=take)
             for prefix, take in (
                 (METADATA_RINGS, self._take_ring),
                 (LEADERS, self._take_names),
-                (STEWARD_KEY, self._take_steward),
+                (COORDINATOR_KEY, self._take_coordinator),
             )
         ]
 
@@ -95,11 +95,11 @@ class PartitionMap:
         """Return the node of a replica; empty where it is not known."""
         return self._homes.get(replica, _NOBODY)
 
-    def home_of(self, replica: ReplicaId) -> FarNode | None:
+    def home_of(self, replica: ReplicaId) -> RemoteNode | None:
         """Return the other node that has a replica; None for the own ones, and where it is not known."""
         return self.peer(self.node_id_of(replica))
 
-    def peer(self, node: NodeId) -> FarNode | None:
+    def peer(self, node: NodeId) -> RemoteNode | None:
         """Return another node by its name."""
         for peer in self._peers:
             if peer.node_id == node != _NOBODY:
@@ -134,7 +134,7 @@ class PartitionMap:
     def give_up_with(self, partitions: Iterable[PartitionId], call: asyncio.Task[object]) -> None:
         """Cancel a call when another replica is named to lead one of these partitions, unless it is over by then."""
         for partition in partitions:
-            calls = self._under_way.setdefault(partition, set())
+            calls = self._in_flight.setdefault(partition, set())
             calls.add(call)
             call.add_done_callback(calls.discard)
 
@@ -158,13 +158,13 @@ class PartitionMap:
         news = self.names.take(change.value)
         self.on_names(news)
         for partition in news:
-            for call in tuple(self._under_way.get(partition, ())):
+            for call in tuple(self._in_flight.get(partition, ())):
                 call.cancel()
         changed, self._changed = self._changed, asyncio.Event()
         changed.set()
 
-    def _take_steward(self, change: Change) -> None:
-        self.steward = _NOBODY if change.value is None else steward_in(change.value)
+    def _take_coordinator(self, change: Change) -> None:
+        self.steward = _NOBODY if change.value is None else coordinator_in(change.value)
 
 
 def _ignore(_news: object) -> None:

@@ -15,8 +15,8 @@ from typing import Any, Final, TypeAlias
 import msgspec
 
 from objstore.consensus import Message, ReplicaId
-from objstore.metadata.nodes.copies import FarTarget
-from objstore.metadata.nodes.far_node import BulkMethods, FarNode, HomeOf, TalkMethods
+from objstore.metadata.nodes.copies import RemoteTarget
+from objstore.metadata.nodes.remote_node import BulkMethods, HomeOf, RemoteNode, RpcMethods
 from objstore.metadata.replicas.copy_target import CopyTarget
 from objstore.metadata.replicas.events import Deliver
 from objstore.metadata.replicas.transport import QUEUED_MAX, LocalTransport
@@ -28,9 +28,9 @@ __all__ = ["DELIVER", "NodeTransport"]
 DELIVER: Final = "replicas.deliver"
 """Passes on messages of logs: `_Parcel`; the answer is empty."""
 CALL_S: Final = 10.0
-TALK_BYTES_MAX: Final = 128 * 1024
+RPC_BYTES_MAX: Final = 128 * 1024
 """A longer parcel would hold up heartbeats."""
-UNDER_WAY_MAX: Final = 64
+IN_FLIGHT_MAX: Final = 64
 """Parcels to one node that wait for their answer; what comes then is lost, and sent again by the logs."""
 
 _Parcel: TypeAlias = list[tuple[ReplicaId, list[tuple[PartitionId, Message]]]]
@@ -48,7 +48,7 @@ class NodeTransport(LocalTransport):
         self._loop = asyncio.get_running_loop()
         self._posts: dict[int, _Post] = {}
         """By the node: there are few, and they live as long as this."""
-        self.methods: TalkMethods = {DELIVER: self._take}
+        self.methods: RpcMethods = {DELIVER: self._take}
         self.bulk_methods: BulkMethods = {DELIVER: self._take_bulk}
 
     def send(self, target: ReplicaId, messages: Sequence[tuple[PartitionId, Message]]) -> None:
@@ -62,7 +62,7 @@ class NodeTransport(LocalTransport):
         """See `LocalTransport`."""
         near = super().target(replica)
         node = self._home_of(replica) if near is None else None
-        return near if node is None else FarTarget(node, replica, self._loop)
+        return near if node is None else RemoteTarget(node, replica, self._loop)
 
     def _send_away(
         self, target: ReplicaId, messages: Sequence[tuple[PartitionId, Message]]
@@ -89,11 +89,11 @@ class NodeTransport(LocalTransport):
 class _Post:
     """What is on its way to one node."""
 
-    def __init__(self, node: FarNode, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(self, node: RemoteNode, loop: asyncio.AbstractEventLoop) -> None:
         self._node = node
         self._loop = loop
         self._waiting: _Parcel = []
-        self._under_way: set[asyncio.Task[None]] = set()
+        self._in_flight: set[asyncio.Task[None]] = set()
 
     def add(self, target: ReplicaId, messages: Sequence[tuple[PartitionId, Message]]) -> None:
         """Send messages with all others of this moment."""
@@ -103,15 +103,15 @@ class _Post:
 
     def _flush(self) -> None:
         parcel, self._waiting = self._waiting, []
-        if len(self._under_way) >= UNDER_WAY_MAX:
+        if len(self._in_flight) >= IN_FLIGHT_MAX:
             return
         data = _ENCODER.encode(parcel)
-        self._run(self._talk(data) if len(data) <= TALK_BYTES_MAX else self._exchange(data))
+        self._run(self._talk(data) if len(data) <= RPC_BYTES_MAX else self._exchange(data))
 
     def _run(self, work: Coroutine[Any, Any, None]) -> None:
         task = self._loop.create_task(work)
-        self._under_way.add(task)
-        task.add_done_callback(self._under_way.discard)
+        self._in_flight.add(task)
+        task.add_done_callback(self._in_flight.discard)
 
     async def _talk(self, data: bytes) -> None:
         with suppress(ObjstoreError):

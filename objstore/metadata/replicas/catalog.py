@@ -22,15 +22,15 @@ from objstore.metadata.catalog import (
     VersionsPage,
     VersionState,
 )
-from objstore.metadata.kept_versions import KeptVersions
 from objstore.metadata.lookups import SqlCatalog, Store, Stores
 from objstore.metadata.partitioning import partition_of, partitions_of
-from objstore.metadata.replicas.host import PATIENCE_S
+from objstore.metadata.replicas.host import RETRY_TIMEOUT_S
 from objstore.metadata.replicas.read_lane import FileFault, ReadLane
 from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.sqlite.reference_walk import Reference, ReferencePosition
 from objstore.metadata.state_machine.commands import Command, CommandResult, Garbage
 from objstore.metadata.state_machine.records import RepairItem, RepairPosition
+from objstore.metadata.version_cache import VersionCache
 from objstore.model.errors import (
     Corrupt,
     CorruptRecord,
@@ -120,14 +120,14 @@ class ReplicatedCatalog:
 
     def __init__(self, replicas: Replicas, *, kept_bytes: int = 0) -> None:
         """Read and write through replicas; `kept_bytes` of versions are remembered where this process has all stores."""
-        self.versions = KeptVersions(kept_bytes)
+        self.versions = VersionCache(kept_bytes)
         self._replicas = replicas
         self._inner = SqlCatalog(replicas)
         self._lane: ReadLane[Store] = ReadLane(replicas.hangs, replicas.goes_on)
         self._seen = _Seen(replicas, self._lane)
         self._reads = SqlCatalog(self._seen)
         self._unsettled: asyncio.Queue[_Unsettled] = asyncio.Queue()
-        self.patience_s = PATIENCE_S
+        self.retry_timeout_s = RETRY_TIMEOUT_S
 
     def close(self) -> None:
         """End the thread of the look-ups."""
@@ -370,7 +370,7 @@ class ReplicatedCatalog:
         is_change: bool = False,
     ) -> T:
         """Make a call when all its partitions are served, again and again until it is answered, or refused for lack of room."""
-        until = monotonic() + self.patience_s
+        until = monotonic() + self.retry_timeout_s
         failure: Exception | None = None
         has_waited = False
         while True:

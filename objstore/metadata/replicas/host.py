@@ -18,8 +18,6 @@ import structlog
 
 from objstore.consensus import Epoch, ReplicaId
 from objstore.metadata.lookups import Store
-from objstore.metadata.replicas.absence import Absence
-from objstore.metadata.replicas.census import Census, take_census
 from objstore.metadata.replicas.events import (
     Aligned,
     Damaged,
@@ -31,20 +29,22 @@ from objstore.metadata.replicas.events import (
     SteppedDown,
     Unreadable,
 )
-from objstore.metadata.replicas.lateness import Lateness
-from objstore.metadata.replicas.leader_names import LeaderName
+from objstore.metadata.replicas.leader_assignments import LeaderAssignment
 from objstore.metadata.replicas.low_drives import LowDrives
+from objstore.metadata.replicas.offline import OfflineReplicas
 from objstore.metadata.replicas.partition_members import PartitionMembers
 from objstore.metadata.replicas.plan import with_majority_in
+from objstore.metadata.replicas.scheduling_lag import SchedulingLag
+from objstore.metadata.replicas.statistics import ReplicaStatistics, replica_statistics
 from objstore.metadata.replicas.store import ReplicaStore
 from objstore.metadata.replicas.trust import ReplicaTrust, is_unreadable
 from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.model.errors import Corrupt, CorruptRecord, DriveUnavailable, StorageFull
 from objstore.model.names import PartitionId
 
-__all__ = ["PATIENCE_S", "Names", "ReplicaHost"]
+__all__ = ["RETRY_TIMEOUT_S", "Names", "ReplicaHost"]
 
-PATIENCE_S: Final = 15.0
+RETRY_TIMEOUT_S: Final = 15.0
 """How long a command may wait for a majority."""
 STALLED_S: Final = 1.0
 """An operation of a drive that takes longer makes its store suspect."""
@@ -59,7 +59,7 @@ _log = structlog.get_logger("objstore.replicas")
 class Names(Protocol):
     """Who was named last to lead each partition."""
 
-    def __getitem__(self, partition: PartitionId, /) -> LeaderName:
+    def __getitem__(self, partition: PartitionId, /) -> LeaderAssignment:
         """Return the name of a partition."""
         ...
 
@@ -68,7 +68,7 @@ class ReplicaHost:
     """Who serves which partition. Use from one event loop."""
 
     def __init__(self, names: Names, wanted: Mapping[PartitionId, Sequence[ReplicaId]]) -> None:
-        self.patience_s = PATIENCE_S
+        self.retry_timeout_s = RETRY_TIMEOUT_S
         self._names = names
         self._members = PartitionMembers(wanted)
         self._stores: dict[ReplicaId, ReplicaStore] = {}
@@ -78,11 +78,11 @@ class ReplicaHost:
         self._spent: dict[PartitionId, Epoch] = {}
         self._suspect_until: dict[ReplicaId, float] = {}
         self._trust = ReplicaTrust()
-        self._absence = Absence()
+        self._absence = OfflineReplicas()
         self._handed_over: dict[PartitionId, ReplicaId] = {}
         """Partitions whose next leader has everything, and is to be named."""
         self._hanging: set[ReplicaStore] = set()
-        self._lateness = Lateness()
+        self._scheduling_lag = SchedulingLag()
         self._low = LowDrives()
         self._stuck: frozenset[PartitionId] = frozenset()
         """Partitions in which nothing can be written for lack of room."""
@@ -259,13 +259,13 @@ class ReplicaHost:
         """Return the partitions whose replicas are not those that are wanted."""
         return self._members.unaligned()
 
-    def census(self) -> Census:
+    def census(self) -> ReplicaStatistics:
         """Return what the replicas are at the moment (for metrics)."""
         leaders = {partition: store.replica for partition, store in self._serving.items()}
         usable = {store.replica for store in self.stores if store.is_usable}
         in_service = {store.replica for store in self.stores if store.failure is None}
         unreadable = self._trust.unreadable_count
-        return take_census(
+        return replica_statistics(
             self._voters, leaders, usable, in_service=in_service, unreadable_count=unreadable
         )
 
@@ -352,7 +352,7 @@ class ReplicaHost:
     # --- suspicion
 
     def _suspect_stalled(self) -> None:
-        before = monotonic() - self.patience_s
+        before = monotonic() - self.retry_timeout_s
         for store in self.stores:
             store.fail_waiting(since=before)
         for store in self._stalled():
@@ -361,7 +361,7 @@ class ReplicaHost:
     def _stalled(self) -> set[ReplicaStore]:
         """Return the stores whose drives hang. Where most were slow of late it is the machine: nobody new is."""
         now = monotonic()
-        before = now - STALLED_S - self._lateness.allowance_s(now)
+        before = now - STALLED_S - self._scheduling_lag.allowance_s(now)
         slow = {store for store in self.stores if (store.busy_since or now) < before}
         known = {s for s in self.stores if now < self._suspect_until.get(s.replica, 0.0)}
         are_many = 2 * len(slow | known) > len(self._stores)

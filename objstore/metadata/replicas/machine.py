@@ -28,7 +28,6 @@ from zlib import crc32
 
 import apsw
 
-from objstore.cluster.sqlite.file import FullAsSuch
 from objstore.consensus import (
     Entry,
     EntryKind,
@@ -85,6 +84,7 @@ from objstore.metadata.state_machine.commands import Command
 from objstore.model.errors import Corrupt, DriveUnavailable, InvariantError, ObjstoreError, check
 from objstore.model.instant import Clock, Instant
 from objstore.model.names import PartitionId
+from objstore.sqlite.file import FullAsSuch
 
 __all__ = ["ReplicaMachine"]
 

@@ -20,7 +20,7 @@ from typing import Any, Final, Generic, TypeVar
 
 import apsw
 
-from objstore.metadata.replicas.lateness import Lateness
+from objstore.metadata.replicas.scheduling_lag import SchedulingLag
 from objstore.model.errors import Corrupt, DriveUnavailable
 
 __all__ = ["FileFault", "ReadLane"]
@@ -70,7 +70,7 @@ class ReadLane(Generic[S]):
         self._is_watched = False
         self._due = 0.0
         """When `_watch` is called."""
-        self._lateness = Lateness()
+        self._scheduling_lag = SchedulingLag()
 
     async def run(self, call: Callable[[], Awaitable[T]]) -> T:
         """Return what a call returns that reads and waits for nobody.
@@ -113,13 +113,15 @@ class ReadLane(Generic[S]):
     def _watch(self) -> None:
         """Look whether the thread hangs, as long as there is anything to do."""
         turn, now = self._turn, monotonic()
-        self._lateness.note(now - self._due, now)
+        self._scheduling_lag.note(now - self._due, now)
         if turn.since is None and self._queue.empty():
             self._is_watched = False
             return
         if self._loop is not None:
             self._watch_later(self._loop)
-        if turn.since is None or now - turn.since <= STALLED_S + self._lateness.allowance_s(now):
+        if turn.since is None or now - turn.since <= STALLED_S + self._scheduling_lag.allowance_s(
+            now
+        ):
             return
         turn.is_over = True
         item, file = turn.item, turn.file

@@ -29,10 +29,8 @@ from typing import Final, TypeVar
 
 import apsw
 
-from objstore.cluster.sqlite.free_pages import FreePages
-from objstore.cluster.sqlite.kept_room import KeptRoom, open_with
 from objstore.consensus import Membership, Message, PartitionLog, ReplicaId, Snapshot
-from objstore.metadata.kept_versions import KeptVersions
+from objstore.metadata.replicas.batching import WAIT_S, CommitBatching
 from objstore.metadata.replicas.copying import SnapshotCopies
 from objstore.metadata.replicas.events import (
     Change,
@@ -45,20 +43,22 @@ from objstore.metadata.replicas.events import (
     Stage,
     Survey,
 )
-from objstore.metadata.replicas.gathering import WAIT_S, Gathering
 from objstore.metadata.replicas.log import LogEnd, log_ends
 from objstore.metadata.replicas.machine import ReplicaMachine
 from objstore.metadata.replicas.transport import LocalTransport
 from objstore.metadata.sqlite.applier import Answer
 from objstore.metadata.sqlite.file import identity_of, open_catalog_writer
 from objstore.metadata.sqlite.reader import CatalogReader
-from objstore.metadata.sqlite.stats import CatalogStats
-from objstore.metadata.sqlite.wal_keeper import WalKeeper
+from objstore.metadata.sqlite.wal_limiter import WalLimiter
 from objstore.metadata.state_machine.commands import GROWING, Command, CommandResult, weight_of
+from objstore.metadata.version_cache import VersionCache
 from objstore.model.errors import DriveUnavailable, ObjstoreError, SlowDown, StorageFull
 from objstore.model.instant import Clock, Instant
 from objstore.model.limits import MIB
 from objstore.model.names import PartitionId
+from objstore.observability.catalog_stats import CatalogStats
+from objstore.sqlite.ballast import BallastFile, open_with
+from objstore.sqlite.free_pages import FreePages
 
 __all__ = ["ReplicaStore"]
 
@@ -103,17 +103,17 @@ class ReplicaStore:
         """Partitions of which a majority is on drives without any room: not even deletes can be written."""
         self.busy_since: float | None = None
         """Monotonic time at which the operation of the drive began that is under way; None between them."""
-        self.versions = KeptVersions(0)
+        self.versions = VersionCache(0)
         """What this process remembers of the partitions that are led here and in the other stores; set before the start."""
         self._transport = transport
         self._on_report = on_report
         self._on_failure = on_failure
-        self._kept_room = KeptRoom(path, kept_bytes)
-        self._connection = open_with(self._kept_room, lambda: open_catalog_writer(path, vfs=vfs))
+        self._ballast = BallastFile(path, kept_bytes)
+        self._connection = open_with(self._ballast, lambda: open_catalog_writer(path, vfs=vfs))
         self.identity = identity_of(path)
         """Which files are open, whatever becomes of their names."""
         free_pages = FreePages(self._connection, path)
-        self._wal = WalKeeper(self._connection, self.stats, self._kept_room, free_pages)
+        self._wal = WalLimiter(self._connection, self.stats, self._ballast, free_pages)
         self._machine = ReplicaMachine(self._connection, replica, self)
         self.promises = self._machine.promises
         """See `ReplicaLog`."""
@@ -127,7 +127,7 @@ class ReplicaStore:
         self._queued_bytes = 0
         self._proposals: list[Proposal] = []
         """Commands that wait for others."""
-        self._gathering = Gathering()
+        self._batching = CommitBatching()
         self._latest: asyncio.TimerHandle | None = None
         """When they go on at the latest."""
         self._is_leaving = False
@@ -162,7 +162,7 @@ class ReplicaStore:
 
     @property
     def growth_bytes(self) -> int:
-        """See `WalKeeper`."""
+        """See `WalLimiter`."""
         return self._wal.growth_bytes
 
     @property
@@ -246,7 +246,7 @@ class ReplicaStore:
         """Let those who wait go on at the end of this turn of the event loop, or a little later with all who are expected."""
         if self._is_leaving:
             return
-        if self._gathering.is_complete(len(self._proposals)):
+        if self._batching.is_complete(len(self._proposals)):
             self._is_leaving = True
             loop.call_soon(self._hand_over)
         elif self._latest is None:
@@ -258,7 +258,7 @@ class ReplicaStore:
             self._latest.cancel()
         self._latest, self._is_leaving = None, False
         proposals, self._proposals = self._proposals, []
-        self._gathering.note_left(len(proposals))
+        self._batching.note_left(len(proposals))
         for proposal in proposals:
             self._queue.put(proposal)
 
@@ -308,7 +308,7 @@ class ReplicaStore:
 
     def _deliver(self, answers: Sequence[tuple[object, Answer]], reports: Sequence[Report]) -> None:
         if answers:
-            self._gathering.note_answered(len(answers), len(self._proposals))
+            self._batching.note_answered(len(answers), len(self._proposals))
         for ticket, answer in answers:
             if isinstance(ticket, asyncio.Future):
                 self._settle(ticket, answer)
@@ -366,7 +366,7 @@ class ReplicaStore:
             self._connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
         with contextlib.suppress(apsw.Error):
             self._connection.close()
-        self._kept_room.close()
+        self._ballast.close()
 
     def _loop_rounds(self) -> None:
         machine = self._machine

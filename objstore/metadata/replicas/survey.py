@@ -16,7 +16,7 @@ from objstore.consensus import PartitionLog, ReplicaId, Role
 from objstore.metadata.replicas.host import ReplicaHost
 from objstore.model.names import PartitionId
 
-__all__ = ["ON_THE_WAY_S", "Standing", "can_do_without", "holds_everything", "standings"]
+__all__ = ["ON_THE_WAY_S", "ReplicaProgress", "can_do_without", "holds_everything", "standings"]
 
 ANSWER_S: Final = 1.0
 """A store that takes longer to answer is not one to rely on."""
@@ -25,7 +25,7 @@ ON_THE_WAY_S: Final = 0.05
 RETRY_S: Final = 0.1
 
 
-class Standing(NamedTuple):
+class ReplicaProgress(NamedTuple):
     """What the leader of a partition knows of its voters."""
 
     commit_index: int
@@ -33,7 +33,7 @@ class Standing(NamedTuple):
     """Up to where the log of each voter is known to be durable."""
 
 
-def holds_everything(before: Standing, now: Standing, *, without: ReplicaId) -> bool:
+def holds_everything(before: ReplicaProgress, now: ReplicaProgress, *, without: ReplicaId) -> bool:
     """Tell whether a majority, made of the other voters alone, has what was committed at the earlier look. Pure."""
     holders = [
         voter
@@ -44,14 +44,14 @@ def holds_everything(before: Standing, now: Standing, *, without: ReplicaId) -> 
 
 
 async def can_do_without(
-    keeper: ReplicaHost, replica: ReplicaId, *, patience_s: float = 0.0
+    keeper: ReplicaHost, replica: ReplicaId, *, retry_timeout_s: float = 0.0
 ) -> bool:
     """Tell whether nothing that is committed would lack a majority if that store's file were gone.
 
     Waits so long for others to catch up, or to be trusted again, while they serve; where they cannot serve without this
     store the answer is no at once.
     """
-    until = monotonic() + patience_s
+    until = monotonic() + retry_timeout_s
     while keeper.can_spare(replica, at_need=True):
         # Asked last, and at once before the answer: meanwhile another one may have been given up for the same reason.
         if await _others_hold_everything(keeper, replica) and keeper.can_spare(replica):
@@ -77,9 +77,9 @@ async def _others_hold_everything(keeper: ReplicaHost, replica: ReplicaId) -> bo
 
 async def standings(
     keeper: ReplicaHost, partitions: Iterable[PartitionId]
-) -> dict[PartitionId, Standing] | None:
+) -> dict[PartitionId, ReplicaProgress] | None:
     """Return how the partitions stand, as those tell who serve them; None where nobody serves one, or does not answer."""
-    found: dict[PartitionId, Standing] = {}
+    found: dict[PartitionId, ReplicaProgress] = {}
     for store in keeper.stores:
         served = [p for p in partitions if keeper.is_serving(p) and keeper.at(p) is store]
         if served:
@@ -93,9 +93,9 @@ async def standings(
 
 def _standings(
     partitions: Iterable[PartitionId], logs: Mapping[PartitionId, PartitionLog]
-) -> dict[PartitionId, Standing]:
+) -> dict[PartitionId, ReplicaProgress]:
     return {
-        partition: Standing(
+        partition: ReplicaProgress(
             log.commit_index, {voter: log.known_durable(voter) for voter in log.membership.voters}
         )
         for partition in partitions

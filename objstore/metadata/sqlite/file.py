@@ -9,9 +9,9 @@ from typing import Final
 
 import apsw
 
-from objstore.cluster.sqlite.file import open_reader, open_writer
-from objstore.cluster.sqlite.format import FileFormat, bring_up
 from objstore.model.errors import UnknownFormat
+from objstore.sqlite.file import open_reader, open_writer
+from objstore.sqlite.format import FileFormat, bring_up
 
 __all__ = [
     "CATALOG_FILE_NAME",

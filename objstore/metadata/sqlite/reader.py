@@ -47,12 +47,12 @@ from objstore.model.objects import (
     Versioning,
 )
 
-__all__ = ["CatalogReader", "ShardView"]
+__all__ = ["BucketPartitionView", "CatalogReader"]
 
 _VERSIONING: Final = {state.value: state for state in Versioning}
 
 
-class ShardView(NamedTuple):
+class BucketPartitionView(NamedTuple):
     """A shard as a reader sees it."""
 
     number: int
@@ -84,12 +84,12 @@ class CatalogReader:
             if self._connection.in_transaction:
                 self._execute("COMMIT")
 
-    def shard(self, bucket_id: BucketId, partition: PartitionId) -> ShardView:
+    def shard(self, bucket_id: BucketId, partition: PartitionId) -> BucketPartitionView:
         """Return a shard; raise `NoSuchBucket` if it is not there or closed."""
         row = self._execute(sql.READ_SHARD, (bucket_id, partition)).get
         if row is None or not row[1]:
             raise NoSuchBucket
-        return ShardView(row[0], _VERSIONING[row[2]], Usage(*row[3:]))
+        return BucketPartitionView(row[0], _VERSIONING[row[2]], Usage(*row[3:]))
 
     # --- versions
 

@@ -6,7 +6,7 @@ from pathlib import Path
 from time import monotonic
 from typing import Final
 
-from objstore.metadata.sqlite.wal_keeper import WalKeeper
+from objstore.metadata.sqlite.wal_limiter import WalLimiter
 from objstore.model.limits import MIB
 from objstore.storage.headroom import usage_of
 
@@ -20,7 +20,7 @@ LOOK_EVERY_BYTES: Final = MIB
 class Reserve:
     """The reserve of the drive with the one catalogue of a store; asked before each command that needs room."""
 
-    def __init__(self, directory: Path, reserve_bytes: int | None, wal: WalKeeper) -> None:
+    def __init__(self, directory: Path, reserve_bytes: int | None, wal: WalLimiter) -> None:
         """`reserve_bytes` is None for the rule of `objstore.storage.headroom`."""
         self._directory = directory
         self._reserve_bytes = reserve_bytes

@@ -25,7 +25,7 @@ from objstore.metadata.state_machine.records import (
     UploadRow,
     VersionRow,
 )
-from objstore.metadata.state_machine.state import Shard, UsageCounters
+from objstore.metadata.state_machine.state import BucketPartition, UsageCounters
 from objstore.model.errors import check
 from objstore.model.instant import Instant
 from objstore.model.limits import PARTS_MAX
@@ -68,8 +68,8 @@ class SqlState:
         self.state_hash = b""
         self.fence = Instant(0)
         self._sequence = 0
-        self._shards: dict[BucketId, Shard] = {}
-        self._dirty: dict[BucketId, Shard] = {}
+        self._shards: dict[BucketId, BucketPartition] = {}
+        self._dirty: dict[BucketId, BucketPartition] = {}
         self.load()
 
     def load(self) -> None:
@@ -129,7 +129,7 @@ class SqlState:
 
     # --- shards
 
-    def shard(self, bucket_id: BucketId) -> Shard | None:
+    def shard(self, bucket_id: BucketId) -> BucketPartition | None:
         """See `CatalogState`."""
         shard = self._shards.get(bucket_id)
         if shard is None:
@@ -137,7 +137,7 @@ class SqlState:
             if row is None:
                 return None
             number, is_open, versioning, *usage = row
-            shard = Shard(
+            shard = BucketPartition(
                 number, bucket_id, bool(is_open), Versioning(versioning), UsageCounters(*usage)
             )
             self._shards[bucket_id] = shard
@@ -148,12 +148,12 @@ class SqlState:
         self.change_count += 1
         self._execute(sql.ADD_SHARD, (bucket_id, self.partition))
 
-    def save_shard(self, shard: Shard) -> None:
+    def save_shard(self, shard: BucketPartition) -> None:
         """See `CatalogState`."""
         self.change_count += 1
         self._dirty[shard.bucket_id] = shard
 
-    def drop_shard(self, shard: Shard) -> None:
+    def drop_shard(self, shard: BucketPartition) -> None:
         """See `CatalogState`."""
         self.change_count += 1
         self._execute(sql.DROP_FINISHED, (shard.number,))
@@ -163,40 +163,42 @@ class SqlState:
 
     # --- versions
 
-    def current(self, shard: Shard, key: ObjectKey) -> VersionRow | None:
+    def current(self, shard: BucketPartition, key: ObjectKey) -> VersionRow | None:
         """See `CatalogState`."""
         return self._rows.current(shard.number, key)
 
-    def read_ahead(self, shard: Shard, keys: Iterable[ObjectKey]) -> None:
+    def read_ahead(self, shard: BucketPartition, keys: Iterable[ObjectKey]) -> None:
         """Read the current objects of many keys that commands are about to ask for."""
         self._rows.read_ahead(shard.number, keys)
 
-    def newest_noncurrent(self, shard: Shard, key: ObjectKey) -> VersionRow | None:
+    def newest_noncurrent(self, shard: BucketPartition, key: ObjectKey) -> VersionRow | None:
         """See `CatalogState`."""
         row = self._execute(sql.SELECT_NEWEST, (shard.number, key)).get
         return None if row is None else VersionRow._make(row)
 
-    def noncurrent(self, shard: Shard, key: ObjectKey, version_id: VersionId) -> VersionRow | None:
+    def noncurrent(
+        self, shard: BucketPartition, key: ObjectKey, version_id: VersionId
+    ) -> VersionRow | None:
         """See `CatalogState`."""
         row = self._execute(sql.SELECT_NONCURRENT, (shard.number, key, version_id)).get
         return None if row is None else VersionRow._make(row)
 
-    def put_current(self, shard: Shard, row: VersionRow) -> None:
+    def put_current(self, shard: BucketPartition, row: VersionRow) -> None:
         """See `CatalogState`."""
         self.change_count += 1
         self._rows.put_current(shard.number, row)
 
-    def put_noncurrent(self, shard: Shard, row: VersionRow) -> None:
+    def put_noncurrent(self, shard: BucketPartition, row: VersionRow) -> None:
         """See `CatalogState`."""
         self.change_count += 1
         self._execute(sql.PUT_NONCURRENT, (shard.number, *row))
 
-    def remove_current(self, shard: Shard, key: ObjectKey) -> None:
+    def remove_current(self, shard: BucketPartition, key: ObjectKey) -> None:
         """See `CatalogState`."""
         self.change_count += 1
         self._rows.remove_current(shard.number, key)
 
-    def remove_noncurrent(self, shard: Shard, row: VersionRow) -> None:
+    def remove_noncurrent(self, shard: BucketPartition, row: VersionRow) -> None:
         """See `CatalogState`."""
         self.change_count += 1
         self._execute(sql.REMOVE_NONCURRENT, (shard.number, row.key, row.sequence))
@@ -215,52 +217,54 @@ class SqlState:
 
     # --- uploads and parts
 
-    def upload(self, shard: Shard, key: ObjectKey, upload_id: UploadId) -> UploadRow | None:
+    def upload(
+        self, shard: BucketPartition, key: ObjectKey, upload_id: UploadId
+    ) -> UploadRow | None:
         """See `CatalogState`."""
         row = self._execute(sql.SELECT_UPLOAD, (shard.number, key, upload_id)).get
         return None if row is None else UploadRow(UPLOAD_CODEC.decode(row[0]), bool(row[1]))
 
-    def add_upload(self, shard: Shard, upload: Upload) -> None:
+    def add_upload(self, shard: BucketPartition, upload: Upload) -> None:
         """See `CatalogState`."""
         self.change_count += 1
         record = UPLOAD_CODEC.encode(upload)
         self._execute(sql.ADD_UPLOAD, (shard.number, upload.key, upload.upload_id, record))
 
-    def touch_uploads(self, shard: Shard, key: ObjectKey) -> None:
+    def touch_uploads(self, shard: BucketPartition, key: ObjectKey) -> None:
         """See `CatalogState`."""
         self.change_count += 1
         self._execute(sql.TOUCH_UPLOADS, (shard.number, key))
 
-    def remove_upload(self, shard: Shard, upload: Upload) -> None:
+    def remove_upload(self, shard: BucketPartition, upload: Upload) -> None:
         """See `CatalogState`."""
         self.change_count += 1
         self._execute(sql.REMOVE_UPLOAD, (shard.number, upload.key, upload.upload_id))
 
-    def remove_uploads(self, shard: Shard, since: Instant) -> None:
+    def remove_uploads(self, shard: BucketPartition, since: Instant) -> None:
         """See `CatalogState`."""
         rows: list[Any] = self._execute(sql.SELECT_SHARD_UPLOADS, (shard.number,)).fetchall()
         for key, upload_id in rows:
             self.remove_parts(shard, upload_id, numbers=None, since=since)
             self._execute(sql.REMOVE_UPLOAD, (shard.number, key, upload_id))
 
-    def part(self, shard: Shard, upload_id: UploadId, number: int) -> PartRow | None:
+    def part(self, shard: BucketPartition, upload_id: UploadId, number: int) -> PartRow | None:
         """See `CatalogState`."""
         row = self._execute(sql.SELECT_PART, (shard.number, upload_id, number)).get
         return None if row is None else PartRow._make(row)
 
-    def put_part(self, shard: Shard, upload_id: UploadId, row: PartRow) -> None:
+    def put_part(self, shard: BucketPartition, upload_id: UploadId, row: PartRow) -> None:
         """See `CatalogState`."""
         self.change_count += 1
         self._execute(sql.PUT_PART, (shard.number, upload_id, *row))
 
-    def part_heads(self, shard: Shard, upload_id: UploadId) -> Sequence[PartHead]:
+    def part_heads(self, shard: BucketPartition, upload_id: UploadId) -> Sequence[PartHead]:
         """See `CatalogState`."""
         rows = self._execute(sql.SELECT_PART_HEADS, (shard.number, upload_id))
         return [PartHead._make(row) for row in rows]
 
     def remove_parts(
         self,
-        shard: Shard,
+        shard: BucketPartition,
         upload_id: UploadId,
         *,
         numbers: Sequence[int] | None,
@@ -279,13 +283,13 @@ class SqlState:
             self._execute(sql.REMOVE_PARTS, span)
             self._execute(sql.REMOVE_REPAIR_OF_PARTS, (self.partition, upload_id, first, last))
 
-    def finished(self, shard: Shard, upload_id: UploadId) -> Finished | None:
+    def finished(self, shard: BucketPartition, upload_id: UploadId) -> Finished | None:
         """See `CatalogState`."""
         record = self._execute(sql.SELECT_FINISHED, (shard.number, upload_id)).get
         return None if record is None else COMPLETED_CODEC.decode(record)
 
     def add_finished(
-        self, shard: Shard, upload_id: UploadId, finished: Finished, at: Instant
+        self, shard: BucketPartition, upload_id: UploadId, finished: Finished, at: Instant
     ) -> None:
         """See `CatalogState`."""
         self.change_count += 1
@@ -312,7 +316,7 @@ class SqlState:
         for sequence in sequences:
             self._execute(sql.REMOVE_GARBAGE, (self.partition, sequence))
 
-    def put_repair(self, shard: Shard, item: RepairItem) -> None:
+    def put_repair(self, shard: BucketPartition, item: RepairItem) -> None:
         """See `CatalogState`."""
         self.change_count += 1
         check(item.bucket_id == shard.bucket_id, "a repair belongs to its shard")

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
-from objstore.metadata.state_machine.bucket_slices import (
+from objstore.metadata.state_machine.bucket_partitions import (
     close_shard,
     drop_shard,
     open_shard,
@@ -40,19 +40,19 @@ from objstore.metadata.state_machine.commands import (
     SetTags,
     SetVersioning,
 )
+from objstore.metadata.state_machine.maintenance import (
+    forget_garbage,
+    move_shards,
+    raise_fence,
+    replace_extent,
+)
 from objstore.metadata.state_machine.objects import (
     delete_key,
     delete_version,
     put_version,
     set_tags,
 )
-from objstore.metadata.state_machine.state import CatalogState, Shard
-from objstore.metadata.state_machine.upkeep import (
-    forget_garbage,
-    move_shards,
-    raise_fence,
-    replace_extent,
-)
+from objstore.metadata.state_machine.state import BucketPartition, CatalogState
 from objstore.metadata.state_machine.uploads import (
     abort_upload,
     complete_upload,
@@ -72,7 +72,9 @@ _ON_STATE: Final[dict[type[Command], Callable[[CatalogState, Any], CommandResult
     ForgetGarbage: forget_garbage,
     RaiseFence: raise_fence,
 }
-_ON_SHARD: Final[dict[type[Command], Callable[[CatalogState, Shard, Any], CommandResult]]] = {
+_ON_SHARD: Final[
+    dict[type[Command], Callable[[CatalogState, BucketPartition, Any], CommandResult]]
+] = {
     SetVersioning: set_versioning,
     PutVersion: put_version,
     DeleteKey: delete_key,

@@ -32,7 +32,7 @@ from objstore.metadata.state_machine.records import (
     version_of,
     version_row,
 )
-from objstore.metadata.state_machine.state import CatalogState, Shard
+from objstore.metadata.state_machine.state import BucketPartition, CatalogState
 from objstore.model.errors import (
     DeleteMarkerNotAllowed,
     NoSuchKey,
@@ -73,7 +73,7 @@ NOTHING_DELETED: Final = Deleted(found=False, is_delete_marker=False, version_id
 replace = msgspec.structs.replace
 
 
-def put_version(state: CatalogState, shard: Shard, command: PutVersion) -> Written:
+def put_version(state: CatalogState, shard: BucketPartition, command: PutVersion) -> Written:
     """Write an object, if its conditions hold (s3 rules 4.5, 4.15)."""
     version = command.version
     if type(version.body) is ExtentBody:
@@ -110,7 +110,9 @@ def judge(conditions: Conditions, current: VersionRow | None, key: ObjectKey) ->
             raise PreconditionFailed(condition="If-Match")
 
 
-def judge_quota(quota: Quota, shard: Shard, added_bytes: int, replaced: VersionRow | None) -> None:
+def judge_quota(
+    quota: Quota, shard: BucketPartition, added_bytes: int, replaced: VersionRow | None
+) -> None:
     """Refuse an object that would bring the bucket above what it may hold; whatever makes it smaller is allowed."""
     usage = shard.usage
     growth = added_bytes - (0 if replaced is None else replaced.size)
@@ -124,7 +126,7 @@ def judge_quota(quota: Quota, shard: Shard, added_bytes: int, replaced: VersionR
 
 
 def judge_quota_of_upload(
-    state: CatalogState, shard: Shard, command: CompleteUpload, current: VersionRow | None
+    state: CatalogState, shard: BucketPartition, command: CompleteUpload, current: VersionRow | None
 ) -> None:
     """Judge the object that an upload becomes: its bytes are counted already."""
     if command.quota is not None:
@@ -134,7 +136,7 @@ def judge_quota_of_upload(
 
 def install(
     state: CatalogState,
-    shard: Shard,
+    shard: BucketPartition,
     version: ObjectVersion,
     *,
     current: VersionRow | None,
@@ -181,7 +183,7 @@ def install(
     )
 
 
-def delete_key(state: CatalogState, shard: Shard, command: DeleteKey) -> Deleted:
+def delete_key(state: CatalogState, shard: BucketPartition, command: DeleteKey) -> Deleted:
     """Delete without a version: remove, or leave a marker (s3 rules 4.14.2, 4.15.3, 4.15.4)."""
     key = command.key
     current = state.current(shard, key)
@@ -199,7 +201,7 @@ def delete_key(state: CatalogState, shard: Shard, command: DeleteKey) -> Deleted
 
 
 def _leave_marker(
-    state: CatalogState, shard: Shard, command: DeleteKey, current: VersionRow | None
+    state: CatalogState, shard: BucketPartition, command: DeleteKey, current: VersionRow | None
 ) -> Deleted:
     key = command.key
     is_enabled = shard.versioning is Versioning.ENABLED
@@ -230,7 +232,7 @@ def _leave_marker(
     return Deleted(found=current is not None, is_delete_marker=True, version_id=version_id)
 
 
-def delete_version(state: CatalogState, shard: Shard, command: DeleteVersion) -> Deleted:
+def delete_version(state: CatalogState, shard: BucketPartition, command: DeleteVersion) -> Deleted:
     """Remove one version for good; if it was the current one, the newest that remains takes its place."""
     key = command.key
     current = state.current(shard, key)
@@ -258,7 +260,7 @@ def delete_version(state: CatalogState, shard: Shard, command: DeleteVersion) ->
     )
 
 
-def set_tags(state: CatalogState, shard: Shard, command: SetTags) -> Written:
+def set_tags(state: CatalogState, shard: BucketPartition, command: SetTags) -> Written:
     """Replace the tags of a version, or its list; neither ETag nor last modified change (s3 rule 3.6.3)."""
     row, is_current = _find(state, shard, command.key, command.version_id)
     version = version_of(row)
@@ -295,7 +297,7 @@ def key_text(key: ObjectKey) -> str:
 
 
 def _find(
-    state: CatalogState, shard: Shard, key: ObjectKey, version_id: VersionId | None
+    state: CatalogState, shard: BucketPartition, key: ObjectKey, version_id: VersionId | None
 ) -> tuple[VersionRow, bool]:
     current = state.current(shard, key)
     if current is not None and version_id in {None, current.version_id}:
@@ -310,7 +312,9 @@ def _find(
     return row, False
 
 
-def _newest_hidden(state: CatalogState, shard: Shard, key: ObjectKey) -> VersionRow | None:
+def _newest_hidden(
+    state: CatalogState, shard: BucketPartition, key: ObjectKey
+) -> VersionRow | None:
     """Return the marker that is current where no object is; a bucket without versioning has none."""
     if shard.versioning is Versioning.UNSET:
         return None
@@ -318,7 +322,7 @@ def _newest_hidden(state: CatalogState, shard: Shard, key: ObjectKey) -> Version
 
 
 def _replaced_null(
-    state: CatalogState, shard: Shard, key: ObjectKey, current: VersionRow | None
+    state: CatalogState, shard: BucketPartition, key: ObjectKey, current: VersionRow | None
 ) -> VersionRow | None:
     """Return the null version that a write without versioning takes the place of (s3 rule 4.15.3)."""
     if shard.versioning is Versioning.ENABLED:
@@ -343,7 +347,7 @@ def _body_of(row: VersionRow) -> Body | None:
 
 
 def _forget(
-    state: CatalogState, shard: Shard, row: VersionRow, body: Body | None, at: Instant
+    state: CatalogState, shard: BucketPartition, row: VersionRow, body: Body | None, at: Instant
 ) -> None:
     """Count a version out and let go of its bytes."""
     usage = shard.usage
@@ -360,7 +364,7 @@ def _forget(
         state.remove_parts(shard, body.upload_id, numbers=None, since=at)
 
 
-def _promote(state: CatalogState, shard: Shard, key: ObjectKey) -> None:
+def _promote(state: CatalogState, shard: BucketPartition, key: ObjectKey) -> None:
     newest = state.newest_noncurrent(shard, key)
     if newest is not None and not newest.is_delete_marker:
         state.remove_noncurrent(shard, newest)
@@ -368,7 +372,7 @@ def _promote(state: CatalogState, shard: Shard, key: ObjectKey) -> None:
         shard.usage.objects += 1
 
 
-def _finish(state: CatalogState, shard: Shard, key: ObjectKey) -> None:
+def _finish(state: CatalogState, shard: BucketPartition, key: ObjectKey) -> None:
     """Save the counters and tell open uploads of the key that it changed (s3 rule 4.5.6)."""
     if shard.usage.uploads:
         state.touch_uploads(shard, key)

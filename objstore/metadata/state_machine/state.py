@@ -7,7 +7,7 @@ rows; a property test holds them to it.
 Rules of use
     * `apply` judges a command completely before it writes: a refusal after the first write is a bug, which the log
       driver answers by taking the command out of its batch.
-    * A `Shard` is changed in place and announced with `save_shard`.
+    * A `BucketPartition` is changed in place and announced with `save_shard`.
     * `change_count` grows with every write.
 """
 
@@ -30,7 +30,7 @@ from objstore.model.instant import Instant
 from objstore.model.names import BucketId, DataId, ObjectKey, UploadId, VersionId
 from objstore.model.objects import Extent, Upload, Usage, Versioning
 
-__all__ = ["CatalogState", "Shard", "UsageCounters"]
+__all__ = ["BucketPartition", "CatalogState", "UsageCounters"]
 
 
 class UsageCounters(Struct):
@@ -55,7 +55,7 @@ class UsageCounters(Struct):
         )
 
 
-class Shard(Struct):
+class BucketPartition(Struct):
     """The part of a bucket that one partition holds. `number` is a short name for it inside one store."""
 
     number: int
@@ -88,7 +88,7 @@ class CatalogState(Protocol):
 
     # --- shards
 
-    def shard(self, bucket_id: BucketId) -> Shard | None:
+    def shard(self, bucket_id: BucketId) -> BucketPartition | None:
         """Return the shard of a bucket."""
         ...
 
@@ -96,41 +96,43 @@ class CatalogState(Protocol):
         """Create an open shard."""
         ...
 
-    def save_shard(self, shard: Shard) -> None:
+    def save_shard(self, shard: BucketPartition) -> None:
         """Keep what was changed in place."""
         ...
 
-    def drop_shard(self, shard: Shard) -> None:
+    def drop_shard(self, shard: BucketPartition) -> None:
         """Remove an empty shard, with the finished uploads that it remembers."""
         ...
 
     # --- versions
 
-    def current(self, shard: Shard, key: ObjectKey) -> VersionRow | None:
+    def current(self, shard: BucketPartition, key: ObjectKey) -> VersionRow | None:
         """Return the current version where it is an object."""
         ...
 
-    def newest_noncurrent(self, shard: Shard, key: ObjectKey) -> VersionRow | None:
+    def newest_noncurrent(self, shard: BucketPartition, key: ObjectKey) -> VersionRow | None:
         """Return the newest of the other versions; it is the current one if it is a marker and `current` is None."""
         ...
 
-    def noncurrent(self, shard: Shard, key: ObjectKey, version_id: VersionId) -> VersionRow | None:
+    def noncurrent(
+        self, shard: BucketPartition, key: ObjectKey, version_id: VersionId
+    ) -> VersionRow | None:
         """Return one of the other versions by id."""
         ...
 
-    def put_current(self, shard: Shard, row: VersionRow) -> None:
+    def put_current(self, shard: BucketPartition, row: VersionRow) -> None:
         """Make a row the current one in place of whatever is there."""
         ...
 
-    def put_noncurrent(self, shard: Shard, row: VersionRow) -> None:
+    def put_noncurrent(self, shard: BucketPartition, row: VersionRow) -> None:
         """Add or replace one of the other versions."""
         ...
 
-    def remove_current(self, shard: Shard, key: ObjectKey) -> None:
+    def remove_current(self, shard: BucketPartition, key: ObjectKey) -> None:
         """Remove the current version."""
         ...
 
-    def remove_noncurrent(self, shard: Shard, row: VersionRow) -> None:
+    def remove_noncurrent(self, shard: BucketPartition, row: VersionRow) -> None:
         """Remove one of the other versions."""
         ...
 
@@ -144,41 +146,43 @@ class CatalogState(Protocol):
 
     # --- uploads and parts
 
-    def upload(self, shard: Shard, key: ObjectKey, upload_id: UploadId) -> UploadRow | None:
+    def upload(
+        self, shard: BucketPartition, key: ObjectKey, upload_id: UploadId
+    ) -> UploadRow | None:
         """Return an open upload."""
         ...
 
-    def add_upload(self, shard: Shard, upload: Upload) -> None:
+    def add_upload(self, shard: BucketPartition, upload: Upload) -> None:
         """Open an upload."""
         ...
 
-    def touch_uploads(self, shard: Shard, key: ObjectKey) -> None:
+    def touch_uploads(self, shard: BucketPartition, key: ObjectKey) -> None:
         """Mark the open uploads of a key: it was written or deleted."""
         ...
 
-    def remove_upload(self, shard: Shard, upload: Upload) -> None:
+    def remove_upload(self, shard: BucketPartition, upload: Upload) -> None:
         """Close an upload; its parts stay."""
         ...
 
-    def remove_uploads(self, shard: Shard, since: Instant) -> None:
+    def remove_uploads(self, shard: BucketPartition, since: Instant) -> None:
         """Close all uploads of a shard; their parts become garbage."""
         ...
 
-    def part(self, shard: Shard, upload_id: UploadId, number: int) -> PartRow | None:
+    def part(self, shard: BucketPartition, upload_id: UploadId, number: int) -> PartRow | None:
         """Return a part of an upload, open or finished."""
         ...
 
-    def put_part(self, shard: Shard, upload_id: UploadId, row: PartRow) -> None:
+    def put_part(self, shard: BucketPartition, upload_id: UploadId, row: PartRow) -> None:
         """Add or replace a part."""
         ...
 
-    def part_heads(self, shard: Shard, upload_id: UploadId) -> Sequence[PartHead]:
+    def part_heads(self, shard: BucketPartition, upload_id: UploadId) -> Sequence[PartHead]:
         """Return what Complete needs of all parts, by number."""
         ...
 
     def remove_parts(
         self,
-        shard: Shard,
+        shard: BucketPartition,
         upload_id: UploadId,
         *,
         numbers: Sequence[int] | None,
@@ -187,12 +191,12 @@ class CatalogState(Protocol):
         """Remove some parts (None = all): extents enter the GC queue by number, repairs end, inline bytes go."""
         ...
 
-    def finished(self, shard: Shard, upload_id: UploadId) -> Finished | None:
+    def finished(self, shard: BucketPartition, upload_id: UploadId) -> Finished | None:
         """Return what is remembered of a finished upload."""
         ...
 
     def add_finished(
-        self, shard: Shard, upload_id: UploadId, finished: Finished, at: Instant
+        self, shard: BucketPartition, upload_id: UploadId, finished: Finished, at: Instant
     ) -> None:
         """Remember a finished upload."""
         ...
@@ -211,7 +215,7 @@ class CatalogState(Protocol):
         """Take entries out of the GC queue."""
         ...
 
-    def put_repair(self, shard: Shard, item: RepairItem) -> None:
+    def put_repair(self, shard: BucketPartition, item: RepairItem) -> None:
         """Queue, or update, the repair of an extent."""
         ...
 

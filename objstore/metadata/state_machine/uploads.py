@@ -33,7 +33,7 @@ from objstore.metadata.state_machine.objects import (
     key_text,
 )
 from objstore.metadata.state_machine.records import Finished, RepairItem, part_row
-from objstore.metadata.state_machine.state import CatalogState, Shard
+from objstore.metadata.state_machine.state import BucketPartition, CatalogState
 from objstore.model.errors import ConditionalRequestConflict, NoSuchUpload, QuotaExceeded
 from objstore.model.instant import Instant
 from objstore.model.limits import DONE_UPLOAD_KEPT_MS
@@ -44,7 +44,7 @@ __all__ = ["abort_upload", "complete_upload", "create_upload", "put_part"]
 DONE = Done()
 
 
-def create_upload(state: CatalogState, shard: Shard, command: CreateUpload) -> Done:
+def create_upload(state: CatalogState, shard: BucketPartition, command: CreateUpload) -> Done:
     """Open an upload; its id is fresh, so one that is known is the same command again."""
     upload = command.upload
     if state.upload(shard, upload.key, upload.upload_id) is None:
@@ -54,7 +54,7 @@ def create_upload(state: CatalogState, shard: Shard, command: CreateUpload) -> D
     return DONE
 
 
-def put_part(state: CatalogState, shard: Shard, command: PutPart) -> Done:
+def put_part(state: CatalogState, shard: BucketPartition, command: PutPart) -> Done:
     """Add a part, or put it in the place of the one with its number."""
     part = command.part
     body = part.body
@@ -85,14 +85,14 @@ def put_part(state: CatalogState, shard: Shard, command: PutPart) -> Done:
     return DONE
 
 
-def _judge_quota(command: PutPart, shard: Shard, growth: int) -> None:
+def _judge_quota(command: PutPart, shard: BucketPartition, growth: int) -> None:
     limit = None if command.quota is None else command.quota.bytes_max
     usage = shard.usage
     if limit is not None and growth > 0 and usage.size_bytes + usage.part_bytes + growth > limit:
         raise QuotaExceeded(bytes_max=limit)
 
 
-def abort_upload(state: CatalogState, shard: Shard, command: AbortUpload) -> Done:
+def abort_upload(state: CatalogState, shard: BucketPartition, command: AbortUpload) -> Done:
     """Drop an open upload; a finished one is no longer there to be aborted."""
     row = state.upload(shard, command.key, command.upload_id)
     if row is None:
@@ -104,7 +104,9 @@ def abort_upload(state: CatalogState, shard: Shard, command: AbortUpload) -> Don
     return DONE
 
 
-def complete_upload(state: CatalogState, shard: Shard, command: CompleteUpload) -> CompletedUpload:
+def complete_upload(
+    state: CatalogState, shard: BucketPartition, command: CompleteUpload
+) -> CompletedUpload:
     """Turn an upload into an object, or answer a retry as the first time."""
     parts_digest = _digest(command.parts)
     finished = state.finished(shard, command.upload_id)
@@ -150,7 +152,7 @@ def _judge_race(command: CompleteUpload, *, is_touched: bool) -> None:
     raise ConditionalRequestConflict(condition=condition, key=key_text(command.key))
 
 
-def _close(state: CatalogState, shard: Shard, upload: Upload, part_bytes: int) -> None:
+def _close(state: CatalogState, shard: BucketPartition, upload: Upload, part_bytes: int) -> None:
     state.remove_upload(shard, upload)
     shard.usage.uploads -= 1
     shard.usage.part_bytes -= part_bytes

@@ -16,11 +16,11 @@ from typing import Final
 import apsw
 
 from objstore import machine
-from objstore.cluster.sqlite.file import FullAsSuch, descriptors_of
 from objstore.machine import ThreadPool
 from objstore.metadata.sqlite.file import open_catalog_reader
-from objstore.metadata.sqlite.stats import CatalogStats
-from objstore.metadata.sqlite.wal_keeper import WalKeeper
+from objstore.metadata.sqlite.wal_limiter import WalLimiter
+from objstore.observability.catalog_stats import CatalogStats
+from objstore.sqlite.file import FullAsSuch, descriptors_of
 
 __all__ = ["Checkpointer"]
 
@@ -34,7 +34,7 @@ class Checkpointer:
     def __init__(
         self,
         path: Path,
-        wal: WalKeeper,
+        wal: WalLimiter,
         stats: CatalogStats,
         *,
         on_failure: Callable[[Exception], None],

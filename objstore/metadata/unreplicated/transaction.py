@@ -17,7 +17,6 @@ from typing import Final, TypeAlias
 
 import apsw
 
-from objstore.cluster.sqlite.file import FullAsSuch
 from objstore.consensus import (
     NO_REPLICA,
     EntryKind,
@@ -32,11 +31,12 @@ from objstore.consensus import (
 )
 from objstore.metadata.sqlite.applier import FAULTS_OF_COMMAND, REFUSALS, Answer, Applier
 from objstore.metadata.sqlite.state import InlineIds
-from objstore.metadata.sqlite.stats import CatalogStats
 from objstore.metadata.state_machine.commands import Command
 from objstore.model.errors import InvariantError, ObjstoreError, StorageFull, check
 from objstore.model.instant import Instant
 from objstore.model.names import PartitionId
+from objstore.observability.catalog_stats import CatalogStats
+from objstore.sqlite.file import FullAsSuch
 
 __all__ = ["Answer", "MixedError", "Transactor"]
 

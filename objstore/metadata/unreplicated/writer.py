@@ -34,13 +34,9 @@ from typing import Final, NamedTuple, Protocol, cast
 
 import apsw
 
-from objstore.cluster.sqlite.free_pages import FreePages
-from objstore.cluster.sqlite.kept_room import KeptRoom, open_with
-from objstore.metadata.kept_versions import KeptVersions, Touched
 from objstore.metadata.sqlite.file import open_catalog_writer
 from objstore.metadata.sqlite.reserve import Reserve
-from objstore.metadata.sqlite.stats import CatalogStats
-from objstore.metadata.sqlite.wal_keeper import WalKeeper
+from objstore.metadata.sqlite.wal_limiter import WalLimiter
 from objstore.metadata.state_machine.commands import (
     FREEING,
     GROWING,
@@ -53,9 +49,13 @@ from objstore.metadata.state_machine.commands import (
 from objstore.metadata.unreplicated.checkpointer import Checkpointer
 from objstore.metadata.unreplicated.kernel_sync import KernelSync, WalSync
 from objstore.metadata.unreplicated.transaction import Answer, MixedError, Transactor
+from objstore.metadata.version_cache import Touched, VersionCache
 from objstore.model.errors import DriveUnavailable, ObjstoreError, SlowDown, StorageFull
 from objstore.model.limits import MIB
 from objstore.model.names import PartitionId
+from objstore.observability.catalog_stats import CatalogStats
+from objstore.sqlite.ballast import BallastFile, open_with
+from objstore.sqlite.free_pages import FreePages
 
 __all__ = ["CatalogWriter"]
 
@@ -127,8 +127,8 @@ class CatalogWriter:
         self.stats = CatalogStats()
         self._path = path
         self._on_fatal = on_fatal
-        self._kept_room = KeptRoom(path, kept_bytes)
-        self._connection = open_with(self._kept_room, lambda: open_catalog_writer(path, vfs=vfs))
+        self._ballast = BallastFile(path, kept_bytes)
+        self._connection = open_with(self._ballast, lambda: open_catalog_writer(path, vfs=vfs))
         self._transactor = Transactor(self._connection, self.stats)
         self._waiting: deque[_Waiting] = deque()
         self._queued_bytes = 0
@@ -136,7 +136,7 @@ class CatalogWriter:
         self._failure: Exception | None = None
         self._is_closing = False
         self._snapshot: Snapshot = _Nobody()
-        self.versions = KeptVersions(0)
+        self.versions = VersionCache(0)
         """What the owner remembers of this file; it hears of every change before that can be seen."""
         self._touched: Touched = frozenset()
         self._open_sync = open_sync
@@ -146,7 +146,7 @@ class CatalogWriter:
         self._rested_s = 0.0
         self._is_tidying_planned = False
         free_pages = FreePages(self._connection, path)
-        self._wal = WalKeeper(self._connection, self.stats, self._kept_room, free_pages)
+        self._wal = WalLimiter(self._connection, self.stats, self._ballast, free_pages)
         self._reserve = Reserve(path.parent, reserve_bytes, self._wal)
         self._checkpointer = Checkpointer(path, self._wal, self.stats, on_failure=self._on_failure)
         self._jobs: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
@@ -353,7 +353,7 @@ class CatalogWriter:
         if self._failure is None:
             self._tend_wal(self._wal.truncate)
             self._connection.close()
-        self._kept_room.close()
+        self._ballast.close()
 
     def _prepare_sync(self) -> None:
         """Find out whether the kernel syncs the WAL for us; where it does not, this thread goes on to."""

@@ -17,7 +17,7 @@ from typing import Final
 import apsw
 import msgspec
 
-from objstore.cluster.control.asked_store import Words
+from objstore.cluster.control.proxy_store import Words
 from objstore.cluster.control.remote_store import Peer
 from objstore.metadata.lookups import Store
 from objstore.metadata.partitioning import PARTITIONS_COUNT

@@ -13,7 +13,7 @@ from objstore.model.names import VersionId
 from objstore.model.objects import Conditions
 from objstore.s3.conditional import parse_etags, strip_etag
 from objstore.s3.dates import parse_http_date
-from objstore.s3.decode.refusals import not_implemented
+from objstore.s3.decode.unsupported import not_implemented
 from objstore.s3.inputs import ReadConditions
 from objstore.s3.request import Headers
 

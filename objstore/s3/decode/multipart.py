@@ -19,7 +19,7 @@ from objstore.s3.arguments import (
 from objstore.s3.checksums import checksum_type_of, new_upload_checksum, object_checksum
 from objstore.s3.conditional import strip_etag
 from objstore.s3.copy_source import copy_source, parse_source_range
-from objstore.s3.decode import refusals
+from objstore.s3.decode import unsupported as refusals
 from objstore.s3.decode.address import bucket_of, document_of, key_of, required, upload_of
 from objstore.s3.decode.conditions import refuse_write_conditions, write_conditions
 from objstore.s3.decode.new_object import new_object

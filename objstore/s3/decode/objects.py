@@ -24,7 +24,7 @@ from objstore.s3.arguments import invalid_argument, parse_count, parse_page_size
 from objstore.s3.checksums import algorithm_header, require_digest
 from objstore.s3.conditional import strip_etag
 from objstore.s3.copy_source import copy_source
-from objstore.s3.decode import refusals
+from objstore.s3.decode import unsupported as refusals
 from objstore.s3.decode.address import bucket_of, document_of, key_of, required, version_of
 from objstore.s3.decode.conditions import delete_conditions, read_conditions, write_conditions
 from objstore.s3.decode.new_object import new_object

@@ -17,7 +17,7 @@ from objstore.model.errors import (
 )
 from objstore.model.names import ObjectKey
 from objstore.s3.acl import FOR_OWNER_OF_BUCKET, GRANT_HEADERS, acl_of
-from objstore.s3.decode import refusals
+from objstore.s3.decode import unsupported as refusals
 from objstore.s3.decode.address import bucket_of, document_of, required, version_of
 from objstore.s3.inputs import AclInput, BucketInput, UnsetSettingInput
 from objstore.s3.request import S3Request

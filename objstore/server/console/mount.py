@@ -10,6 +10,8 @@ from typing import Any, Final
 from objstore import __version__
 from objstore.api.app import NodeApp
 from objstore.api.pipeline import CALLER
+from objstore.config.addresses import Address, parse_address
+from objstore.config.settings import Settings
 from objstore.console.admin.api import AdminApi
 from objstore.console.admin.buckets import (
     Buckets,
@@ -19,6 +21,7 @@ from objstore.console.admin.buckets import (
     MayAsked,
 )
 from objstore.console.admin.iam import iam_operations
+from objstore.console.admin.inside import Inside
 from objstore.console.admin.operation import Operation
 from objstore.console.admin.policies import PolicyViews
 from objstore.console.admin.shares import (
@@ -33,25 +36,22 @@ from objstore.console.api_route import ApiRoute
 from objstore.console.app import Console, Route
 from objstore.console.assets import Assets
 from objstore.console.cookies import Cookies
-from objstore.console.ended import EndedSessions
 from objstore.console.object_search import Found, ObjectSearch, SearchAsked
 from objstore.console.openid import OpenId
 from objstore.console.preview import ViewRoute
 from objstore.console.request import host_name
+from objstore.console.revoked_sessions import RevokedSessions
 from objstore.console.s3_route import S3Route
 from objstore.console.session import SessionRoute
 from objstore.console.zip_route import ZipRoute
 from objstore.policy.caller import Caller
 from objstore.s3.operations import OPERATIONS
-from objstore.server.console.inside import Inside
-from objstore.server.console.late import ConsoleApps
+from objstore.server.console.lazy import ConsoleApps
 from objstore.server.console.signed_api import SignedApi
 from objstore.server.console.store_operations import lacking, operations_of_store
 from objstore.server.gateway.build import Gateway, GatewayParts
 from objstore.server.gateway.issuer_documents import fetch_document
 from objstore.server.gateway.issuer_secrets import secret_for
-from objstore.server.settings.addresses import Address, parse_address
-from objstore.server.settings.tree import Settings
 from objstore.service.iam.records import account_named
 from objstore.service.identities import ROOT
 
@@ -84,7 +84,7 @@ def mount_console(
 
     sessions = SessionRoute(
         cookies=Cookies(gateway.directory.sealer.derive(_COOKIE_KEY), binding),
-        ended=EndedSessions(parts.control),
+        ended=RevokedSessions(parts.control),
         identities=gateway.identities,
         clock=parts.clock,
         server=partial(_about, settings, lacking(inside)),

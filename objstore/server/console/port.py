@@ -12,11 +12,12 @@ from typing import Final
 
 import structlog
 
+from objstore.config.addresses import parse_address
+from objstore.config.settings import ListenSettings
+from objstore.config.sockets import bind
 from objstore.console import has_page
-from objstore.server.http.listener import AsgiApp, Listener, bind
-from objstore.server.settings.addresses import parse_address
-from objstore.server.settings.refusal import StartRefused
-from objstore.server.settings.tree import ListenSettings
+from objstore.model.startup import StartupError
+from objstore.server.http.listener import AsgiApp, Listener
 
 __all__ = ["ConsolePort"]
 
@@ -42,7 +43,7 @@ class ConsolePort:
         wanted = parse_address(listen.console_address)
         try:
             self._sockets = bind(wanted)
-        except StartRefused as refusal:
+        except StartupError as refusal:
             (cause,) = refusal.causes
             _log.warning("console_not_served", cause=cause)
             self.notices = (f"NO CONSOLE    {cause}: {_ELSEWHERE}",)

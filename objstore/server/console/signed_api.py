@@ -8,7 +8,7 @@ from objstore.api.edge import Edge
 from objstore.console import API_PATH
 from objstore.console.admin.api import AdminApi, told
 from objstore.console.answers import Refusal, send_reply
-from objstore.console.asker import Asker
+from objstore.console.principal import AdminPrincipal
 from objstore.console.request import Request
 from objstore.model.errors import ObjstoreError
 from objstore.policy.caller import Caller
@@ -29,7 +29,7 @@ class SignedApi:
         request = Request(scope, receive, send)
         try:
             caller = await self._caller(request)
-            asker = Asker(caller, self._edge.clock.now(), scope, self._edge.region)
+            asker = AdminPrincipal(caller, self._edge.clock.now(), scope, self._edge.region)
             path = request.path.removeprefix(API_PATH.decode())
             reply = await self._api.answer(request, path, asker)
         except Refusal as refusal:

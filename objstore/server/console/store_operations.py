@@ -6,10 +6,10 @@ from collections.abc import Iterator
 from typing import Final
 
 from objstore.console.admin.explain import ExplainAsked, Explainer, Explanation
+from objstore.console.admin.inside import Inside
 from objstore.console.admin.operation import Operation
 from objstore.console.admin.store import Activity, Cluster, History, HistoryAsked
-from objstore.server.console.inside import Inside
-from objstore.server.console.store_view import ActivityView, StoreView
+from objstore.console.admin.store_view import ActivityView, StoreView
 from objstore.server.gateway.build import Gateway, GatewayParts
 
 __all__ = ["lacking", "operations_of_store"]

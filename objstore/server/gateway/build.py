@@ -23,27 +23,27 @@ from objstore.api.fast_path import FastPath
 from objstore.api.pipeline import Pipeline
 from objstore.api.query_api import QueryApi
 from objstore.cluster.control.store import ControlStore
+from objstore.config.addresses import ANY_HOST, host_names, parse_address
+from objstore.config.root_keys import RootKeys
+from objstore.config.settings import ListenSettings, Settings
 from objstore.machine import ThreadPool
 from objstore.metadata.catalog import Catalog
 from objstore.model.instant import Clock
+from objstore.observability.metrics import Metrics
 from objstore.s3.hosts import HostNames
 from objstore.s3.signature import Authenticator, RegionPolicy, SigningKeyCache
 from objstore.server.gateway.query_actions import Actions, query_actions
 from objstore.server.gateway.request_log import RequestLog
 from objstore.server.gateway.services import Services
 from objstore.server.http.memory_limit import limit_uploads
-from objstore.server.monitoring.metrics import Metrics
-from objstore.server.settings.addresses import ANY_HOST, host_names, parse_address
-from objstore.server.settings.root_keys import RootKeys
-from objstore.server.settings.tree import ListenSettings, Settings
 from objstore.service.account_quota import GROWING, AccountQuotas
-from objstore.service.at_once import ImmediateCatalog, ObjectsAtOnce
+from objstore.service.fast_path import FastObjectService, ImmediateCatalog
+from objstore.service.iam.denials import DenialLog
 from objstore.service.iam.directory import Directory
-from objstore.service.iam.fetches import ShareFetches
 from objstore.service.iam.principals import PrincipalIds
-from objstore.service.iam.refused import RefusedRequests
 from objstore.service.iam.sealing import Sealer
 from objstore.service.iam.sessions import Sessions
+from objstore.service.iam.share_counters import ShareCounters
 from objstore.service.identities import ROOT, Identities, UserEntry
 from objstore.service.ports import DataStore, Ids
 from objstore.service.registry import BucketRegistry
@@ -80,8 +80,8 @@ class Gateway(Struct, frozen=True):
     identities: Identities
     directory: Directory
     """Users that can be changed."""
-    refused: RefusedRequests
-    fetches: ShareFetches
+    refused: DenialLog
+    fetches: ShareCounters
     quotas: AccountQuotas
     actions: Actions
     """Those of IAM and STS, by service and name."""
@@ -124,7 +124,7 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
         principals=PrincipalIds(directory),
     )
     names = host_names(settings.listen, machine=socket.gethostname())
-    refused = RefusedRequests(directory, parts.clock)
+    refused = DenialLog(directory, parts.clock)
     edge = Edge(
         registry=registry,
         identities=identities,
@@ -136,7 +136,7 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
         console_url=_console_url(settings.listen),
     )
     quotas = AccountQuotas(directory.quota_of, registry, parts.catalog, parts.clock)
-    fetches = ShareFetches(parts.control, directory)
+    fetches = ShareCounters(parts.control, directory)
     pipeline = _pipeline(parts, edge, services, quotas, fetches, hash_pool)
     fast_path = _fast_path(parts, edge, pipeline, directory)
     try:
@@ -174,7 +174,7 @@ def _pipeline(
     edge: Edge,
     services: Services,
     quotas: AccountQuotas,
-    fetches: ShareFetches,
+    fetches: ShareCounters,
     hash_pool: ThreadPool,
 ) -> Pipeline:
     """Return the S3 application, whose use cases keep quotas and count what links read."""
@@ -207,7 +207,7 @@ def _fast_path(
     settings = parts.settings
     if not isinstance(parts.catalog, ImmediateCatalog) or not settings.is_alone:
         return None
-    objects = ObjectsAtOnce(
+    objects = FastObjectService(
         parts.catalog,
         parts.data,
         parts.ids,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from objstore.server.settings.text import decode, plain
+from objstore.config.text import decode, plain
 
 __all__ = ["secret_for"]
 

@@ -10,10 +10,10 @@ from objstore.service.account_quota import AccountQuotas
 from objstore.service.iam.accounts import AccountActions
 from objstore.service.iam.actions import actions_of_iam, actions_of_sts
 from objstore.service.iam.call import Handler
+from objstore.service.iam.denials import DenialLog
 from objstore.service.iam.directory import Directory
 from objstore.service.iam.issuer_keys import IssuerKeys
 from objstore.service.iam.records import account_named
-from objstore.service.iam.refused import RefusedRequests
 from objstore.service.iam.sessions import Sessions
 from objstore.service.iam.simulation import FindVersion, SimulationActions
 from objstore.service.identities import ROOT, Identities
@@ -31,7 +31,7 @@ def query_actions(  # noqa: PLR0913 - what the actions are wired to
     identities: Identities,
     *,
     quotas: AccountQuotas,
-    refused: RefusedRequests,
+    refused: DenialLog,
     key_hosts: Collection[str],
     find_version: FindVersion,
 ) -> Actions:

@@ -5,9 +5,9 @@ from __future__ import annotations
 import structlog
 
 from objstore.model.errors import ClientDisconnected, ObjstoreError
+from objstore.observability.metrics import Metrics
 from objstore.s3.access import Refusal
-from objstore.server.monitoring.metrics import Metrics
-from objstore.service.iam.refused import Refused, RefusedRequests
+from objstore.service.iam.denials import DenialLog, Refused
 
 __all__ = ["RequestLog"]
 
@@ -20,7 +20,7 @@ class RequestLog:
     """Counts every request; writes a line at debug level, and for faults of ours always."""
 
     def __init__(
-        self, metrics: Metrics, refused: RefusedRequests | None = None, *, is_verbose: bool
+        self, metrics: Metrics, refused: DenialLog | None = None, *, is_verbose: bool
     ) -> None:
         self._metrics = metrics
         self._refused = refused

@@ -7,12 +7,12 @@ from concurrent.futures import Executor
 from typing import Any
 
 from objstore.api.pipeline import Handler
+from objstore.config.settings import Settings
 from objstore.metadata.catalog import Catalog
 from objstore.model.errors import check
 from objstore.s3.operations import OPERATIONS
 from objstore.s3.signature.outcome import RegionPolicy
-from objstore.server.settings.tree import Settings
-from objstore.service.access_lists import AccessListService
+from objstore.service.acl import AclService
 from objstore.service.bucket_access import BucketAccessService
 from objstore.service.buckets import BucketService
 from objstore.service.copying import CopyService, CopySources
@@ -63,7 +63,7 @@ class Services:
             spread=1,
             ownership="BucketOwnerPreferred" if settings.s3.takes_acls else "",
         )
-        self.lists = AccessListService(registry, catalog, ids)
+        self.lists = AclService(registry, catalog, ids)
         self._all: tuple[object, ...] = (
             self.buckets,
             BucketAccessService(registry, principals),

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import errno
 import socket
 import ssl
 from collections.abc import Awaitable, Callable
@@ -19,101 +18,18 @@ from uvicorn.config import Config
 from uvicorn.server import ServerState
 
 from objstore.api.fast_path import FastPath
+from objstore.config.settings import ListenSettings
+from objstore.config.sockets import BACKLOG
 from objstore.server.http.fast_protocol import FastHttpProtocol
 from objstore.server.http.protocol import ConnectionLimits, HttpProtocol
-from objstore.server.http.refusals import refuse_http
-from objstore.server.settings.addresses import Address
-from objstore.server.settings.refusal import StartRefused
-from objstore.server.settings.tree import ListenSettings
+from objstore.server.http.rejections import refuse_http
 
-__all__ = ["AsgiApp", "Listener", "bind", "bind_first"]
+__all__ = ["AsgiApp", "Listener"]
 
 AsgiApp = Callable[[Any, Any, Any], Awaitable[None]]
 
-_OTHER_ADDRESS = (
-    "give an address of this machine, as --address 127.0.0.1:9000, or 0.0.0.0:9000 for all of them"
-)
-_NEXT_STEPS = {
-    errno.EADDRINUSE: "stop what uses it, or choose another with --address HOST:PORT",
-    errno.EACCES: "ports below 1024 are for root: choose another with --address HOST:PORT, and let a proxy or the container's "
-    "`-p 443:9000` lead to it",
-}
-_NO_IPV6 = (errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL)
-"""Where the machine has none, and names lead to addresses of it all the same, as `localhost` does in containers."""
-_ALL_HOSTS = ("", "::")
-"""Both mean all addresses of both families, as most servers take them."""
-_BACKLOG = 2048
 _SWEEP_S = 1.0
 _ACCEPT_AGAIN_S = 0.1
-
-
-def bind(address: Address, *, is_shared: bool = False) -> list[socket.socket]:
-    """Return sockets that listen: one for each address of the host, all on one port.
-
-    Only listening takes a port: two servers that start at the same time can both bind it. With `is_shared` other processes of
-    this user may have the same port, and the kernel spreads connections over all that listen. Raises `StartRefused` when the
-    address is taken or not of this machine.
-    """
-    try:
-        found = socket.getaddrinfo(
-            None if address.host in _ALL_HOSTS else address.host,
-            address.port,
-            type=socket.SOCK_STREAM,
-            flags=socket.AI_PASSIVE,
-        )
-    except socket.gaierror as error:
-        raise StartRefused(
-            f"the host of {address} is not known: {error.strerror}", next_step=_OTHER_ADDRESS
-        ) from error
-    bound: list[socket.socket] = []
-    missing: OSError | None = None
-    try:
-        for family, _, _, _, where in dict.fromkeys(found):
-            port = bound[0].getsockname()[1] if bound else address.port
-            try:
-                bound.append(_bind_one(family, (where[0], port, *where[2:]), is_shared=is_shared))
-            except OSError as error:
-                if family != socket.AF_INET6 or error.errno not in _NO_IPV6:
-                    raise
-                missing = error
-        if missing is not None and not bound:
-            raise missing
-    except OSError as error:
-        for opened in bound:
-            opened.close()
-        raise StartRefused(
-            f"cannot listen on {address}: {_explain(error)}",
-            next_step=_NEXT_STEPS.get(error.errno or 0, _OTHER_ADDRESS),
-        ) from error
-    return bound
-
-
-def bind_first(address: Address) -> list[socket.socket]:
-    """Return shared sockets, on a port that nobody else uses so far: two nodes must not share one by mistake.
-
-    Raises `StartRefused` as `bind` does.
-    """
-    sockets = bind(address)
-    for opened in sockets:
-        opened.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
-    return sockets
-
-
-def _bind_one(family: int, where: tuple[Any, ...], *, is_shared: bool) -> socket.socket:
-    opened = socket.socket(family, socket.SOCK_STREAM)
-    try:
-        opened.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        if family == socket.AF_INET6:
-            opened.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-        if is_shared:
-            opened.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
-        opened.setblocking(False)
-        opened.bind(where)
-        opened.listen(_BACKLOG)
-    except OSError:
-        opened.close()
-        raise
-    return opened
 
 
 def _config_of(app: AsgiApp) -> Config:
@@ -131,10 +47,6 @@ def _config_of(app: AsgiApp) -> Config:
     )
     config.load()
     return config
-
-
-def _explain(error: OSError) -> str:
-    return (error.strerror or str(error)).lower()
 
 
 class Listener:
@@ -181,7 +93,7 @@ class Listener:
         self._limits.tick()
         for bound in sockets:
             if self._tls is None:
-                server = await loop.create_server(self._connection, sock=bound, backlog=_BACKLOG)
+                server = await loop.create_server(self._connection, sock=bound, backlog=BACKLOG)
                 self._servers.append(server)
             else:
                 self._doors.append(loop.create_task(self._accept(bound, self._tls)))

@@ -14,10 +14,10 @@ from typing import Any, Final
 
 from objstore.api.body import Receive
 from objstore.api.respond import Send
+from objstore.config.settings import Settings
 from objstore.model.limits import MIB
 from objstore.server.http.listener import AsgiApp
-from objstore.server.http.refusals import refuse_crowd
-from objstore.server.settings.tree import Settings
+from objstore.server.http.rejections import refuse_crowd
 
 __all__ = ["limit_uploads", "memory_limit", "uploads_at_once"]
 
@@ -27,7 +27,7 @@ UPLOAD_BYTES: Final = 2 * MIB
 """What an upload holds beside its blocks."""
 SMALL_BYTES: Final = MIB
 """Bodies up to this size are not counted."""
-PATIENCE_S: Final = 20.0
+RETRY_TIMEOUT_S: Final = 20.0
 _GROUPS: Final = Path("/sys/fs/cgroup")
 _OWN_GROUPS: Final = Path("/proc/self/cgroup")
 
@@ -73,17 +73,19 @@ def limit_uploads(app: AsgiApp, settings: Settings) -> AsgiApp:
 
 
 class _Limited:
-    def __init__(self, app: AsgiApp, uploads_max: int, *, patience_s: float = PATIENCE_S) -> None:
+    def __init__(
+        self, app: AsgiApp, uploads_max: int, *, retry_timeout_s: float = RETRY_TIMEOUT_S
+    ) -> None:
         self._app = app
         self._places = asyncio.Semaphore(uploads_max)
-        self._patience_s = patience_s
+        self._retry_timeout_s = retry_timeout_s
 
     async def __call__(self, scope: MutableMapping[str, Any], receive: Receive, send: Send) -> None:
         if scope["method"] not in {"PUT", "POST"} or not _is_large(scope):
             await self._app(scope, receive, send)
             return
         try:
-            async with asyncio.timeout(self._patience_s):
+            async with asyncio.timeout(self._retry_timeout_s):
                 await self._places.acquire()
         except TimeoutError:
             await refuse_crowd(scope, receive, send)

@@ -32,15 +32,15 @@ from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 from uvicorn.protocols.utils import get_local_addr, get_remote_addr
 from uvicorn.server import ServerState
 
+from objstore.clock import SystemClock
+from objstore.config.settings import ListenSettings
 from objstore.model.limits import KIB, MIB
 from objstore.server.http.exchange import BODY_BUFFER_BYTES, BodyEnd, Exchange
 from objstore.server.http.head import HeadDate, render_error
 from objstore.server.http.proxies import TrustedProxies
-from objstore.server.http.refusals import REFUSALS, RefusedError, refuse_host
+from objstore.server.http.rejections import REFUSALS, RefusedError, refuse_host
 from objstore.server.http.request_lines import escape_line, origin_form, part_end
 from objstore.server.http.send_queue import queue_bytes
-from objstore.server.process.clock import SystemClock
-from objstore.server.settings.tree import ListenSettings
 
 __all__ = ["ConnectionLimits", "HttpProtocol"]
 

@@ -12,7 +12,7 @@ from functools import lru_cache
 from ipaddress import IPv6Address, ip_address
 from typing import Any, Final, NamedTuple
 
-from objstore.server.settings.addresses import parse_network
+from objstore.config.addresses import parse_network
 
 __all__ = ["TrustedProxies"]
 

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from typing import Final
 from urllib.parse import quote_from_bytes
 
-from objstore.server.http.refusals import RefusedError
+from objstore.server.http.rejections import RefusedError
 
 __all__ = ["escape_line", "origin_form", "part_end"]
 

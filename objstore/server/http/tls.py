@@ -12,7 +12,7 @@ import time
 from pathlib import Path
 
 from objstore.model.instant import Instant
-from objstore.server.settings.refusal import StartRefused
+from objstore.model.startup import StartupError
 
 __all__ = ["expiry_notice", "expiry_s", "is_trusted", "load_tls", "reload_tls"]
 
@@ -26,7 +26,7 @@ _SOON_S = 14 * 86_400
 
 
 def load_tls(cert: Path, key: Path) -> ssl.SSLContext:
-    """Return a server context of TLS 1.2 or later. Raises `StartRefused` when the pair cannot be used."""
+    """Return a server context of TLS 1.2 or later. Raises `StartupError` when the pair cannot be used."""
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.set_alpn_protocols(["http/1.1"])
@@ -35,7 +35,7 @@ def load_tls(cert: Path, key: Path) -> ssl.SSLContext:
 
 
 def reload_tls(context: ssl.SSLContext, cert: Path, key: Path) -> None:
-    """Serve new connections with the pair that the files hold now; on `StartRefused` nothing changed."""
+    """Serve new connections with the pair that the files hold now; on `StartupError` nothing changed."""
     renewed = load_tls(cert, key)
 
     def hand_over(connection: ssl.SSLObject, _name: str | None, _context: ssl.SSLContext) -> None:
@@ -102,13 +102,13 @@ def _load_pair(context: ssl.SSLContext, cert: Path, key: Path) -> None:
     try:
         context.load_cert_chain(cert, key, password=_refuse_passphrase)
     except ssl.SSLError as error:
-        raise StartRefused(_explain(error, cert, key), next_step=_NEXT_STEP) from error
+        raise StartupError(_explain(error, cert, key), next_step=_NEXT_STEP) from error
     except OSError as error:
-        raise StartRefused(
+        raise StartupError(
             f"cannot read {cert} or {key}: {error.strerror}", next_step=_NEXT_STEP
         ) from error
     except _PassphraseAskedError as error:
-        raise StartRefused(f"{key} is locked by a passphrase", next_step=_NEXT_STEP) from error
+        raise StartupError(f"{key} is locked by a passphrase", next_step=_NEXT_STEP) from error
 
 
 class _PassphraseAskedError(Exception):

@@ -9,7 +9,7 @@ from __future__ import annotations
 from threading import Event, Thread
 from typing import Final
 
-from objstore.server.settings.refusal import StartRefused
+from objstore.model.startup import StartupError
 
 __all__ = ["require_threads"]
 
@@ -20,7 +20,7 @@ THREADS_A_DIRECTORY: Final = 4
 
 
 def require_threads(directories: int) -> None:
-    """Start as many threads as are needed, and end them; raise `StartRefused` where that cannot be done."""
+    """Start as many threads as are needed, and end them; raise `StartupError` where that cannot be done."""
     needed = THREADS_ALONE + THREADS_A_DIRECTORY * directories
     is_over = Event()
     started: list[Thread] = []
@@ -30,7 +30,7 @@ def require_threads(directories: int) -> None:
             thread.start()
             started.append(thread)
     except RuntimeError as error:
-        raise StartRefused(
+        raise StartupError(
             f"this process may start only {len(started)} threads, and needs {needed} for its directories",
             next_step="raise the limit of processes (docker --pids-limit, TasksMax=, ulimit -u)",
         ) from error

@@ -9,7 +9,7 @@ import msgspec
 from objstore.cluster.control.remote_store import Peer
 from objstore.model.names import CanonicalId
 from objstore.server.workers.messages import WRITE_BEGINS, WRITE_ENDS, WRITES_BEFORE, AnnouncedWrite
-from objstore.service.writes_under_way import UnderWay
+from objstore.service.writes_in_flight import InFlight
 
 __all__ = ["AnnouncedWrites", "AnnouncementEndpoint"]
 
@@ -25,17 +25,17 @@ class AnnouncedWrites:
         self._name = name
 
     async def begin(self, account: CanonicalId, write: str, size: int) -> tuple[int, int]:
-        """See `UnderWay`. Raises `Unavailable`."""
+        """See `InFlight`. Raises `Unavailable`."""
         answer = await self._tell(WRITE_BEGINS, account, write, size)
         return msgspec.msgpack.decode(answer, type=tuple[int, int])
 
     async def before(self, account: CanonicalId, write: str) -> tuple[int, int]:
-        """See `UnderWay`. Raises `Unavailable`."""
+        """See `InFlight`. Raises `Unavailable`."""
         answer = await self._tell(WRITES_BEFORE, account, write)
         return msgspec.msgpack.decode(answer, type=tuple[int, int])
 
     async def end(self, account: CanonicalId, write: str) -> None:
-        """See `UnderWay`. Raises `Unavailable`."""
+        """See `InFlight`. Raises `Unavailable`."""
         await self._tell(WRITE_ENDS, account, write)
 
     async def _tell(self, method: str, account: CanonicalId, write: str, size: int = 0) -> bytes:
@@ -46,8 +46,8 @@ class AnnouncedWrites:
 class AnnouncementEndpoint:
     """Answers workers."""
 
-    def __init__(self, under_way: UnderWay) -> None:
-        self._under_way = under_way
+    def __init__(self, under_way: InFlight) -> None:
+        self._in_flight = under_way
         self.methods: Mapping[str, Callable[[bytes], Awaitable[bytes]]] = {
             WRITE_BEGINS: self._begin,
             WRITES_BEFORE: self._before,
@@ -56,14 +56,14 @@ class AnnouncementEndpoint:
 
     async def _begin(self, body: bytes) -> bytes:
         told = msgspec.msgpack.decode(body, type=AnnouncedWrite)
-        others = await self._under_way.begin(told.account, told.write, told.size)
+        others = await self._in_flight.begin(told.account, told.write, told.size)
         return msgspec.msgpack.encode(others)
 
     async def _before(self, body: bytes) -> bytes:
         told = msgspec.msgpack.decode(body, type=AnnouncedWrite)
-        return msgspec.msgpack.encode(await self._under_way.before(told.account, told.write))
+        return msgspec.msgpack.encode(await self._in_flight.before(told.account, told.write))
 
     async def _end(self, body: bytes) -> bytes:
         told = msgspec.msgpack.decode(body, type=AnnouncedWrite)
-        await self._under_way.end(told.account, told.write)
+        await self._in_flight.end(told.account, told.write)
         return b""

@@ -24,13 +24,13 @@ from typing import Final, Self
 import msgspec
 import structlog
 
-from objstore.cluster.links.framed_transport import FramedConnection, TransportLimits, connect
-from objstore.cluster.links.shared_page import SharedPage
+from objstore.config.root_keys import RootKeys
+from objstore.config.settings import Settings
 from objstore.model.errors import ObjstoreError, Unavailable
-from objstore.server.monitoring.metrics import Metrics, ProcessCounts
-from objstore.server.settings.refusal import StartRefused
-from objstore.server.settings.root_keys import RootKeys
-from objstore.server.settings.tree import Settings
+from objstore.model.startup import StartupError
+from objstore.observability.metrics import Metrics, ProcessCounts
+from objstore.rpc.framed_transport import FramedConnection, TransportLimits, connect
+from objstore.rpc.shared_page import SharedPage
 from objstore.server.workers.messages import (
     ASSIGNMENT,
     COUNTS,
@@ -45,7 +45,7 @@ from objstore.server.workers.messages import (
 from objstore.server.workers.owned import Methods
 from objstore.server.workers.program import replacement
 
-__all__ = ["Crew", "WorkerGroup"]
+__all__ = ["WorkerGroup", "WorkerSetup"]
 
 PROGRAM: Final = "objstore.server.workers.process"
 START_S: Final = 120.0
@@ -88,7 +88,7 @@ class _Slot:
 
 
 @dataclass(frozen=True, slots=True)
-class Crew:
+class WorkerSetup:
     """What the group tells its workers."""
 
     settings: Settings
@@ -108,7 +108,9 @@ class Crew:
 class WorkerGroup:
     """All workers of a node; an async context manager. Entered, all of them serve."""
 
-    def __init__(self, crew: Crew, methods: Methods, metrics: Metrics, page: SharedPage) -> None:
+    def __init__(
+        self, crew: WorkerSetup, methods: Methods, metrics: Metrics, page: SharedPage
+    ) -> None:
         """Make the group; `methods` may still get more until it is entered."""
         self._crew = crew
         self._page = page
@@ -130,7 +132,7 @@ class WorkerGroup:
                 await self._wait_until_serving()
         except TimeoutError:
             await self._end()
-            raise StartRefused(f"workers: {self.problem()} after {START_S:.0f} s") from None
+            raise StartupError(f"workers: {self.problem()} after {START_S:.0f} s") from None
         except BaseException:
             await self._end()
             raise
@@ -366,11 +368,11 @@ class WorkerGroup:
     async def _wait_until_serving(self) -> None:
         while self.problem() or self.notice():
             if self.notice():
-                raise StartRefused(
+                raise StartupError(
                     "the program was replaced while it started", next_step="start it again"
                 )
             if any(slot.short_lives >= STARTS_MAX for slot in self._slots):
-                raise StartRefused(
+                raise StartupError(
                     "a worker process ends as soon as it starts",
                     next_step="look at the messages above, or start with --workers 1",
                 )

@@ -11,10 +11,10 @@ from typing import Any, Final
 
 import msgspec
 
+from objstore.config.root_keys import RootKeys
+from objstore.config.settings import Secret, Settings
 from objstore.model.names import CanonicalId, DriveId, NodeId
 from objstore.model.objects import Extent
-from objstore.server.settings.root_keys import RootKeys
-from objstore.server.settings.tree import Secret, Settings
 
 __all__ = [
     "ALL_REFUSED",
@@ -50,7 +50,7 @@ DAMAGE: Final = "worker.damage"
 """Worker to owner: a shard is damaged (`Damage`)."""
 SITES: Final = "worker.sites"
 """Worker to owner: which drives are in service? Owner to worker: these are, from now on -> whether all could be opened.
-See `objstore.server.workers.drive_news`."""
+See `objstore.server.workers.drive_updates`."""
 DRIVE_FAILED: Final = "worker.drive-failed"
 """Worker to owner: a drive failed here (`FailedDrive`)."""
 PAGE: Final = "worker.page"

@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING, TypeAlias
 
 from msgspec import Struct
 
-from objstore.server.stores.watched_drives import DriveSites
-from objstore.service.maintenance import Repairer
+from objstore.drives.directories import DataDirectories
+from objstore.jobs.maintenance import Repairer
 
 if TYPE_CHECKING:
-    from objstore.cluster.links.shared_page import SharedPage
+    from objstore.rpc.shared_page import SharedPage
     from objstore.server.workers.messages import NodePlace
 
 __all__ = ["Methods", "Owned"]
@@ -23,7 +23,7 @@ Methods: TypeAlias = Mapping[str, Callable[[bytes], Awaitable[bytes]]]
 class Owned(Struct, frozen=True):
     """The same wherever the stores are."""
 
-    sites: DriveSites
+    sites: DataDirectories
     repairer: Repairer
     share: Callable[[SharedPage], Methods]
     """Lets workers use control store and catalogue; returns what answers them."""

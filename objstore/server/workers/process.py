@@ -24,26 +24,29 @@ import msgspec
 import structlog
 
 from objstore.api.app import NodeApp
-from objstore.cluster.links.framed_transport import FramedConnection, connect
-from objstore.cluster.links.shared_page import PageReader
-from objstore.late_modules import load_late_modules
+from objstore.clock import SystemClock
+from objstore.config.addresses import parse_address
+from objstore.config.sockets import bind
+from objstore.drives.write_fence import write_fence
+from objstore.lazy_imports import preload_lazy_imports
 from objstore.model.digests import load_native
 from objstore.model.errors import Unavailable
+from objstore.observability.health import Readiness, health_app
+from objstore.observability.logs import configure_logs
+from objstore.observability.metrics import Metrics
 from objstore.replication.store import DataStore
+from objstore.rpc.framed_transport import FramedConnection, connect
+from objstore.rpc.shared_page import PageReader
 from objstore.server.gateway.build import Gateway, GatewayParts, open_gateway
-from objstore.server.http.listener import Listener, bind
+from objstore.server.http.listener import Listener
 from objstore.server.http.tls import load_tls
-from objstore.server.monitoring.health import Readiness, health_app
-from objstore.server.monitoring.logs import configure_logs
-from objstore.server.monitoring.metrics import Metrics
 from objstore.server.process.allocator import keep_freed_memory, settle_objects
-from objstore.server.process.clock import SystemClock
 from objstore.server.process.event_loop import new_event_loop
 from objstore.server.serve import reload_certificate
-from objstore.server.settings.addresses import parse_address
-from objstore.server.stores.data_floor import data_floor
 from objstore.server.workers.announcements import AnnouncedWrites
 from objstore.server.workers.damage_reports import DamageReports
+from objstore.server.workers.denials import ask_owner
+from objstore.server.workers.endpoints import NodeEndpoints
 from objstore.server.workers.messages import (
     ASSIGNMENT,
     COUNTS,
@@ -55,9 +58,7 @@ from objstore.server.workers.messages import (
     Assignment,
     decode_assignment,
 )
-from objstore.server.workers.pages import OwnPages
-from objstore.server.workers.refusals import ask_owner
-from objstore.server.workers.stores import Beside, WorkerStores, open_worker_stores
+from objstore.server.workers.stores import WorkerContext, WorkerStores, open_worker_stores
 from objstore.service.ports import Ids
 
 __all__ = ["main"]
@@ -99,7 +100,7 @@ async def _run(connected: socket.socket, page: PageReader, *, cluster_id: str, n
     async with connect(connected, duties.handle, cluster_id=cluster_id, name=name) as owner:
         assignment = decode_assignment(await owner.call(ASSIGNMENT, deadline_s=CALL_S))
         configure_logs(assignment.settings.log)
-        beside = Beside(owner, page, cluster_id, SystemClock(), name)
+        beside = WorkerContext(owner, page, cluster_id, SystemClock(), name)
         async with asyncio.TaskGroup() as group, _open(assignment, beside) as worker:
             watch = group.create_task(_end_with(owner))
             background = [
@@ -137,14 +138,14 @@ async def _serve(
     settle_objects()
     worker.readiness.become_ready()
     await owner.call(SERVING, deadline_s=CALL_S)
-    asyncio.get_running_loop().run_in_executor(None, load_late_modules)
+    asyncio.get_running_loop().run_in_executor(None, preload_lazy_imports)
     sweeper = asyncio.get_running_loop().create_task(listener.sweep())
     await duties.done.wait()
     sweeper.cancel()
 
 
 @asynccontextmanager
-async def _open(assignment: Assignment, beside: Beside) -> AsyncIterator[_Worker]:
+async def _open(assignment: Assignment, beside: WorkerContext) -> AsyncIterator[_Worker]:
     settings, owner, clock = assignment.settings, beside.owner, beside.clock
     async with AsyncExitStack() as stack:
         stores = await _open_stores(stack, assignment, beside)
@@ -160,7 +161,7 @@ async def _open(assignment: Assignment, beside: Beside) -> AsyncIterator[_Worker
         )
         metrics = Metrics()
         readiness = Readiness()
-        floor = await asyncio.to_thread(data_floor, settings.storage.dirs, clock.now())
+        floor = await asyncio.to_thread(write_fence, settings.storage.dirs, clock.now())
         gateway = stack.enter_context(
             open_gateway(
                 GatewayParts(
@@ -178,7 +179,7 @@ async def _open(assignment: Assignment, beside: Beside) -> AsyncIterator[_Worker
         )
         readiness.on_drain(gateway.pipeline.drain)
         local = health_app(readiness=readiness, metrics=metrics, clock=clock, cluster=dict)
-        app = gateway.application(settings, OwnPages(local, owner))
+        app = gateway.application(settings, NodeEndpoints(local, owner))
         ask_owner(gateway.refused, owner)
         gateway.quotas.under_way = AnnouncedWrites(owner, beside.name)
         yield _Worker(
@@ -192,13 +193,13 @@ async def _open(assignment: Assignment, beside: Beside) -> AsyncIterator[_Worker
 
 
 async def _open_stores(
-    stack: AsyncExitStack, assignment: Assignment, beside: Beside
+    stack: AsyncExitStack, assignment: Assignment, beside: WorkerContext
 ) -> WorkerStores:
     if assignment.place is None:
         return await open_worker_stores(stack, assignment, beside)
-    from objstore.server.workers.among_nodes import open_among_nodes  # noqa: PLC0415 - most are alone
+    from objstore.server.workers.cluster_stores import open_cluster_stores  # noqa: PLC0415 - most are alone
 
-    return await open_among_nodes(stack, assignment, assignment.place, beside)
+    return await open_cluster_stores(stack, assignment, assignment.place, beside)
 
 
 class _Duties:

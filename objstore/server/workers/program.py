@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 import xxhash
 
-from objstore.server.monitoring.versions import LIBRARIES
+from objstore.observability.versions import LIBRARIES
 
 __all__ = ["Program", "installed", "replacement", "running"]
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from functools import partial
 
-from objstore.cluster.control.asked_store import STATE_WORD, AskedEndpoint
-from objstore.cluster.links.shared_page import SharedPage
+from objstore.cluster.control.proxy_store import STATE_WORD, ProxyEndpoint
 from objstore.metadata.workers.serving_board import ServingBoard
 from objstore.metadata.workers.writer import WriterEndpoint
-from objstore.server.stores.replicated import ReplicatedNode
-from objstore.server.workers.drive_news import SiteEndpoint
+from objstore.rpc.shared_page import SharedPage
+from objstore.server.replicated import ReplicatedNode
+from objstore.server.workers.drive_updates import DirectoryEndpoint
 
 __all__ = ["share_replicated"]
 
@@ -25,7 +25,7 @@ def share_replicated(
     node.control.publish_to(partial(page.__setitem__, STATE_WORD))
     return {
         **board.methods,
-        **AskedEndpoint(node.control).methods,
+        **ProxyEndpoint(node.control).methods,
         **WriterEndpoint(node.catalog.submit_to).methods,
-        **SiteEndpoint(node.sites).methods,
+        **DirectoryEndpoint(node.sites).methods,
     }

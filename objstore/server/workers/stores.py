@@ -12,12 +12,11 @@ from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
-from objstore.cluster.control.asked_store import AskedControlStore
+from objstore.cluster.control.proxy_store import ControlStoreProxy
 from objstore.cluster.control.remote_store import RemoteControlStore
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.control.store import ControlStore
-from objstore.cluster.links.framed_transport import FramedConnection
-from objstore.cluster.links.shared_page import PageReader
+from objstore.drives.file_limit import drive_settings
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.replicas.catalog import ReplicatedCatalog
@@ -26,19 +25,20 @@ from objstore.metadata.workers.replicas import FollowedReplicas
 from objstore.metadata.workers.writer import RemoteStore
 from objstore.model.instant import Clock
 from objstore.model.names import DriveId
-from objstore.server.process.file_limit import drive_settings
-from objstore.server.stores.data_rings import DataRings, read_rings
-from objstore.server.workers.drive_news import FollowedSites
+from objstore.replication.data_rings import DataRings, read_rings
+from objstore.rpc.framed_transport import FramedConnection
+from objstore.rpc.shared_page import PageReader
+from objstore.server.workers.drive_updates import FollowedDirectories
 from objstore.server.workers.messages import SITES, Assignment
 from objstore.storage.drive import Drive
 
-__all__ = ["Beside", "WorkerStores", "open_sites", "open_worker_stores"]
+__all__ = ["WorkerContext", "WorkerStores", "open_sites", "open_worker_stores"]
 
 CALL_S = 20.0
 
 
 @dataclass(frozen=True, slots=True)
-class Beside:
+class WorkerContext:
     """How a worker reaches its owner."""
 
     owner: FramedConnection
@@ -57,7 +57,7 @@ class WorkerStores:
     catalog: Catalog
     drives: Mapping[DriveId, Drive]
     rings: DataRings
-    sites: FollowedSites
+    sites: FollowedDirectories
     distance: Callable[[DriveId], int] | None = None
     """How far away a drive is, where some are on other nodes."""
     follow: Callable[[], Coroutine[None, None, None]] | None = None
@@ -65,7 +65,7 @@ class WorkerStores:
 
 
 async def open_worker_stores(
-    stack: AsyncExitStack, assignment: Assignment, beside: Beside
+    stack: AsyncExitStack, assignment: Assignment, beside: WorkerContext
 ) -> WorkerStores:
     """Open the stores that the owner of this node has."""
     sites, dirs = await open_sites(stack, assignment, beside), assignment.settings.storage.dirs
@@ -75,10 +75,10 @@ async def open_worker_stores(
 
 
 async def open_sites(
-    stack: AsyncExitStack, assignment: Assignment, beside: Beside
-) -> FollowedSites:
+    stack: AsyncExitStack, assignment: Assignment, beside: WorkerContext
+) -> FollowedDirectories:
     """Open the drives of this machine that the owner has in service."""
-    sites = FollowedSites(
+    sites = FollowedDirectories(
         cluster_id=beside.cluster_id,
         clock=beside.clock,
         settings=drive_settings(assignment.settings),
@@ -89,7 +89,7 @@ async def open_sites(
 
 
 async def _open_in_one(
-    stack: AsyncExitStack, home: Path, beside: Beside
+    stack: AsyncExitStack, home: Path, beside: WorkerContext
 ) -> tuple[ControlStore, Catalog]:
     control = await stack.enter_async_context(
         RemoteControlStore(home / CONTROL_FILE_NAME, beside.owner)
@@ -100,11 +100,11 @@ async def _open_in_one(
 
 
 async def _open_replicated(
-    stack: AsyncExitStack, _home: Path, beside: Beside
+    stack: AsyncExitStack, _home: Path, beside: WorkerContext
 ) -> tuple[ControlStore, Catalog]:
     replicas = FollowedReplicas(beside.page, beside.owner)
     stack.callback(replicas.close)
     await replicas.open()
     catalog = ReplicatedCatalog(replicas)
     stack.callback(catalog.close)
-    return AskedControlStore(beside.owner, beside.page), catalog
+    return ControlStoreProxy(beside.owner, beside.page), catalog

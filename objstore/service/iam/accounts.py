@@ -15,10 +15,8 @@ from objstore.model.objects import BucketRecord, Quota
 from objstore.s3.dates import iso_date
 from objstore.service.account_quota import AccountQuotas
 from objstore.service.iam.call import Answer, Handler, IamCall
-from objstore.service.iam.directory import Directory, Held
-from objstore.service.iam.paging import page_of
-from objstore.service.iam.records import AccessKey, Account, Kind, account_id_of, account_named
-from objstore.service.iam.refusals import (
+from objstore.service.iam.directory import Directory, LoadedEntity
+from objstore.service.iam.errors import (
     DeleteConflict,
     Denied,
     EntityAlreadyExists,
@@ -26,6 +24,8 @@ from objstore.service.iam.refusals import (
     NoSuchEntity,
     ValidationError,
 )
+from objstore.service.iam.paging import page_of
+from objstore.service.iam.records import AccessKey, Account, Kind, account_id_of, account_named
 from objstore.service.iam.users import KEYS_MAX, new_key
 
 __all__ = ["AccountActions"]
@@ -127,18 +127,18 @@ class AccountActions:
         quota = None if limits == [None, None] else Quota(*limits)
         held = await self._directory.load_account(name)
         if held is None and self._is_in_settings(name):
-            held = Held(Account(name, call.now), 0)
+            held = LoadedEntity(Account(name, call.now), 0)
         await self._save(held or await self._held(call), quota=quota)
         return {}
 
-    async def _held(self, call: IamCall) -> Held[Account]:
+    async def _held(self, call: IamCall) -> LoadedEntity[Account]:
         name = call.parameters.name("AccountName")
         held = await self._directory.load_account(name)
         if held is None:
             raise NoSuchEntity(f"The account with name {name} cannot be found.")
         return held
 
-    async def _save(self, held: Held[Account], **changes: object) -> None:
+    async def _save(self, held: LoadedEntity[Account], **changes: object) -> None:
         changed = msgspec.structs.replace(held.record, **changes)
         account = account_named(changed.name)
         await self._directory.save(account, Kind.ACCOUNT, changed, held.revision)

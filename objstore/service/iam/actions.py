@@ -7,22 +7,22 @@ from functools import partial
 from typing import Final
 
 from objstore.model.names import CanonicalId
-from objstore.service.iam.absent import actions_on_what_is_absent
 from objstore.service.iam.attachments import AttachmentActions
 from objstore.service.iam.call import Handler
 from objstore.service.iam.directory import Directory
+from objstore.service.iam.errors import QueryRefusal
 from objstore.service.iam.issuer_keys import IssuerKeys
 from objstore.service.iam.lookup import find_policy, find_role, find_user
 from objstore.service.iam.managed import PolicyActions
 from objstore.service.iam.providers import ProviderActions
 from objstore.service.iam.records import Kind
-from objstore.service.iam.refusals import QueryRefusal
 from objstore.service.iam.roles import RoleActions
 from objstore.service.iam.sessions import Sessions
 from objstore.service.iam.simulation import SimulationActions
 from objstore.service.iam.summary import account_summary
 from objstore.service.iam.tagging import TagActions
 from objstore.service.iam.tokens import TokenActions
+from objstore.service.iam.unsupported import unsupported_actions
 from objstore.service.iam.users import UserActions
 from objstore.service.iam.web_identity import WebIdentities
 
@@ -70,7 +70,7 @@ def actions_of_iam(
         **TagActions(directory, Kind.ROLE, "Role", partial(find_role, directory)).actions(),
         **TagActions(directory, Kind.POLICY, "Policy", partial(find_policy, directory)).actions(),
         "GetAccountSummary": account_summary(directory),
-        **actions_on_what_is_absent(),
+        **unsupported_actions(),
         **ProviderActions(directory, home).actions(),
     }
 

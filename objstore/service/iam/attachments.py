@@ -7,12 +7,12 @@ from typing import Final
 import msgspec
 
 from objstore.service.iam.call import Answer, Handler, IamCall, attachable, encoded
-from objstore.service.iam.directory import Directory, Held
+from objstore.service.iam.directory import Directory, LoadedEntity
 from objstore.service.iam.documents import identity_policy_text
+from objstore.service.iam.errors import LimitExceeded, NoSuchEntity
 from objstore.service.iam.lookup import load_entity
 from objstore.service.iam.paging import page_of
 from objstore.service.iam.records import Entity, Kind
-from objstore.service.iam.refusals import LimitExceeded, NoSuchEntity
 
 __all__ = ["ATTACHED_MAX", "AttachmentActions"]
 
@@ -55,11 +55,11 @@ class AttachmentActions:
             f"ListAttached{self._name}Policies": self._list_attached,
         }
 
-    async def _holder(self, call: IamCall) -> Held[Entity]:
+    async def _holder(self, call: IamCall) -> LoadedEntity[Entity]:
         name = call.parameters.name(f"{self._name}Name")
         return await load_entity(self._directory, call, self._kind, name)
 
-    async def _save(self, call: IamCall, held: Held[Entity], **changes: object) -> Answer:
+    async def _save(self, call: IamCall, held: LoadedEntity[Entity], **changes: object) -> Answer:
         record = msgspec.structs.replace(held.record, **changes)
         await self._directory.save(call.account, self._kind, record, held.revision)
         return {}
@@ -89,7 +89,7 @@ class AttachmentActions:
         left = tuple(item for item in held.record.inline if item[0] != name)
         return await self._save(call, held, inline=left)
 
-    def _named(self, held: Held[Entity], name: str) -> str:
+    def _named(self, held: LoadedEntity[Entity], name: str) -> str:
         text = dict(held.record.inline).get(name)
         if text is None:
             raise NoSuchEntity(f"The {self._kind.value} policy with name {name} cannot be found.")

@@ -13,11 +13,11 @@ from objstore.model.names import AccountId, CanonicalId
 from objstore.model.objects import Tags
 from objstore.policy.caller import Caller
 from objstore.s3.dates import iso_date
-from objstore.service.iam.directory import Directory, Held
+from objstore.service.iam.builtin_policies import READY_MADE
+from objstore.service.iam.directory import Directory, LoadedEntity
+from objstore.service.iam.errors import NoSuchEntity
 from objstore.service.iam.parameters import Parameters
-from objstore.service.iam.ready_made import READY_MADE
 from objstore.service.iam.records import Entity, Kind
-from objstore.service.iam.refusals import NoSuchEntity
 
 __all__ = [
     "Answer",
@@ -70,7 +70,7 @@ class IamCall(Struct, frozen=True):
     parameters: Parameters
     now: Instant
     origin: Origin = _NOWHERE
-    resolved: dict[tuple[Kind, str], Held[Any] | None] = field(default_factory=dict)
+    resolved: dict[tuple[Kind, str], LoadedEntity[Any] | None] = field(default_factory=dict)
     """Records that this request has looked up. Authorization and the action use the same ones (`lookup.py`)."""
 
     @property

@@ -17,7 +17,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from objstore.model.objects import Tags
-from objstore.service.iam.refusals import PackedPolicyTooLarge
+from objstore.service.iam.errors import PackedPolicyTooLarge
 
 __all__ = ["Claims", "SessionTags", "is_reserved_issuer", "read_claims", "read_tags"]
 

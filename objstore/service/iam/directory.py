@@ -33,7 +33,8 @@ from objstore.policy.caller import (
 )
 from objstore.policy.document import compile_identity_policy
 from objstore.policy.statement import Policy
-from objstore.service.iam.ready_made import READY_MADE
+from objstore.service.iam.builtin_policies import READY_MADE
+from objstore.service.iam.errors import ConcurrentModification, LimitExceeded
 from objstore.service.iam.records import (
     ACCOUNTS,
     ENTITIES,
@@ -53,10 +54,9 @@ from objstore.service.iam.records import (
     item_key,
     kind_of,
 )
-from objstore.service.iam.refusals import ConcurrentModification, LimitExceeded
 from objstore.service.iam.sealing import Sealer
 
-__all__ = ["Directory", "Held", "PolicyUses", "Role", "compiled_policy", "link_caller"]
+__all__ = ["Directory", "LoadedEntity", "PolicyUses", "Role", "compiled_policy", "link_caller"]
 
 Record: TypeAlias = Entity | ManagedPolicy | Provider | Account | Share
 Thing = TypeVar("Thing", Entity, ManagedPolicy, Provider, Account, Share)
@@ -73,7 +73,7 @@ _CODECS: Final[Mapping[Kind, RecordCodec[Any]]] = {
 }
 
 
-class Held(NamedTuple, Generic[Thing]):
+class LoadedEntity(NamedTuple, Generic[Thing]):
     """A record with the revision that wrote it."""
 
     record: Thing
@@ -411,30 +411,34 @@ class Directory:
 
     # --- changing
 
-    async def load(self, account: CanonicalId, kind: Kind, name: str) -> Held[Entity] | None:
+    async def load(
+        self, account: CanonicalId, kind: Kind, name: str
+    ) -> LoadedEntity[Entity] | None:
         """Return a user or a group as it is now."""
         item = await self._control.get(item_key(account, kind, name))
-        return None if item is None else Held(ENTITIES.decode(item.value), item.revision)
+        return None if item is None else LoadedEntity(ENTITIES.decode(item.value), item.revision)
 
-    async def load_policy(self, account: CanonicalId, name: str) -> Held[ManagedPolicy] | None:
+    async def load_policy(
+        self, account: CanonicalId, name: str
+    ) -> LoadedEntity[ManagedPolicy] | None:
         """Return a managed policy as it is now."""
         item = await self._control.get(item_key(account, Kind.POLICY, name))
-        return None if item is None else Held(POLICIES.decode(item.value), item.revision)
+        return None if item is None else LoadedEntity(POLICIES.decode(item.value), item.revision)
 
-    async def load_account(self, name: str) -> Held[Account] | None:
+    async def load_account(self, name: str) -> LoadedEntity[Account] | None:
         """Return an account as it is now."""
         item = await self._control.get(item_key(account_named(name), Kind.ACCOUNT, name))
-        return None if item is None else Held(ACCOUNTS.decode(item.value), item.revision)
+        return None if item is None else LoadedEntity(ACCOUNTS.decode(item.value), item.revision)
 
-    async def load_provider(self, account: CanonicalId, name: str) -> Held[Provider] | None:
+    async def load_provider(self, account: CanonicalId, name: str) -> LoadedEntity[Provider] | None:
         """Return an issuer of tokens as it is now."""
         item = await self._control.get(item_key(account, Kind.PROVIDER, name))
-        return None if item is None else Held(PROVIDERS.decode(item.value), item.revision)
+        return None if item is None else LoadedEntity(PROVIDERS.decode(item.value), item.revision)
 
-    async def load_share(self, account: CanonicalId, name: str) -> Held[Share] | None:
+    async def load_share(self, account: CanonicalId, name: str) -> LoadedEntity[Share] | None:
         """Return a share as it is now."""
         item = await self._control.get(item_key(account, Kind.SHARE, name))
-        return None if item is None else Held(SHARES.decode(item.value), item.revision)
+        return None if item is None else LoadedEntity(SHARES.decode(item.value), item.revision)
 
     async def list(self, account: CanonicalId, kind: Kind) -> Iterable[Entity]:
         """Return all users or groups of an account, in order of name."""
@@ -467,7 +471,7 @@ class Directory:
         self._view.learn(Change(key, None, revision + 1))
 
     async def rename(
-        self, account: CanonicalId, kind: Kind, held: Held[Entity], changed: Entity
+        self, account: CanonicalId, kind: Kind, held: LoadedEntity[Entity], changed: Entity
     ) -> None:
         """Write a record under its new name, then remove the old one."""
         if item_key(account, kind, held.record.name) == item_key(account, kind, changed.name):

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from objstore.model.errors import MalformedPolicy
 from objstore.policy.document import compile_identity_policy, require_supported
 from objstore.service.iam.call import IamCall
-from objstore.service.iam.refusals import MalformedPolicyDocument
+from objstore.service.iam.errors import MalformedPolicyDocument
 
 __all__ = ["as_iam_error", "identity_policy_text"]
 

@@ -21,9 +21,9 @@ import anyio
 import msgspec
 import structlog
 
-from objstore.late_modules import importing
+from objstore.lazy_imports import importing
 from objstore.model.instant import MS_PER_SECOND, Instant
-from objstore.service.iam.refusals import InvalidInput, QueryRefusal
+from objstore.service.iam.errors import InvalidInput, QueryRefusal
 
 __all__ = ["DISCOVERY", "Fetch", "IdpCommunicationError", "IssuerKeys", "issuer_name", "may_ask"]
 

@@ -7,9 +7,9 @@ revision, so a concurrent rename or replacement fails the request instead of red
 from __future__ import annotations
 
 from objstore.service.iam.call import IamCall
-from objstore.service.iam.directory import Directory, Held
+from objstore.service.iam.directory import Directory, LoadedEntity
+from objstore.service.iam.errors import NoSuchEntity, ValidationError
 from objstore.service.iam.records import Entity, Kind, ManagedPolicy
-from objstore.service.iam.refusals import NoSuchEntity, ValidationError
 
 __all__ = [
     "find_policy",
@@ -24,7 +24,7 @@ __all__ = [
 
 async def resolve_entity(
     directory: Directory, call: IamCall, kind: Kind, name: str
-) -> Held[Entity] | None:
+) -> LoadedEntity[Entity] | None:
     """Return a user, group or role of the caller's account, or None."""
     key = kind, name.lower()
     if key not in call.resolved:
@@ -32,7 +32,7 @@ async def resolve_entity(
     return call.resolved[key]
 
 
-async def resolve_policy(directory: Directory, call: IamCall) -> Held[ManagedPolicy] | None:
+async def resolve_policy(directory: Directory, call: IamCall) -> LoadedEntity[ManagedPolicy] | None:
     """Return the customer managed policy whose ARN is exactly `PolicyArn`, or None."""
     arn = call.parameters.text("PolicyArn")
     key = Kind.POLICY, arn
@@ -43,7 +43,9 @@ async def resolve_policy(directory: Directory, call: IamCall) -> Held[ManagedPol
     return call.resolved[key]
 
 
-async def load_entity(directory: Directory, call: IamCall, kind: Kind, name: str) -> Held[Entity]:
+async def load_entity(
+    directory: Directory, call: IamCall, kind: Kind, name: str
+) -> LoadedEntity[Entity]:
     """Return a user, group or role of the caller's account. Raises `NoSuchEntity`."""
     held = await resolve_entity(directory, call, kind, name)
     if held is None:
@@ -57,7 +59,7 @@ def own_user_name(call: IamCall) -> str | None:
     return call.caller.identity.name if is_user else None
 
 
-async def find_user(directory: Directory, call: IamCall) -> Held[Entity]:
+async def find_user(directory: Directory, call: IamCall) -> LoadedEntity[Entity]:
     """Return the user that `UserName` names, or else the calling user. Raises `NoSuchEntity`."""
     name = call.parameters.get("UserName") or own_user_name(call)
     if name is None:
@@ -65,12 +67,12 @@ async def find_user(directory: Directory, call: IamCall) -> Held[Entity]:
     return await load_entity(directory, call, Kind.USER, name)
 
 
-async def find_role(directory: Directory, call: IamCall) -> Held[Entity]:
+async def find_role(directory: Directory, call: IamCall) -> LoadedEntity[Entity]:
     """Return the role that a request names. Raises `NoSuchEntity`."""
     return await load_entity(directory, call, Kind.ROLE, call.parameters.name("RoleName"))
 
 
-async def find_policy(directory: Directory, call: IamCall) -> Held[ManagedPolicy]:
+async def find_policy(directory: Directory, call: IamCall) -> LoadedEntity[ManagedPolicy]:
     """Return the policy that a request names. Raises `NoSuchEntity`."""
     held = await resolve_policy(directory, call)
     if held is None:

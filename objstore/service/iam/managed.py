@@ -9,19 +9,19 @@ import msgspec
 from objstore.model.instant import Instant
 from objstore.s3.dates import iso_date
 from objstore.service.iam.attachments import size_of
+from objstore.service.iam.builtin_policies import READY_MADE
 from objstore.service.iam.call import Answer, IamCall, encoded
 from objstore.service.iam.directory import Directory, PolicyUses
 from objstore.service.iam.documents import identity_policy_text
-from objstore.service.iam.lookup import find_policy
-from objstore.service.iam.paging import page_of
-from objstore.service.iam.ready_made import READY_MADE
-from objstore.service.iam.records import Entity, Kind, ManagedPolicy, PolicyVersion
-from objstore.service.iam.refusals import (
+from objstore.service.iam.errors import (
     DeleteConflict,
     EntityAlreadyExists,
     LimitExceeded,
     NoSuchEntity,
 )
+from objstore.service.iam.lookup import find_policy
+from objstore.service.iam.paging import page_of
+from objstore.service.iam.records import Entity, Kind, ManagedPolicy, PolicyVersion
 from objstore.service.iam.users import new_id
 
 __all__ = ["CHARACTERS_MAX", "VERSIONS_MAX", "PolicyActions"]

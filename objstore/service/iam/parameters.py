@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from objstore.model.objects import Tags
-from objstore.service.iam.refusals import InvalidInput, ValidationError
+from objstore.service.iam.errors import InvalidInput, ValidationError
 
 __all__ = ["PAGE_ITEMS_MAX", "TAGS_MAX", "Parameters"]
 

@@ -14,7 +14,7 @@ from objstore.policy.statement import Question
 from objstore.s3.dates import iso_date
 from objstore.service.iam.call import IamCall
 from objstore.service.iam.directory import Directory
-from objstore.service.iam.refusals import Denied, ValidationError
+from objstore.service.iam.errors import Denied, ValidationError
 from objstore.service.iam.resources import ANY_RESOURCE, RESOLVERS, Resource
 
 __all__ = ["question_of", "require"]

@@ -11,10 +11,8 @@ from objstore.model.names import CanonicalId
 from objstore.s3.dates import iso_date
 from objstore.service.iam.call import Answer, Handler, IamCall, tag_elements
 from objstore.service.iam.claims import is_reserved_issuer
-from objstore.service.iam.directory import Directory, Held
-from objstore.service.iam.issuer_keys import issuer_name
-from objstore.service.iam.records import Kind, Provider, provider_arn
-from objstore.service.iam.refusals import (
+from objstore.service.iam.directory import Directory, LoadedEntity
+from objstore.service.iam.errors import (
     Denied,
     EntityAlreadyExists,
     InvalidInput,
@@ -22,6 +20,8 @@ from objstore.service.iam.refusals import (
     NoSuchEntity,
     ValidationError,
 )
+from objstore.service.iam.issuer_keys import issuer_name
+from objstore.service.iam.records import Kind, Provider, provider_arn
 from objstore.service.iam.tagging import TagActions
 from objstore.service.iam.users import new_id
 
@@ -124,7 +124,7 @@ class ProviderActions:
         thumbprints = tuple(call.parameters.members("ThumbprintList"))
         return await self._save(call, await self._held(call), thumbprints=thumbprints)
 
-    async def _held(self, call: IamCall) -> Held[Provider]:
+    async def _held(self, call: IamCall) -> LoadedEntity[Provider]:
         arn = call.parameters.text("OpenIDConnectProviderArn")
         before = provider_arn(call.account_id, "")
         held = None
@@ -135,7 +135,7 @@ class ProviderActions:
             raise NoSuchEntity(f"OpenIDConnect Provider not found for arn {arn}")
         return held
 
-    async def _save(self, call: IamCall, held: Held[Provider], **changes: object) -> Answer:
+    async def _save(self, call: IamCall, held: LoadedEntity[Provider], **changes: object) -> Answer:
         changed = msgspec.structs.replace(held.record, **changes)
         await self._directory.save(call.account, Kind.PROVIDER, changed, held.revision)
         return {}

@@ -18,15 +18,15 @@ from objstore.service.iam.call import (
 )
 from objstore.service.iam.directory import Directory
 from objstore.service.iam.documents import as_iam_error
-from objstore.service.iam.lookup import find_role
-from objstore.service.iam.paging import entities_of
-from objstore.service.iam.principals import PrincipalIds
-from objstore.service.iam.records import Entity, Kind
-from objstore.service.iam.refusals import (
+from objstore.service.iam.errors import (
     DeleteConflict,
     EntityAlreadyExists,
     ValidationError,
 )
+from objstore.service.iam.lookup import find_role
+from objstore.service.iam.paging import entities_of
+from objstore.service.iam.principals import PrincipalIds
+from objstore.service.iam.records import Entity, Kind
 from objstore.service.iam.users import new_id
 
 __all__ = ["RoleActions", "duration_s"]

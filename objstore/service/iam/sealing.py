@@ -11,7 +11,7 @@ from collections.abc import Callable
 from functools import cached_property
 from typing import TYPE_CHECKING, Final
 
-from objstore.late_modules import importing
+from objstore.lazy_imports import importing
 from objstore.model.errors import CorruptRecord
 
 if TYPE_CHECKING:

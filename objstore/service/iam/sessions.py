@@ -24,7 +24,7 @@ from objstore.policy.statement import Policy
 from objstore.service.iam.anchors import is_intact
 from objstore.service.iam.claims import Claims
 from objstore.service.iam.directory import Directory, compiled_policy
-from objstore.service.iam.refusals import PackedPolicyTooLarge
+from objstore.service.iam.errors import PackedPolicyTooLarge
 from objstore.service.iam.sealing import Sealer
 
 __all__ = ["Credentials", "Session", "Sessions"]

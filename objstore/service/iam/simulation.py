@@ -17,10 +17,10 @@ from objstore.policy.statement import Question
 from objstore.s3.access import rights_of, rights_on
 from objstore.s3.acl import takes_acls
 from objstore.service.iam.call import Answer, IamCall
+from objstore.service.iam.denials import POLICY_TYPES, statement_name
 from objstore.service.iam.directory import Directory
+from objstore.service.iam.errors import InvalidInput, NoSuchEntity, ValidationError
 from objstore.service.iam.parameters import PAGE_ITEMS_MAX
-from objstore.service.iam.refusals import InvalidInput, NoSuchEntity, ValidationError
-from objstore.service.iam.refused import POLICY_TYPES, statement_name
 
 __all__ = ["FindVersion", "SimulationActions"]
 

@@ -8,15 +8,15 @@ from typing import Any, TypeAlias
 import msgspec
 
 from objstore.service.iam.call import Answer, Handler, IamCall, tag_elements
-from objstore.service.iam.directory import Directory, Held
+from objstore.service.iam.directory import Directory, LoadedEntity
+from objstore.service.iam.errors import LimitExceeded
 from objstore.service.iam.paging import page_of
 from objstore.service.iam.parameters import TAGS_MAX
 from objstore.service.iam.records import Kind
-from objstore.service.iam.refusals import LimitExceeded
 
 __all__ = ["Find", "TagActions"]
 
-Find: TypeAlias = Callable[[IamCall], Awaitable[Held[Any]]]
+Find: TypeAlias = Callable[[IamCall], Awaitable[LoadedEntity[Any]]]
 """Returns what a request names. Raises `NoSuchEntity`."""
 
 
@@ -62,7 +62,7 @@ class TagActions:
         """As on AWS, tag keys of users and roles are case insensitive; those of other resources are not."""
         return key.lower() if self._kind in {Kind.USER, Kind.ROLE} else key
 
-    async def _save(self, call: IamCall, held: Held[Any], tags: dict[str, str]) -> Answer:
+    async def _save(self, call: IamCall, held: LoadedEntity[Any], tags: dict[str, str]) -> Answer:
         changed = msgspec.structs.replace(held.record, tags=tuple(tags.items()))
         await self._directory.save(call.account, self._kind, changed, held.revision)
         return {}

@@ -13,13 +13,13 @@ from objstore.model.objects import Tags
 from objstore.policy.decision import decide
 from objstore.s3.dates import iso_date
 from objstore.service.iam.anchors import anchor
+from objstore.service.iam.builtin_policies import READY_MADE
 from objstore.service.iam.call import Answer, IamCall, attachable
 from objstore.service.iam.directory import Directory, Role
 from objstore.service.iam.documents import identity_policy_text
+from objstore.service.iam.errors import Denied, PackedPolicyTooLarge, ValidationError
 from objstore.service.iam.permission import question_of
-from objstore.service.iam.ready_made import READY_MADE
 from objstore.service.iam.records import account_id_of
-from objstore.service.iam.refusals import Denied, PackedPolicyTooLarge, ValidationError
 from objstore.service.iam.resources import Resource
 from objstore.service.iam.roles import HOUR_S, duration_s
 from objstore.service.iam.sessions import Session, Sessions

@@ -11,11 +11,8 @@ import msgspec
 from objstore.model.instant import Instant
 from objstore.s3.dates import iso_date
 from objstore.service.iam.call import Answer, IamCall, attachable, group_element, user_element
-from objstore.service.iam.directory import Directory, Held
-from objstore.service.iam.lookup import find_user, load_entity, own_user_name
-from objstore.service.iam.paging import entities_of, page_of
-from objstore.service.iam.records import AccessKey, Account, Entity, Kind
-from objstore.service.iam.refusals import (
+from objstore.service.iam.directory import Directory, LoadedEntity
+from objstore.service.iam.errors import (
     DeleteConflict,
     Denied,
     EntityAlreadyExists,
@@ -23,6 +20,9 @@ from objstore.service.iam.refusals import (
     NoSuchEntity,
     ValidationError,
 )
+from objstore.service.iam.lookup import find_user, load_entity, own_user_name
+from objstore.service.iam.paging import entities_of, page_of
+from objstore.service.iam.records import AccessKey, Account, Entity, Kind
 
 __all__ = ["GROUPS_MAX", "KEYS_MAX", "UserActions", "new_id", "new_key"]
 
@@ -52,7 +52,9 @@ class UserActions:
     def __init__(self, directory: Directory) -> None:
         self._directory = directory
 
-    async def _save(self, call: IamCall, kind: Kind, held: Held[Entity], **changes: object) -> None:
+    async def _save(
+        self, call: IamCall, kind: Kind, held: LoadedEntity[Entity], **changes: object
+    ) -> None:
         record = msgspec.structs.replace(held.record, **changes)
         await self._directory.save(call.account, kind, record, held.revision)
 
@@ -188,7 +190,7 @@ class UserActions:
         await self._save_keys(call, held, keys)
         return {}
 
-    async def _key_holder(self, call: IamCall) -> Held[Entity] | Held[Account]:
+    async def _key_holder(self, call: IamCall) -> LoadedEntity[Entity] | LoadedEntity[Account]:
         """Return the user that is named, or the caller: an account has keys of its own, too."""
         caller = call.caller
         if call.parameters.get("UserName") or not caller.principal.is_account:
@@ -196,10 +198,13 @@ class UserActions:
         if caller.temporary is not None:
             raise Denied("The keys of an account are not managed with session credentials.")
         name = caller.identity.name
-        return await self._directory.load_account(name) or Held(Account(name, call.now), 0)
+        return await self._directory.load_account(name) or LoadedEntity(Account(name, call.now), 0)
 
     async def _save_keys(
-        self, call: IamCall, held: Held[Entity] | Held[Account], keys: tuple[AccessKey, ...]
+        self,
+        call: IamCall,
+        held: LoadedEntity[Entity] | LoadedEntity[Account],
+        keys: tuple[AccessKey, ...],
     ) -> None:
         record = msgspec.structs.replace(held.record, keys=keys)
         kind = Kind.USER

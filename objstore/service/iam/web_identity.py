@@ -6,15 +6,15 @@ from typing import Any, Final
 
 import msgspec
 
-from objstore.late_modules import importing
+from objstore.lazy_imports import importing
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.policy.caller import Caller, federated_caller, with_claims
 from objstore.service.iam.claims import Claims, is_reserved_issuer, read_claims, read_tags
 from objstore.service.iam.directory import Directory
+from objstore.service.iam.errors import QueryRefusal
 from objstore.service.iam.issuer_keys import IssuerKeys
 from objstore.service.iam.parameters import Parameters
 from objstore.service.iam.records import Provider, provider_arn
-from objstore.service.iam.refusals import QueryRefusal
 
 __all__ = ["InvalidIdentityToken", "WebIdentities", "WebIdentity"]
 

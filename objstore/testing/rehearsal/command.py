@@ -10,12 +10,12 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from objstore.server import main as product
-from objstore.server.monitoring.health import Readiness
-from objstore.server.process.clock import SystemClock
-from objstore.server.process.file_limit import connections_that_fit
+from objstore.cli import main as product
+from objstore.clock import SystemClock
+from objstore.config.settings import Settings
+from objstore.drives.file_limit import connections_that_fit
+from objstore.observability.health import Readiness
 from objstore.server.serve import run as run_node
-from objstore.server.settings.tree import Settings
 from objstore.testing.rehearsal.door import Door
 from objstore.testing.rehearsal.owner import Owner
 from objstore.testing.rehearsal.stage import Stage, open_stage

@@ -23,7 +23,7 @@ NUMBER: Final = struct.Struct("!i")
 """How an owner is told a process id, and an exit code."""
 _READ_BYTES: Final = 65_536
 _FILES_COUNT: Final = 2
-_PATIENCE_S: Final = 10.0
+_RETRY_TIMEOUT_S: Final = 10.0
 """What an owner may take to send his order once he has begun; the others wait."""
 _PEER: Final = struct.Struct("3i")
 """Process, user and group at the other end of a socket."""
@@ -101,7 +101,7 @@ def is_of_this_user(connection: socket.socket) -> bool:
 
 def _received(owner: socket.socket) -> Order | None:
     """Return what an owner wants; None if he went while he said it."""
-    owner.settimeout(_PATIENCE_S)
+    owner.settimeout(_RETRY_TIMEOUT_S)
     files: list[int] = []
     text = b""
     with suppress(OSError):

@@ -15,11 +15,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from objstore.api.fast_path import FastPath
+from objstore.config.root_keys import RootKeys
+from objstore.config.settings import Settings
+from objstore.observability.health import Readiness
+from objstore.observability.metrics import Metrics
 from objstore.server.bootstrap import Node, open_node
-from objstore.server.monitoring.health import Readiness
-from objstore.server.monitoring.metrics import Metrics
-from objstore.server.settings.root_keys import RootKeys
-from objstore.server.settings.tree import Settings
 from objstore.testing.rehearsal.stage_app import StageApp, StageConsole, StageFastPath
 from objstore.testing.rehearsal.stage_clock import StageClock
 from objstore.testing.rehearsal.unsynced import is_unsynced

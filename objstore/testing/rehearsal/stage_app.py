@@ -13,6 +13,8 @@ import msgspec
 from objstore.api.body import Receive
 from objstore.api.fast_path import Answering, Begin, FastPath, Taken
 from objstore.api.respond import Send, send_reply
+from objstore.config.addresses import host_names
+from objstore.config.settings import ListenSettings
 from objstore.model.errors import ObjstoreError
 from objstore.s3.errors import error_reply
 from objstore.s3.repeated_head import Meaning, RepeatedHead
@@ -22,9 +24,7 @@ from objstore.s3.resolve import resolve
 from objstore.s3.signature.timestamps import parse_basic
 from objstore.s3.target import parse_target
 from objstore.server.bootstrap import Node
-from objstore.server.console.late import ConsoleApps, LateConsole
-from objstore.server.settings.addresses import host_names
-from objstore.server.settings.tree import ListenSettings
+from objstore.server.console.lazy import ConsoleApps, LazyConsole
 from objstore.service.ports import Buffer
 from objstore.testing.endpoint import OWN_HEADER
 from objstore.testing.rehearsal.interventions import Interventions, Named, error_named
@@ -136,7 +136,7 @@ class StageApp:
             return Named("Unknown", None, raw.raw_path.decode("latin-1"))
 
 
-class StageConsole(LateConsole):
+class StageConsole(LazyConsole):
     """Asks the console of the node that is open now."""
 
     def __init__(self, opened: Callable[[], Awaitable[Node]]) -> None:
@@ -144,7 +144,7 @@ class StageConsole(LateConsole):
         self._opened = opened
 
     async def loaded(self) -> ConsoleApps:
-        """See `LateConsole`."""
+        """See `LazyConsole`."""
         return await (await self._opened()).console.loaded()
 
     def load(self) -> ConsoleApps:

@@ -1,5 +1,5 @@
 <project xmlns="http://maven.apache.org/POM/4.0.0">
-  <!-- Names what Client.java needs, with one version for all modules of the SDK. Nothing is built with it: see deploy/client_programs.py. -->
+  <!-- Names what Client.java needs, with one version for all modules of the SDK. Nothing is built with it: see tools/client_programs.py. -->
   <modelVersion>4.0.0</modelVersion>
   <groupId>invalid.objstore</groupId>
   <artifactId>clients</artifactId>

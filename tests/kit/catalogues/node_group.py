@@ -10,19 +10,19 @@ from pathlib import Path
 
 import pytest
 
-from objstore.cluster.control.following_store import FollowingControlStore
+from objstore.cluster.control.etcd_mirror import EtcdMirror
 from objstore.cluster.control.store import Change, ControlStore
 from objstore.cluster.rings import METADATA_RINGS, publish_ring
 from objstore.consensus import ReplicaId
 from objstore.metadata import partitioning
-from objstore.metadata.nodes import stewardship
+from objstore.metadata.coordinator import driver
+from objstore.metadata.nodes import coordination as stewardship
 from objstore.metadata.nodes.catalog import ClusterCatalog
-from objstore.metadata.nodes.far_node import FarNode
 from objstore.metadata.nodes.host import NodeHost
 from objstore.metadata.nodes.node import CatalogNode
-from objstore.metadata.replicas import leader_names
+from objstore.metadata.nodes.remote_node import RemoteNode
+from objstore.metadata.replicas import leader_assignments as leader_names
 from objstore.metadata.replicas.store import ReplicaStore
-from objstore.metadata.steward import driver
 from objstore.model.errors import Unavailable
 from objstore.model.names import DriveId, NodeId, Zone
 from objstore.placement import Member, Ring, assign
@@ -52,16 +52,16 @@ class Link:
 
     @property
     def node_id(self) -> NodeId:
-        """See `FarNode`."""
+        """See `RemoteNode`."""
         return self._target.name
 
     @property
     def is_connected(self) -> bool:
-        """See `FarNode`."""
+        """See `RemoteNode`."""
         return not self.is_cut and self._target.node is not None
 
     async def call(self, method: str, body: bytes = b"", *, deadline_s: float) -> bytes:
-        """See `FarNode`."""
+        """See `RemoteNode`."""
         node = self._node()
         self.calls.append(method)
         async with asyncio.timeout(deadline_s):
@@ -72,7 +72,7 @@ class Link:
     async def exchange(
         self, method: str, body: bytes, payload: Sequence[bytes] = (), *, deadline_s: float
     ) -> tuple[bytes, memoryview]:
-        """See `FarNode`."""
+        """See `RemoteNode`."""
         node = self._node()
         self.calls.append(method)
         async with asyncio.timeout(deadline_s):
@@ -144,7 +144,7 @@ class GroupNode:
         self._path.mkdir(exist_ok=True)
         stack = AsyncExitStack()
         control = await stack.enter_async_context(
-            FollowingControlStore(
+            EtcdMirror(
                 self._path / "control.sqlite",
                 self.etcd,
                 jitter=random.Random(1),
@@ -153,9 +153,9 @@ class GroupNode:
         )
         self.control = control
         await stack.enter_async_context(_running(control.follow()))
-        peers: Sequence[FarNode] = list(self.links.values())
+        peers: Sequence[RemoteNode] = list(self.links.values())
         node = CatalogNode(control, self.name, peers, self._is_down, kept_bytes=64 * 1024)
-        node.catalog.patience_s = 600.0
+        node.catalog.retry_timeout_s = 600.0
         self.node = node
         store = ReplicaStore(
             self._path / "catalog.sqlite",

@@ -14,7 +14,7 @@ import apsw
 
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.metadata.partitioning import partitions_of
-from objstore.metadata.replicas.leader_names import KEY, LeaderName
+from objstore.metadata.replicas.leader_assignments import KEY, LeaderAssignment
 from objstore.model.names import DriveId, PartitionId
 from objstore.model.objects import BucketRecord
 from objstore.model.versioned import RecordCodec
@@ -24,7 +24,9 @@ from objstore.storage.layout import read_identity
 __all__ = ["Roles", "roles_of"]
 
 _BUCKET: RecordCodec[BucketRecord] = RecordCodec(BucketRecord, version=1)
-_NAMES: RecordCodec[tuple[LeaderName, ...]] = RecordCodec(tuple[LeaderName, ...], version=1)
+_NAMES: RecordCodec[tuple[LeaderAssignment, ...]] = RecordCodec(
+    tuple[LeaderAssignment, ...], version=1
+)
 
 
 class Roles(NamedTuple):

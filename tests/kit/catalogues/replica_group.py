@@ -12,7 +12,7 @@ from objstore.cluster.control.store import ControlStore
 from objstore.consensus import Membership, ReplicaId
 from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.metadata.replicas.catalog import ReplicatedCatalog
-from objstore.metadata.replicas.keeper import ReplicaKeeper
+from objstore.metadata.replicas.local_coordinator import LocalCoordinator
 from objstore.metadata.replicas.store import ReplicaStore
 from objstore.metadata.replicas.transport import LocalTransport
 from objstore.model.names import PartitionId
@@ -21,7 +21,7 @@ __all__ = ["ReplicaGroup", "open_group"]
 
 KEPT_BYTES = 64 * 1024
 """Little, so that tests see it overflow."""
-_PATIENCE_S = 600.0
+_RETRY_TIMEOUT_S = 600.0
 """On a busy machine every store looks slow at times. Whoever is to be refused is refused without any patience."""
 
 
@@ -41,9 +41,9 @@ class ReplicaGroup:
         self._kept_bytes = kept_bytes
         self.names = tuple(ReplicaId(f"d{number}") for number in range(3))
         self.transport = LocalTransport()
-        self.keeper = ReplicaKeeper(control, self.wanted(self.names))
+        self.keeper = LocalCoordinator(control, self.wanted(self.names))
         self.catalog = ReplicatedCatalog(self.keeper, kept_bytes=KEPT_BYTES)
-        self.keeper.patience_s = self.catalog.patience_s = _PATIENCE_S
+        self.keeper.retry_timeout_s = self.catalog.retry_timeout_s = _RETRY_TIMEOUT_S
 
     def wanted(self, names: tuple[ReplicaId, ...]) -> dict[PartitionId, tuple[ReplicaId, ...]]:
         """Return a ring in which these replicas hold every partition."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from objstore.console.gate import HEADER
+from objstore.console.origin_checks import HEADER
 from objstore.testing.raw_client import RawCall
 
 __all__ = ["ANN", "PAGE", "ROOT", "Browser"]

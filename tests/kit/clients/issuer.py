@@ -15,8 +15,8 @@ from urllib.parse import parse_qsl, quote_plus, urlencode, urlsplit
 import jwt
 from cryptography.hazmat.primitives.asymmetric import ec
 
+from objstore.clock import SystemClock
 from objstore.model.instant import Clock
-from objstore.server.process.clock import SystemClock
 
 __all__ = ["HOUR_S", "Issuer", "running_issuer"]
 

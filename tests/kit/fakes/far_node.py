@@ -14,10 +14,10 @@ from objstore.replication.drive_service import DriveService
 from objstore.storage import Drive
 from tests.kit.fakes.peer_nodes import node, open_door
 
-__all__ = ["FarNode"]
+__all__ = ["RemoteNode"]
 
 
-class FarNode:
+class RemoteNode:
     """Serves `drives` for the length of a block."""
 
     def __init__(self) -> None:

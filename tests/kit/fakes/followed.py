@@ -8,19 +8,19 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from objstore.cluster.control.following_store import ControlSource, FollowingControlStore
+from objstore.cluster.control.etcd_mirror import ControlSource, EtcdMirror
 
 __all__ = ["following"]
 
 
 @asynccontextmanager
-async def following(directory: Path, source: ControlSource) -> AsyncIterator[FollowingControlStore]:
+async def following(directory: Path, source: ControlSource) -> AsyncIterator[EtcdMirror]:
     """Open the store over a file in the directory, and let it follow until the end; a blank one is filled first.
 
     Raises at the end what would have ended the process.
     """
     failures: list[Exception] = []
-    async with FollowingControlStore(
+    async with EtcdMirror(
         directory / "control.sqlite", source, jitter=random.Random(1), on_fatal=failures.append
     ) as store:
         task = asyncio.get_running_loop().create_task(store.follow())

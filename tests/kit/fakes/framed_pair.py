@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from objstore.cluster.links.framed_transport import FramedConnection, FramedServer, connect
+from objstore.rpc.framed_transport import FramedConnection, FramedServer, connect
 from tests.kit.fakes.unix_socket import connect_unix, listen_unix
 
 __all__ = ["beside"]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Sequence
 
-from objstore.cluster.control.store import Change, Held, Item
+from objstore.cluster.control.store import Change, Item, Precondition
 from objstore.model.errors import HistoryForgotten, Unavailable
 
 __all__ = ["MemoryEtcd"]
@@ -54,7 +54,7 @@ class MemoryEtcd:
         value: bytes,
         *,
         expected_revision: int | None = None,
-        while_held: Held | None = None,
+        while_held: Precondition | None = None,
     ) -> int | None:
         """See `EtcdControlStore`."""
         self._take_call("put")
@@ -67,7 +67,11 @@ class MemoryEtcd:
         return self.revision
 
     async def remove(
-        self, key: str, *, expected_revision: int | None = None, while_held: Held | None = None
+        self,
+        key: str,
+        *,
+        expected_revision: int | None = None,
+        while_held: Precondition | None = None,
     ) -> int:
         """See `ControlSource`."""
         self._take_call("remove")

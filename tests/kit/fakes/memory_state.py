@@ -17,7 +17,7 @@ from objstore.metadata.state_machine.records import (
     UploadRow,
     VersionRow,
 )
-from objstore.metadata.state_machine.state import Shard
+from objstore.metadata.state_machine.state import BucketPartition
 from objstore.model.errors import check
 from objstore.model.instant import Instant
 from objstore.model.names import BucketId, DataId, ObjectKey, UploadId, VersionId
@@ -33,7 +33,7 @@ class MemoryState:
         self.change_count = 0
         self.fence = Instant(0)
         self.sequence = 1
-        self.shards: dict[BucketId, Shard] = {}
+        self.shards: dict[BucketId, BucketPartition] = {}
         self.objects: dict[tuple[int, bytes], VersionRow] = {}
         self.versions: dict[tuple[int, bytes], list[VersionRow]] = {}
         self.inline: dict[int, bytes] = {}
@@ -56,7 +56,7 @@ class MemoryState:
         self.sequence += 1
         return self.sequence - 1
 
-    def shard(self, bucket_id: BucketId) -> Shard | None:
+    def shard(self, bucket_id: BucketId) -> BucketPartition | None:
         """See `CatalogState`."""
         return self.shards.get(bucket_id)
 
@@ -64,50 +64,52 @@ class MemoryState:
         """See `CatalogState`."""
         self.change_count += 1
         self._shard_number += 1
-        self.shards[bucket_id] = Shard(self._shard_number, bucket_id)
+        self.shards[bucket_id] = BucketPartition(self._shard_number, bucket_id)
 
-    def save_shard(self, shard: Shard) -> None:
+    def save_shard(self, shard: BucketPartition) -> None:
         """See `CatalogState`."""
         self.change_count += 1
         self.shards[shard.bucket_id] = shard
 
-    def drop_shard(self, shard: Shard) -> None:
+    def drop_shard(self, shard: BucketPartition) -> None:
         """See `CatalogState`."""
         self.change_count += 1
         del self.shards[shard.bucket_id]
         for name in [name for name in self.finished_uploads if name[0] == shard.number]:
             del self.finished_uploads[name]
 
-    def current(self, shard: Shard, key: ObjectKey) -> VersionRow | None:
+    def current(self, shard: BucketPartition, key: ObjectKey) -> VersionRow | None:
         """See `CatalogState`."""
         return self.objects.get((shard.number, key))
 
-    def newest_noncurrent(self, shard: Shard, key: ObjectKey) -> VersionRow | None:
+    def newest_noncurrent(self, shard: BucketPartition, key: ObjectKey) -> VersionRow | None:
         """See `CatalogState`."""
         rows = self.versions.get((shard.number, key), [])
         return max(rows, key=lambda row: row.sequence, default=None)
 
-    def noncurrent(self, shard: Shard, key: ObjectKey, version_id: VersionId) -> VersionRow | None:
+    def noncurrent(
+        self, shard: BucketPartition, key: ObjectKey, version_id: VersionId
+    ) -> VersionRow | None:
         """See `CatalogState`."""
         rows = self.versions.get((shard.number, key), [])
         return next((row for row in rows if row.version_id == version_id), None)
 
-    def put_current(self, shard: Shard, row: VersionRow) -> None:
+    def put_current(self, shard: BucketPartition, row: VersionRow) -> None:
         """See `CatalogState`."""
         self.change_count += 1
         self.objects[shard.number, row.key] = row
 
-    def put_noncurrent(self, shard: Shard, row: VersionRow) -> None:
+    def put_noncurrent(self, shard: BucketPartition, row: VersionRow) -> None:
         """See `CatalogState`."""
         self.remove_noncurrent(shard, row)
         self.versions.setdefault((shard.number, row.key), []).append(row)
 
-    def remove_current(self, shard: Shard, key: ObjectKey) -> None:
+    def remove_current(self, shard: BucketPartition, key: ObjectKey) -> None:
         """See `CatalogState`."""
         self.change_count += 1
         del self.objects[shard.number, key]
 
-    def remove_noncurrent(self, shard: Shard, row: VersionRow) -> None:
+    def remove_noncurrent(self, shard: BucketPartition, row: VersionRow) -> None:
         """See `CatalogState`."""
         self.change_count += 1
         name = (shard.number, ObjectKey(row.key))
@@ -128,52 +130,54 @@ class MemoryState:
         self.change_count += 1
         del self.inline[inline_id]
 
-    def upload(self, shard: Shard, key: ObjectKey, upload_id: UploadId) -> UploadRow | None:
+    def upload(
+        self, shard: BucketPartition, key: ObjectKey, upload_id: UploadId
+    ) -> UploadRow | None:
         """See `CatalogState`."""
         return self.uploads.get((shard.number, key, upload_id))
 
-    def add_upload(self, shard: Shard, upload: Upload) -> None:
+    def add_upload(self, shard: BucketPartition, upload: Upload) -> None:
         """See `CatalogState`."""
         self.change_count += 1
         name = (shard.number, upload.key, upload.upload_id)
         self.uploads[name] = UploadRow(upload, is_touched=False)
 
-    def touch_uploads(self, shard: Shard, key: ObjectKey) -> None:
+    def touch_uploads(self, shard: BucketPartition, key: ObjectKey) -> None:
         """See `CatalogState`."""
         self.change_count += 1
         for name, row in self.uploads.items():
             if name[:2] == (shard.number, key):
                 self.uploads[name] = UploadRow(row.upload, is_touched=True)
 
-    def remove_upload(self, shard: Shard, upload: Upload) -> None:
+    def remove_upload(self, shard: BucketPartition, upload: Upload) -> None:
         """See `CatalogState`."""
         self.change_count += 1
         del self.uploads[shard.number, upload.key, upload.upload_id]
 
-    def remove_uploads(self, shard: Shard, since: Instant) -> None:
+    def remove_uploads(self, shard: BucketPartition, since: Instant) -> None:
         """See `CatalogState`."""
         for name, row in sorted(self.uploads.items(), key=lambda item: item[0]):
             if name[0] == shard.number:
                 self.remove_parts(shard, row.upload.upload_id, numbers=None, since=since)
                 self.remove_upload(shard, row.upload)
 
-    def part(self, shard: Shard, upload_id: UploadId, number: int) -> PartRow | None:
+    def part(self, shard: BucketPartition, upload_id: UploadId, number: int) -> PartRow | None:
         """See `CatalogState`."""
         return self.parts.get((shard.number, upload_id), {}).get(number)
 
-    def put_part(self, shard: Shard, upload_id: UploadId, row: PartRow) -> None:
+    def put_part(self, shard: BucketPartition, upload_id: UploadId, row: PartRow) -> None:
         """See `CatalogState`."""
         self.change_count += 1
         self.parts.setdefault((shard.number, upload_id), {})[row.number] = row
 
-    def part_heads(self, shard: Shard, upload_id: UploadId) -> Sequence[PartHead]:
+    def part_heads(self, shard: BucketPartition, upload_id: UploadId) -> Sequence[PartHead]:
         """See `CatalogState`."""
         rows = self.parts.get((shard.number, upload_id), {})
         return [PartHead(*rows[number][:5]) for number in sorted(rows)]
 
     def remove_parts(
         self,
-        shard: Shard,
+        shard: BucketPartition,
         upload_id: UploadId,
         *,
         numbers: Sequence[int] | None,
@@ -193,13 +197,13 @@ class MemoryState:
         if not rows:
             self.parts.pop(name, None)
 
-    def finished(self, shard: Shard, upload_id: UploadId) -> Finished | None:
+    def finished(self, shard: BucketPartition, upload_id: UploadId) -> Finished | None:
         """See `CatalogState`."""
         found = self.finished_uploads.get((shard.number, upload_id))
         return None if found is None else found[1]
 
     def add_finished(
-        self, shard: Shard, upload_id: UploadId, finished: Finished, at: Instant
+        self, shard: BucketPartition, upload_id: UploadId, finished: Finished, at: Instant
     ) -> None:
         """See `CatalogState`."""
         self.change_count += 1
@@ -222,7 +226,7 @@ class MemoryState:
         for sequence in sequences:
             self.garbage.pop(sequence, None)
 
-    def put_repair(self, shard: Shard, item: RepairItem) -> None:
+    def put_repair(self, shard: BucketPartition, item: RepairItem) -> None:
         """See `CatalogState`."""
         check(item.bucket_id == shard.bucket_id, "a repair belongs to its shard")
         self.change_count += 1

@@ -10,9 +10,9 @@ from functools import cache
 
 from objstore.cluster.peers.bulk_service import BulkMethods, BulkService
 from objstore.cluster.peers.credentials import Credentials, credentials_of
-from objstore.cluster.peers.door import Door, Methods
-from objstore.cluster.peers.greeting import Greeting
-from objstore.cluster.peers.own_node import OwnNode
+from objstore.cluster.peers.handshake import Handshake
+from objstore.cluster.peers.listener import Methods, PeerListener
+from objstore.cluster.peers.local_node import LocalNode
 from objstore.cluster.peers.secret import new_secret
 from objstore.model.instant import Instant
 from tests.kit.machines.etcd_nodes import ports_apart
@@ -51,23 +51,23 @@ def _credentials(number: int) -> Credentials:
 
 def node(
     name: str, *, secrets: tuple[int, ...] = (1,), now_ms: int = 0, **about: object
-) -> OwnNode:
+) -> LocalNode:
     """Return a node that has secrets by their number, and says of itself what a test wants."""
-    greeting = Greeting(
+    greeting = Handshake(
         **{"node_id": name, "session": 1, "address": f"{name}:9002", "version": "1", **about}  # type: ignore[arg-type]
     )
     clock = SetClock(now_ms) if now_ms else SetClock()
-    return OwnNode([_credentials(number) for number in secrets], greeting, clock)
+    return LocalNode([_credentials(number) for number in secrets], greeting, clock)
 
 
 @asynccontextmanager
 async def open_door(
-    own: OwnNode, methods: Methods | None = None, bulk_methods: BulkMethods | None = None
-) -> AsyncIterator[tuple[str, Door]]:
+    own: LocalNode, methods: Methods | None = None, bulk_methods: BulkMethods | None = None
+) -> AsyncIterator[tuple[str, PeerListener]]:
     """Let a node listen on a free port; give its address and its door."""
     listening = socket.create_server(("127.0.0.1", 0))
     service = BulkService(own, bulk_methods or {})
-    door = Door([listening], own, methods or {}, service.take)
+    door = PeerListener([listening], own, methods or {}, service.take)
     serving = asyncio.get_running_loop().create_task(door.run())
     try:
         yield f"127.0.0.1:{listening.getsockname()[1]}", door

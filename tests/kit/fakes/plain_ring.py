@@ -10,7 +10,7 @@ from objstore.model.objects import Scheme
 
 
 class PlainRing:
-    """`objstore.replication.homes.Homes` over some drives; each block starts at another one, unless `is_turning` is False."""
+    """`ShardLocations` over some drives; each block starts at another one, unless `is_turning` is False."""
 
     version = 3
 

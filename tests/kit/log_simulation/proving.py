@@ -1,4 +1,4 @@
-"""Replicas on several nodes: a leader proves itself beside the log before it answers a read (`objstore.metadata.nodes.proof`).
+"""Simulation of quorum read checks by leaders on several nodes (`objstore.metadata.nodes.quorum_read`).
 
 Clients ask whoever believes that it leads, so that those are asked, too, whose time is over.
 """
@@ -11,8 +11,8 @@ import msgspec
 
 from objstore.consensus import Epoch, Message, Ready, ReplicaId
 from objstore.consensus.ready import LEADER
-from objstore.metadata.nodes import proof
-from objstore.metadata.nodes.proof import Claim
+from objstore.metadata.nodes import quorum_read as proof
+from objstore.metadata.nodes.quorum_read import Claim
 from objstore.model.names import PartitionId
 from tests.kit.log_simulation.clients import Attempt, Client
 from tests.kit.log_simulation.cluster import Parts

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from objstore.model.names import DriveId
 from objstore.storage import DriveIdentity, DriveSettings, PosixDrive, format_drive
-from tests.kit.fakes.far_node import FarNode
+from tests.kit.fakes.far_node import RemoteNode
 from tests.kit.fakes.peer_nodes import SetClock
 
 __all__ = ["drive_process"]
@@ -41,7 +41,7 @@ def main() -> None:
     drive = PosixDrive.open(
         Path(sys.argv[1]), cluster_id="c", clock=SetClock(), settings=DriveSettings(threads=2)
     )
-    with FarNode() as node:
+    with RemoteNode() as node:
         node.drives[drive.drive_id] = drive
         sys.stdout.write(f"{node.address}\n")
         sys.stdout.flush()

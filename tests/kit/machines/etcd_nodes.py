@@ -12,9 +12,9 @@ from pathlib import Path
 from types import TracebackType
 from typing import Final, Self
 
-from objstore.cluster.etcd.first_members import NodeAddress, Part, founding_list
+from objstore.cluster.etcd.initial_members import NodeAddress, Part, founding_list
+from objstore.cluster.etcd.local_member import LocalMember, MemberProof
 from objstore.cluster.etcd.members import EtcdSettings
-from objstore.cluster.etcd.own_member import MemberProof, OwnMember
 from objstore.cluster.etcd.program import EtcdProgram
 from objstore.cluster.peers.credentials import files_for, program_caller
 from objstore.cluster.peers.secret import new_secret
@@ -70,7 +70,7 @@ class EtcdNodes:
         self._directory = directory
         self._secret = new_secret(os.urandom(32))
         self._tls = program_caller([self._secret])
-        self._running: dict[NodeAddress, tuple[OwnMember, asyncio.Task[None]]] = {}
+        self._running: dict[NodeAddress, tuple[LocalMember, asyncio.Task[None]]] = {}
 
     async def __aenter__(self) -> Self:
         return self
@@ -90,9 +90,9 @@ class EtcdNodes:
         urls = tuple(node.client_url for node in self.nodes)
         return EtcdSettings(urls, key_prefix="objstore/", tls=self._tls, attempt_s=1.0)
 
-    def start(self, node: NodeAddress, nodes: Sequence[NodeAddress] = ()) -> OwnMember:
+    def start(self, node: NodeAddress, nodes: Sequence[NodeAddress] = ()) -> LocalMember:
         """Start a node that does not run, if need be with another list."""
-        member = OwnMember(
+        member = LocalMember(
             self._directory / str(node.port),
             nodes or self.nodes,
             node,

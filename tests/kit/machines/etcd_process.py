@@ -1,7 +1,7 @@
 """A real etcd server for tests: started on free loopback ports with data in a directory, stopped, killed, paused, restarted.
 
 The program is the one that `OBJSTORE_ETCD` names, or one on PATH, or the one in `.tools/` of the checkout, where
-`deploy/etcd.py` puts it.
+`tools/etcd.py` puts it.
 """
 
 from __future__ import annotations

@@ -18,7 +18,7 @@ from http.client import HTTPException
 from pathlib import Path
 from typing import NamedTuple
 
-from objstore.server.commands.check import check_store
+from objstore.integrity.store_check import check_store
 from objstore.testing.raw_client import RawAnswer, RawCall, RawClient
 from objstore.testing.server import ServerFailed
 from tests.kit.clients.wire import Wire, rendered
@@ -34,11 +34,11 @@ KEYS = 12
 SIZES = (50, 3_000, 40_000, 200_000)
 LIMIT_S = 30.0
 """No request takes longer, whatever happens to drives."""
-PATIENCE_S = 1.0
+RETRY_TIMEOUT_S = 1.0
 """How long a request waits for a majority; who is refused though all should be there tries again."""
 TUNED = SMALL | {
-    "objstore.metadata.replicas.host.PATIENCE_S": PATIENCE_S,
-    "objstore.metadata.replicas.catalog.PATIENCE_S": PATIENCE_S,
+    "objstore.metadata.replicas.host.RETRY_TIMEOUT_S": RETRY_TIMEOUT_S,
+    "objstore.metadata.replicas.catalog.RETRY_TIMEOUT_S": RETRY_TIMEOUT_S,
 }
 SERVICE_S = 20.0
 """So soon a drive that is put in order is in service again."""
@@ -322,7 +322,7 @@ class History:
                 raise Wrong(f"the server ended for no reason: {self.log.tail()}") from None
             return None
         finally:
-            self.is_waiting = time.monotonic() - began > PATIENCE_S / 2
+            self.is_waiting = time.monotonic() - began > RETRY_TIMEOUT_S / 2
 
     def must_work(self, *, for_writes: bool = False) -> bool:
         """Tell whether nothing that was done is a reason to refuse a request."""

@@ -146,9 +146,9 @@ def main() -> None:
 
 
 async def _look(question: Question, seen: Seen) -> None:
+    from objstore.clock import SystemClock
+    from objstore.config import settings as tree
     from objstore.server.bootstrap import open_node
-    from objstore.server.process.clock import SystemClock
-    from objstore.server.settings import tree
 
     settings = tree.Settings(
         s3=tree.S3Settings(buckets=(question.bucket,)),
@@ -216,9 +216,9 @@ def _look_inside(directories: Sequence[Path], seen: Seen) -> None:
     """Look at the files: nothing is lost, and what is counted is there."""
     import apsw
 
+    from objstore.integrity.store_check import check_store
     from objstore.metadata.replicas.comparison import Agreement
     from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
-    from objstore.server.commands.check import check_store
 
     check = check_store(directories)
     if check.unreadable or any(

@@ -24,8 +24,8 @@ from typing import Any, Final, Protocol, Self
 
 import boto3
 
+from objstore.cli.cluster.status import ask_for_nodes
 from objstore.cluster.peers.secret import new_secret
-from objstore.server.cluster.status import ask_for_nodes
 from objstore.testing.program import inherited_environment
 from tests.kit.machines.etcd_process import find_etcd
 from tests.kit.machines.hosts import Hosts, why_not

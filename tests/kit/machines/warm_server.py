@@ -5,7 +5,7 @@
         server.kill()                                         # a real SIGKILL of a real process
         server.start()
 
-`python -m objstore.server.main serve` spends half a second on imports. Here the first server of a test run starts a *mould*, a
+`python -m objstore.cli.main serve` spends half a second on imports. Here the first server of a test run starts a *mould*, a
 process with a single thread and no open files, and each server is a fork of that: its own process and session, with the command
 line, environment and log that it would have had. Its code is the product's own, from the entry point on. What a test cannot show
 with it is the start of the interpreter itself: signals during imports, options of Python, `--help`.
@@ -13,7 +13,7 @@ with it is the start of the interpreter itself: signals during imports, options 
 `tuned` changes constants of the product for one server, by module and name: what is a matter of size or time there need not take
 as long here. `QUICK` does that for tests of what a store is, and not of how large it is.
 
-    WarmServer([directory], tuned=QUICK | {"objstore.server.stores.drive_watch.PATIENCE_S": 1.0})
+    WarmServer([directory], tuned=QUICK | {"objstore.drives.monitor.RETRY_TIMEOUT_S": 1.0})
 
 Tests that run as root may have a server run as somebody else: `user=65534`. `preload` names a library that is loaded before the C
 library: such servers have a mould of their own.
@@ -51,12 +51,12 @@ LIBRARY = ctypes.CDLL(None)
 ROOT = Path(__file__).resolve().parents[3]
 IMPORTED = (
     "objstore.server.bootstrap",
-    "objstore.server.monitoring.logs",
-    "objstore.server.main",
+    "objstore.observability.logs",
+    "objstore.cli.main",
     "objstore.server.serve",
-    "objstore.server.settings.check",
-    "objstore.server.settings.sources",
-    "objstore.server.stores.replicated",
+    "objstore.config.validation",
+    "objstore.config.sources",
+    "objstore.server.replicated",
     "objstore.server.process.terminal",
     "objstore.server.workers.group",
     "anyio._backends._asyncio",
@@ -69,15 +69,15 @@ IMPORTED = (
 
 PARTITIONS = 8
 QUICK = {
-    "objstore.metadata.replicas.leader_names.PARTITIONS_COUNT": PARTITIONS,
+    "objstore.metadata.replicas.leader_assignments.PARTITIONS_COUNT": PARTITIONS,
     "objstore.metadata.partitioning.PARTITIONS_COUNT": PARTITIONS,
-    "objstore.server.stores.replicas.METADATA_PARTITIONS": PARTITIONS,
-    "objstore.service.mover.PARTITIONS_COUNT": PARTITIONS,
-    "objstore.service.rebuild.PARTITIONS_COUNT": PARTITIONS,
-    "objstore.service.sweep.PARTITIONS_COUNT": PARTITIONS,
-    "objstore.server.stores.data_rings.DATA_PARTITIONS": 64,
-    "objstore.server.stores.drive_watch.LOOK_EVERY_S": 0.05,
-    "objstore.service.rebuild._IDLE_S": 0.1,
+    "objstore.drives.local_catalog.METADATA_PARTITIONS": PARTITIONS,
+    "objstore.jobs.rebalance.PARTITIONS_COUNT": PARTITIONS,
+    "objstore.jobs.rebuild.PARTITIONS_COUNT": PARTITIONS,
+    "objstore.jobs.sweep.PARTITIONS_COUNT": PARTITIONS,
+    "objstore.replication.data_rings.DATA_PARTITIONS": 64,
+    "objstore.drives.monitor.LOOK_EVERY_S": 0.05,
+    "objstore.jobs.rebuild._IDLE_S": 0.1,
 }
 """A small catalogue, and drives that are looked at often. A store that was made so must be opened so."""
 
@@ -86,8 +86,8 @@ FOLDERS = 4
 SMALL = QUICK | {
     "objstore.storage.format.DIRECTORIES_COUNT": FOLDERS,
     "objstore.storage.layout._FAN_OUT": [f"{number:02x}" for number in range(FOLDERS)],
-    "objstore.service.sweep.DIRECTORIES_COUNT": FOLDERS,
-    "objstore.service.sweep_plan.DIRECTORIES_COUNT": FOLDERS,
+    "objstore.jobs.sweep.DIRECTORIES_COUNT": FOLDERS,
+    "objstore.jobs.sweep_plan.DIRECTORIES_COUNT": FOLDERS,
 }
 """The same with few folders, for tests that make many stores. Whoever looks into the files has to know it, too."""
 
@@ -272,7 +272,7 @@ def _serve(
     user: int | None,
 ) -> NoReturn:
     """Become a server: in a session of its own before anybody knows of it, so that it can be killed with all it starts."""
-    from objstore.server.entry import main as run
+    from objstore.cli.entry import main as run
 
     os.setsid()
     asked.send(b"%d" % os.getpid())

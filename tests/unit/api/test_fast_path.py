@@ -9,6 +9,7 @@ import pytest
 
 from objstore.api.edge import Edge
 from objstore.api.fast_path import FastPath, Taken
+from objstore.clock import SystemClock
 from objstore.metadata.state_machine.commands import Written
 from objstore.model.cors import CORS_CODEC, CorsConfiguration, CorsRule
 from objstore.model.errors import AccessDenied, DriveUnavailable, NoSuchBucket, SlowDown
@@ -17,7 +18,6 @@ from objstore.model.objects import ObjectVersion, Versioning
 from objstore.s3 import rules
 from objstore.s3.request import Transport
 from objstore.s3.signature import Authenticator, SigningKeyCache
-from objstore.server.process.clock import SystemClock
 from objstore.service.identities import Identities, UserEntry
 from objstore.testing.raw_client import RawCall, RawClient
 from tests.kit.catalogues.commands import bucket_record

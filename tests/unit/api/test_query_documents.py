@@ -9,7 +9,7 @@ import pytest
 from objstore.api.query_api import is_query_request
 from objstore.api.query_documents import refusal, result
 from objstore.model.errors import InvalidAccessKeyId, InvariantError
-from objstore.service.iam.refusals import NoSuchEntity
+from objstore.service.iam.errors import NoSuchEntity
 
 
 def seen(reply, action):

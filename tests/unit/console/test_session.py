@@ -8,8 +8,8 @@ import pytest
 
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.console.cookies import Cookies, Session
-from objstore.console.ended import EndedSessions
-from objstore.console.patience import Patience
+from objstore.console.login_throttle import LoginThrottle
+from objstore.console.revoked_sessions import RevokedSessions
 from objstore.model.errors import Unavailable
 from objstore.model.instant import Instant
 
@@ -44,7 +44,7 @@ def test_ended_sessions_are_forgotten_when_they_would_have_ended_anyway(tmp_path
 
     async def story() -> None:
         async with SqliteControlStore.open(tmp_path / "control.sqlite") as control:
-            ended = EndedSessions(control)
+            ended = RevokedSessions(control)
             await ended.add("one", expires=Instant(100), now=Instant(1))
             await ended.add("two", expires=Instant(200), now=Instant(99))
             assert [await ended.has(name) for name in ("one", "two", "three")] == [
@@ -70,7 +70,7 @@ def test_an_ended_session_of_the_first_version_is_understood(tmp_path) -> None:
             await control.put(
                 "console/ended/old", bytes.fromhex("016ecfabaeb6548fa491cf000001a3185c5000")
             )
-            await EndedSessions(control).add("new", expires=Instant(9), now=Instant(1_000))
+            await RevokedSessions(control).add("new", expires=Instant(9), now=Instant(1_000))
             assert [item.key for item in await control.list("console/")] == ["console/ended/old"]
 
     asyncio.run(story())
@@ -83,12 +83,12 @@ def test_objects_are_served_while_the_control_store_is_away() -> None:
         async def get(self, _key):
             raise Unavailable("away")
 
-    assert asyncio.run(EndedSessions(Away()).has("id")) is False
+    assert asyncio.run(RevokedSessions(Away()).has("id")) is False
 
 
 def test_failures_are_forgotten_and_are_those_of_one_address() -> None:
     """Somebody who guesses elsewhere must not slow down the owner of the key."""
-    patience = Patience()
+    patience = LoginThrottle()
     found = [patience.failed("key", "10.0.0.1", Instant(0)) for _ in range(7)]
     assert found == [0.25, 0.5, 1, 2, 4, 4, 4]
     assert patience.failed("key", "10.0.0.2", Instant(0)) == 0.25

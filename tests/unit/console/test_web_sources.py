@@ -7,9 +7,9 @@ import re
 import subprocess
 from pathlib import Path
 
-from deploy.pages.preloads import page_with_preloads, preloaded
 from objstore.s3.errors import ERROR_CODES
 from tests.needs import CLIENTS_CACHE, require
+from tools.pages.preloads import page_with_preloads, preloaded
 
 CONSOLE = Path(__file__).resolve().parents[3] / "objstore" / "console"
 WEB = CONSOLE / "web"

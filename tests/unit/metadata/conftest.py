@@ -6,11 +6,11 @@ from contextlib import closing
 
 import pytest
 
-from objstore.cluster.sqlite.free_pages import FreePages
-from objstore.cluster.sqlite.kept_room import KeptRoom
 from objstore.metadata.sqlite.file import open_catalog_writer
-from objstore.metadata.sqlite.stats import CatalogStats
-from objstore.metadata.sqlite.wal_keeper import WalKeeper
+from objstore.metadata.sqlite.wal_limiter import WalLimiter
+from objstore.observability.catalog_stats import CatalogStats
+from objstore.sqlite.ballast import BallastFile
+from objstore.sqlite.free_pages import FreePages
 
 
 @pytest.fixture
@@ -26,4 +26,4 @@ def connection(path):
 
 @pytest.fixture
 def wal(path, connection):
-    return WalKeeper(connection, CatalogStats(), KeptRoom(path, 0), FreePages(connection, path))
+    return WalLimiter(connection, CatalogStats(), BallastFile(path, 0), FreePages(connection, path))

@@ -16,25 +16,25 @@ def after(times, now_s=0.0):
 
 
 @pytest.mark.parametrize(
-    ("times", "patience_s"),
+    ("times", "retry_timeout_s"),
     [
         ([0.001] * 100, PATIENCE_S_MIN),
         ([0.1] * 90 + [3.0] * 10, 3.0),
         ([0.1] * 98 + [3.0] * 2, 0.1),
     ],
 )
-def test_a_read_is_asked_again_when_it_is_slower_than_nearly_all(times, patience_s) -> None:
+def test_a_read_is_asked_again_when_it_is_slower_than_nearly_all(times, retry_timeout_s) -> None:
     """Sooner it would double the load of a network that is merely busy."""
-    assert after(times).patience_s(1.0) == patience_s
+    assert after(times).retry_timeout_s(1.0) == retry_timeout_s
 
 
 def test_what_was_long_ago_says_nothing() -> None:
     """After an hour of trouble readers would go on waiting as they did then."""
     read = after([5.0] * 100)
-    assert read.patience_s(1.0) == 5.0
+    assert read.retry_timeout_s(1.0) == 5.0
     for _ in range(50):
         read.note(0.05, WINDOW_S + 10)
-    assert read.patience_s(WINDOW_S + 20) == 0.05
+    assert read.retry_timeout_s(WINDOW_S + 20) == 0.05
 
 
 def test_at_most_one_read_of_twenty_is_asked_twice() -> None:
@@ -42,6 +42,6 @@ def test_at_most_one_read_of_twenty_is_asked_twice() -> None:
     read = after([])
     asked = 0
     for number in range(2_000):
-        read.patience_s(float(number))
+        read.retry_timeout_s(float(number))
         asked += read.may_ask_again()
     assert 95 <= asked <= 2_000 / 20 + 1

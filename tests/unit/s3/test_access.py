@@ -10,7 +10,7 @@ from objstore.model.names import AccountId, BucketId, BucketName, CanonicalId, O
 from objstore.model.objects import BucketRecord, Identity
 from objstore.policy.caller import account_caller
 from objstore.s3.access import authorise, check_expected_owner
-from objstore.s3.asked import Asked
+from objstore.s3.auth_context import AuthorizationContext
 from objstore.s3.operation import Access, Operation, Scope
 from objstore.s3.operations import OPERATIONS, OPERATIONS_BY_NAME
 from objstore.s3.request import Query, RawRequest, S3Request
@@ -39,7 +39,11 @@ def is_allowed(identity: Identity, operation: Operation, bucket: BucketRecord | 
     request = request_for(operation)
     caller = account_caller(identity)
     try:
-        authorise(Asked(caller, operation, bucket, request.key, request, Instant(0), peer=""))
+        authorise(
+            AuthorizationContext(
+                caller, operation, bucket, request.key, request, Instant(0), peer=""
+            )
+        )
     except AccessDenied:
         return False
     return True

@@ -13,7 +13,7 @@ from objstore.model.objects import BucketRecord, Identity
 from objstore.policy.caller import user_caller
 from objstore.policy.document import compile_identity_policy
 from objstore.s3.access import authorise
-from objstore.s3.asked import Asked, actions_of
+from objstore.s3.auth_context import AuthorizationContext, actions_of
 from objstore.s3.operation import Access, Scope
 from objstore.s3.operations import OPERATIONS
 from objstore.s3.request import Query, RawRequest, S3Request
@@ -46,7 +46,9 @@ def asked_by(caller, row, *, has_version):
     request = S3Request(raw, row.method, "box", key, Query((), {}), headers)
     bucket = None if row.access is Access.ACCOUNT else BUCKET
     version = "null" if has_version else None
-    return Asked(caller, row, bucket, key, request, Instant(0), peer="", version_id=version)
+    return AuthorizationContext(
+        caller, row, bucket, key, request, Instant(0), peer="", version_id=version
+    )
 
 
 def is_allowed(caller, row, *, has_version):

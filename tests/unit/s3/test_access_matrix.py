@@ -30,7 +30,7 @@ from objstore.policy.document import compile_identity_policy
 from objstore.policy.statement import Policy
 from objstore.policy.vocabulary import BUCKET_ACTIONS, OBJECT_ACTIONS
 from objstore.s3.access import authorise
-from objstore.s3.asked import Asked
+from objstore.s3.auth_context import AuthorizationContext
 from objstore.s3.operation import Access, Operation, Scope
 from objstore.s3.operations import OPERATIONS
 from objstore.s3.request import Query, RawRequest, S3Request
@@ -191,7 +191,9 @@ def is_let_in(caller: Caller, row: Operation, bucket: BucketRecord | None) -> bo
     is_key = row.scope is Scope.OBJECT or row.name == "DeleteObjects"
     key = ObjectKey(b"k") if is_key else None  # each key of DeleteObjects is judged for itself
     request = S3Request(raw, row.method, "photos", key, Query((), {}), {})
-    asked = Asked(caller, row, bucket, key, request, Instant(0), peer="", object_tags=())
+    asked = AuthorizationContext(
+        caller, row, bucket, key, request, Instant(0), peer="", object_tags=()
+    )
     try:
         authorise(asked)
     except AccessDenied:

@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from objstore.clock import SystemClock
 from objstore.model.errors import ObjstoreError
 from objstore.s3.hosts import HostNames
 from objstore.s3.repeated_head import learn
@@ -16,7 +17,6 @@ from objstore.s3.request import RawRequest, Transport
 from objstore.s3.resolve import resolve
 from objstore.s3.signature import Authenticator, SignedParts, SigningKeyCache
 from objstore.s3.target import parse_target
-from objstore.server.process.clock import SystemClock
 from objstore.testing.raw_client import RawCall, RawClient, shifted
 from tests.kit.clients.wire import rendered
 

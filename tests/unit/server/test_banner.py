@@ -10,11 +10,11 @@ from pathlib import Path
 
 import pytest
 
+from objstore.config.addresses import Address
+from objstore.config.root_keys import KeyOrigin, RootKeys, find_root_keys
+from objstore.config.settings import Secret, build_settings
 from objstore.model.instant import Instant
 from objstore.server.banner import banner, console_url, endpoint_url, ready_event
-from objstore.server.settings.addresses import Address
-from objstore.server.settings.root_keys import KeyOrigin, RootKeys, find_root_keys
-from objstore.server.settings.tree import Secret, build_settings
 from tests.kit.clients.certificates import make_certificates
 
 SETTINGS = build_settings({"dirs": (Path("/data"),)})

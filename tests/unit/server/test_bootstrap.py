@@ -9,17 +9,17 @@ import threading
 import anyio
 import pytest
 
-from objstore.model.instant import Instant
-from objstore.server.bootstrap import open_node
-from objstore.server.monitoring.health import NodeState
-from objstore.server.settings.refusal import StartRefused
-from objstore.server.settings.tree import (
+from objstore.config.settings import (
     AccessSettings,
     S3Settings,
     Secret,
     Settings,
     StorageSettings,
 )
+from objstore.model.instant import Instant
+from objstore.model.startup import StartupError
+from objstore.observability.health import NodeState
+from objstore.server.bootstrap import open_node
 
 
 class Clock:
@@ -84,7 +84,7 @@ def test_bucket_that_cannot_be_made_refuses_the_start(tmp_path):
     """A promise that cannot be kept is told at once; and the directory is free again."""
 
     async def story():
-        with pytest.raises(StartRefused, match="No_Good"):
+        with pytest.raises(StartupError, match="No_Good"):
             async with open_node(settings_of(tmp_path / "a", buckets=("No_Good",)), clock=Clock()):
                 raise AssertionError("it started")
         async with open_node(settings_of(tmp_path / "a"), clock=Clock()) as node:
@@ -115,7 +115,7 @@ def test_one_directory_has_one_node(tmp_path):
     async def story():
         settings = settings_of(tmp_path / "a")
         async with open_node(settings, clock=Clock()):
-            with pytest.raises(StartRefused):
+            with pytest.raises(StartupError):
                 async with open_node(settings, clock=Clock()):
                     raise AssertionError("it started")
         async with open_node(settings, clock=Clock()):

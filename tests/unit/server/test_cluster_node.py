@@ -6,14 +6,14 @@ import asyncio
 
 import pytest
 
+from objstore.clock import SystemClock
 from objstore.cluster.peers.secret import new_secret
+from objstore.config.settings import ClusterSettings, Settings, StorageSettings
+from objstore.drives.discovery import discover_directories
+from objstore.drives.startup_plan import decide
+from objstore.model.startup import StartupError
+from objstore.observability.health import Readiness
 from objstore.server.cluster_node import open_cluster_node
-from objstore.server.monitoring.health import Readiness
-from objstore.server.process.clock import SystemClock
-from objstore.server.settings.refusal import StartRefused
-from objstore.server.settings.tree import ClusterSettings, Settings, StorageSettings
-from objstore.server.stores.directory_look import look_at_directories
-from objstore.server.stores.opening import decide
 from tests.kit.machines.old_stores import unpack_store
 
 
@@ -35,8 +35,8 @@ def test_a_store_on_another_node_than_the_first_stays_as_it_was(tmp_path):
         async with open_cluster_node(settings, Readiness(), clock=SystemClock()):
             raise AssertionError
 
-    with pytest.raises(StartRefused, match="has a store of its own"):
+    with pytest.raises(StartupError, match="has a store of its own"):
         asyncio.run(start())
     assert said == [(path, path.read_bytes()) for path in directories[0].glob("*.json")]
     assert not (directories[0] / "cluster").exists()
-    assert not decide(*look_at_directories(directories)).is_founding
+    assert not decide(*discover_directories(directories)).is_founding

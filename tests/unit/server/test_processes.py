@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from objstore.config.settings import Settings
 from objstore.server.processes import processes_notice
-from objstore.server.settings.tree import Settings
 
 
 def test_only_a_node_of_several_processes_speaks_of_them() -> None:

@@ -21,12 +21,12 @@ PROGRAM = """
 import asyncio, fcntl, socket, sys, termios, time
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
-from objstore.server.settings.refusal import StartRefused
-from objstore.server.settings.root_keys import find_root_keys
-from objstore.server.monitoring.metrics import Metrics
-from objstore.server.console.late import ConsoleApps, LateConsole
+from objstore.model.startup import StartupError
+from objstore.config.root_keys import find_root_keys
+from objstore.observability.metrics import Metrics
+from objstore.server.console.lazy import ConsoleApps, LazyConsole
 from objstore.server.serve import run
-from objstore.server.settings.sources import load_settings
+from objstore.config.sources import load_settings
 
 def knock(address):
     # Until nobody opens; the loop waits for this thread before it ends.
@@ -50,7 +50,7 @@ async def open_node(settings, readiness):
             print("undone", flush=True)
     if settings.s3.region == "refused":
         asyncio.get_running_loop().run_in_executor(None, knock, settings.listen.address)
-        raise StartRefused("it is no store")
+        raise StartupError("it is no store")
     draining = asyncio.Event()
     readiness.become_ready()
     readiness.on_drain(draining.set)
@@ -69,7 +69,7 @@ async def open_node(settings, readiness):
     keys = find_root_keys(settings.access, settings.storage.dirs[0], is_dev=True)
     yield SimpleNamespace(
         app=app, fast_path=None, readiness=readiness, root_keys=keys, notices=("a notice",), metrics=Metrics(), workers=None,
-        console=LateConsole(lambda: ConsoleApps(app, app)),
+        console=LazyConsole(lambda: ConsoleApps(app, app)),
     )
     print("node closed", flush=True)
 
@@ -173,7 +173,7 @@ def test_a_refused_start_takes_no_requests_while_it_ends() -> None:
     """Probes ask all the time: the log ended with a complaint about their tasks, behind the reason that somebody looks for."""
     command = [sys.executable, "-c", PROGRAM, "region=refused"]
     done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=DEADLINE_S)
-    assert "StartRefused: it is no store" in done.stderr
+    assert "StartupError: it is no store" in done.stderr
     assert "the port is closed" in done.stdout
 
 

@@ -12,7 +12,7 @@ from objstore.model.errors import AccessDenied
 from objstore.model.instant import Instant
 from objstore.model.names import ObjectKey, VersionId
 from objstore.model.objects import ObjectVersion
-from objstore.s3.asked import Asked
+from objstore.s3.auth_context import AuthorizationContext
 from objstore.s3.inputs import PutObjectTaggingInput
 from objstore.s3.operations import OPERATIONS_BY_NAME
 from objstore.s3.request import Query, RawRequest, S3Request
@@ -39,7 +39,9 @@ def permits(name, condition, fetched):
     row = OPERATIONS_BY_NAME[name]
     raw = RawRequest(row.method, b"/b/k", b"", [], "http")
     request = S3Request(raw, row.method, bucket.name, ObjectKey(b"yes"), Query((), {}), {})
-    asked = Asked(NOBODY, row, bucket, request.key, request, Instant(0), peer="127.0.0.1")
+    asked = AuthorizationContext(
+        NOBODY, row, bucket, request.key, request, Instant(0), peer="127.0.0.1"
+    )
     return Permits(asked, find_version)
 
 

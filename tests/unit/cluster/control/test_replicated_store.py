@@ -13,8 +13,8 @@ from objstore.cluster.control.copy import ControlCopy
 from objstore.cluster.control.replicated_store import ReplicatedControlStore
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.cluster.control.store import Change
-from objstore.cluster.sqlite.kept_room import KeptRoom
 from objstore.model.errors import DriveUnavailable, QuorumNotReached, StorageFull
+from objstore.sqlite.ballast import BallastFile
 
 NAMES = ("a", "b", "c")
 
@@ -304,7 +304,7 @@ def test_a_copy_goes_on_with_the_room_that_it_kept(tmp_path, monkeypatch):
             await store.put("bucket", b"1")
             room = Room(monkeypatch)
             room.full = set(NAMES)
-            give_up = KeptRoom.give_up
+            give_up = BallastFile.give_up
             given_up = []
 
             def noted(kept):
@@ -313,7 +313,7 @@ def test_a_copy_goes_on_with_the_room_that_it_kept(tmp_path, monkeypatch):
                     room.full = set()
                 return give_up(kept)
 
-            monkeypatch.setattr(KeptRoom, "give_up", noted)
+            monkeypatch.setattr(BallastFile, "give_up", noted)
             with contextlib.suppress(StorageFull):  # one that was early
                 await store.put("bucket", b"2")
             await adopt_what_was_full(store, tmp_path)

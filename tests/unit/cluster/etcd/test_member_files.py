@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from objstore.cluster.etcd.first_members import NodeAddress
+from objstore.cluster.etcd.initial_members import NodeAddress
 from objstore.cluster.etcd.member_files import MemberFiles
 
 OWN = NodeAddress("10.0.0.1", 9002)

@@ -106,7 +106,7 @@ def test_a_full_pool_makes_callers_wait_and_then_slow_down() -> None:
         gate = Gate()
         async with (
             open_door(node("b"), bulk_methods={"m": gate}) as (address, _),
-            pool_to(address, patience_s=0.01) as pool,
+            pool_to(address, retry_timeout_s=0.01) as pool,
         ):
             under_way = [
                 asyncio.get_running_loop().create_task(

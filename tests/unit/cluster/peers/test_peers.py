@@ -10,12 +10,12 @@ from dataclasses import replace
 import msgspec
 import pytest
 
-from objstore.cluster.peers.calling import talk_to
-from objstore.cluster.peers.greeting import CLOCK_ALARM_MS, lists_differ
+from objstore.clock import SystemClock
+from objstore.cluster.peers.dial import dial
+from objstore.cluster.peers.handshake import CLOCK_ALARM_MS, lists_differ
 from objstore.cluster.peers.peer import NodeView, Peer
 from objstore.cluster.peers.peers import VIEWS, Peers
 from objstore.model.errors import Unavailable
-from objstore.server.process.clock import SystemClock
 from tests.kit.fakes.peer_nodes import node, silent_address
 
 LONG_S = 600.0
@@ -142,7 +142,7 @@ def test_a_command_asks_for_the_list_and_is_no_node() -> None:
         with closing(cluster.sockets["b"]):
             async with cluster.node("a") as a:
                 command = replace(node("", address="", nodes=()), clock=SystemClock())
-                async with talk_to(cluster.addresses["a"], command) as answered:
+                async with dial(cluster.addresses["a"], command) as answered:
                     answer = await answered.connection.call(VIEWS, deadline_s=LONG_S)
                 views = msgspec.msgpack.decode(answer, type=list[NodeView])
                 assert [view.address for view in views] == list(cluster.addresses.values())

@@ -13,7 +13,7 @@ from objstore.console.admin.iam import flattened
 from objstore.console.admin.openapi import describe
 from objstore.console.admin.operation import Operation
 from objstore.console.answers import Refusal
-from objstore.console.asker import Asker
+from objstore.console.principal import AdminPrincipal
 from objstore.model.errors import Unavailable
 from objstore.model.instant import Instant
 from objstore.service.identities import NOBODY
@@ -38,7 +38,7 @@ ROWS = [
 def ask(method, target, body=b""):
     api = AdminApi(ROWS)
     request = request_of(method, target, body=body)
-    asker = Asker(NOBODY, Instant(0), request.scope)
+    asker = AdminPrincipal(NOBODY, Instant(0), request.scope)
     return json.loads(asyncio.run(api.answer(request, request.path.lstrip("/"), asker)).body)
 
 

@@ -13,11 +13,11 @@ import pytest
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.console.admin import buckets
 from objstore.console.admin.buckets import BucketsAsked, BucketViews, Growth, is_public
+from objstore.jobs.usage_history import SPANS, BucketUsage, Sample
 from objstore.model.instant import Instant
 from objstore.model.names import AccountId, BucketId, BucketName, CanonicalId
 from objstore.model.objects import BucketRecord, PublicAccessBlock, Usage, Versioning
 from objstore.model.versioned import RecordCodec
-from objstore.service.growth import SPANS, Held, Sample
 
 PLAIN = BucketRecord(
     name=BucketName("box"),
@@ -66,7 +66,7 @@ def test_growth_is_told_for_each_moment_that_is_known(tmp_path, monkeypatch) -> 
     """A bucket that nobody had then has grown by all that it holds, and one that was emptied has shrunk."""
     moment, day = Instant(1_699_920_000_000), SPANS[0]
     other = msgspec.structs.replace(PLAIN, name=BucketName("new"), bucket_id=BucketId(b"n" * 16))
-    sample = Sample(moment, {PLAIN.bucket_id: Held(10, 3)})
+    sample = Sample(moment, {PLAIN.bucket_id: BucketUsage(10, 3)})
     found = SimpleNamespace(buckets=[PLAIN, other], next_after=None)
     catalog = SimpleNamespace(
         usage=AsyncMock(return_value=Usage(objects=1, size_bytes=4)),

@@ -7,8 +7,8 @@ import asyncio
 import pytest
 
 from objstore.metadata import partitioning
-from objstore.metadata.nodes.led import READ
-from objstore.metadata.nodes.stewardship import REJOINED
+from objstore.metadata.nodes.coordination import REJOINED
+from objstore.metadata.nodes.local_partitions import READ
 from objstore.metadata.state_machine.commands import OpenShard
 from objstore.model.errors import NotLeader
 from tests.kit.catalogues.commands import CommandKit, bucket_record
@@ -124,12 +124,12 @@ def test_a_leader_that_is_cut_off_answers_nobody(tmp_path):
         old.cut()
         await other.catalog.submit(BUCKET, b"key", kit.put(b"key", b"new"))
         assert old.host.is_serving(partition)
-        old.catalog.patience_s = 0.0
+        old.catalog.retry_timeout_s = 0.0
         with pytest.raises(NotLeader):
             await old.catalog.find(BUCKET, b"key")
         old.cut(is_cut=False)
         old.etcd.hears.set()
-        old.catalog.patience_s = 600.0
+        old.catalog.retry_timeout_s = 600.0
         found = await old.catalog.find(BUCKET, b"key")
         assert found.version.body.data == b"new"
 

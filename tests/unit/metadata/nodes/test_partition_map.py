@@ -7,8 +7,8 @@ import asyncio
 import pytest
 
 from objstore.cluster.control.sqlite_store import SqliteControlStore
-from objstore.metadata.nodes.partition_map import FollowedNames, PartitionMap
-from objstore.metadata.replicas.leader_names import LeaderNames
+from objstore.metadata.nodes.partition_map import FollowedAssignments, PartitionMap
+from objstore.metadata.replicas.leader_assignments import LeaderAssignments
 
 
 def test_a_call_ends_when_another_leader_is_named(tmp_path):
@@ -22,7 +22,7 @@ def test_a_call_ends_when_another_leader_is_named(tmp_path):
             calls = [asyncio.get_running_loop().create_task(asyncio.sleep(600)) for _ in range(2)]
             for partition, call in enumerate(calls):
                 partitions.give_up_with([partition], call)
-            await LeaderNames(control).name({0: "r1"}, above={})
+            await LeaderAssignments(control).name({0: "r1"}, above={})
             with pytest.raises(asyncio.CancelledError):
                 await calls[0]
             assert not calls[1].done()
@@ -38,7 +38,7 @@ def test_an_older_name_is_no_news(tmp_path):
 
     async def scenario():
         async with SqliteControlStore.open(tmp_path / "control.sqlite") as control:
-            table, names = LeaderNames(control), FollowedNames()
+            table, names = LeaderAssignments(control), FollowedAssignments()
             await table.name({0: "r1", 1: "r2"}, above={})
             older = await control.get("metadata/leaders")
             await table.name({0: "r2"}, above={})

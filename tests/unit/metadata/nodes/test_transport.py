@@ -7,7 +7,7 @@ import asyncio
 from objstore.consensus import Entry
 from objstore.consensus.messages import AppendRequest
 from objstore.metadata.nodes import copies
-from objstore.metadata.nodes.copies import CopyService, FarTarget
+from objstore.metadata.nodes.copies import CopyService, RemoteTarget
 from objstore.metadata.nodes.transport import DELIVER, NodeTransport
 from objstore.metadata.replicas import copy_target
 from objstore.metadata.replicas.copy_target import LocalTarget
@@ -78,7 +78,7 @@ def test_a_slice_is_kept_by_the_store_it_is_for(monkeypatch):
     async def scenario():
         store = Store()
         node = Node(CopyService({"b": LocalTarget(store)}.get))
-        target = FarTarget(node, "b", asyncio.get_running_loop())
+        target = RemoteTarget(node, "b", asyncio.get_running_loop())
         piece = Slice("gc", b"", [(1, 2, 0, b"record")])
         for sent, is_kept in ((None, True), (piece, False)):
             staging = asyncio.gather(asyncio.to_thread(target.stage, 3, ("a", 1), sent))

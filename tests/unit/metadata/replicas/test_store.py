@@ -18,8 +18,8 @@ from objstore.consensus import ReplicaId
 from objstore.metadata.partitioning import PARTITIONS_COUNT, partitions_of
 from objstore.metadata.replicas import host as replica_host
 from objstore.metadata.replicas.events import Rejoined
-from objstore.metadata.replicas.keeper import TICK_S
 from objstore.metadata.replicas.leader_balance import LeaderBalance
+from objstore.metadata.replicas.local_coordinator import TICK_S
 from objstore.metadata.replicas.machine import ReplicaMachine
 from objstore.metadata.sqlite.file import open_catalog_reader
 from objstore.metadata.sqlite.partition_rows import digest_of
@@ -268,7 +268,7 @@ def test_a_majority_without_room_is_told_at_once_and_ends_by_itself(tmp_path, dr
             await client.put(b"k", b"y")
         with pytest.raises(StorageFull):
             await client.put(b"k", b"y")
-        assert monotonic() - started < group.keeper.patience_s / 2
+        assert monotonic() - started < group.keeper.retry_timeout_s / 2
         await client.check()
         assert group.keeper.at(PARTITION) is leader
         drive.full.clear()
@@ -302,7 +302,7 @@ def test_a_leader_that_cannot_be_replaced_is_read_on(tmp_path, drive, monkeypatc
                 await client.put(b"k", b"y")
             with pytest.raises(StorageFull):
                 await client.put(b"k", b"y")
-            assert monotonic() - started < group.keeper.patience_s / 2
+            assert monotonic() - started < group.keeper.retry_timeout_s / 2
             await until(lambda: len(refused) > 3)
             await client.check()
             assert group.keeper.at(PARTITION) is leader
@@ -331,7 +331,7 @@ def test_nobody_waits_for_a_leader_that_cannot_be_named(tmp_path, monkeypatch):
             started = monotonic()
             with pytest.raises((StorageFull, DriveUnavailable)):
                 await client.put(b"k", b"y")
-            assert monotonic() - started < group.keeper.patience_s / 2
+            assert monotonic() - started < group.keeper.retry_timeout_s / 2
             with pytest.raises(StorageFull):
                 await client.put(b"k", b"y")
         await until(lambda: group.keeper.refusal(PARTITION) is None)
@@ -347,7 +347,7 @@ def test_a_round_that_found_no_room_gets_what_was_kept(tmp_path, drive):
     async def scenario(group, client):
         await client.put(b"before", b"x")
         leader = group.keeper.at(PARTITION)
-        room = leader._kept_room
+        room = leader._ballast
         assert room.is_kept
         drive.full.add(leader.replica)
         give_up = room.give_up
@@ -375,7 +375,7 @@ def test_two_of_three_lost_is_told_as_unknown(tmp_path, drive):
         await client.put(b"before", b"x")
         leader = group.keeper.at(PARTITION)
         drive.failing.update(n for n in group.names if n != leader.replica)
-        group.keeper.patience_s = group.catalog.patience_s = 1.0
+        group.keeper.retry_timeout_s = group.catalog.retry_timeout_s = 1.0
         with pytest.raises(DriveUnavailable):
             await client.put(b"lost?", b"y")
 

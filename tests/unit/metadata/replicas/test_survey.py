@@ -7,13 +7,13 @@ import asyncio
 import pytest
 
 from objstore.metadata.replicas import host as replica_host
-from objstore.metadata.replicas.survey import Standing, can_do_without, holds_everything
+from objstore.metadata.replicas.survey import ReplicaProgress, can_do_without, holds_everything
 from objstore.metadata.state_machine.commands import OpenShard
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 from tests.kit.catalogues.replica_group import open_group
 
 BUCKET = bucket_record()
-PATIENCE_S = 600.0
+RETRY_TIMEOUT_S = 600.0
 """For a busy machine: an answer that is right ends the wait."""
 
 pytestmark = pytest.mark.usefixtures("steady")
@@ -32,7 +32,7 @@ pytestmark = pytest.mark.usefixtures("steady")
 )
 def test_others_must_hold_what_was_committed(durable, without, is_enough) -> None:
     """A majority of all voters, but without the one that is to be emptied; 7 was committed when it was first asked."""
-    before, now = Standing(7, {}), Standing(9, durable)
+    before, now = ReplicaProgress(7, {}), ReplicaProgress(9, durable)
     assert holds_everything(before, now, without=without) is is_enough
 
 
@@ -48,7 +48,7 @@ def test_a_store_that_came_back_does_not_count_before_it_has_caught_up(tmp_path)
         async with open_group(tmp_path) as group:
             kit, (_, b, c) = CommandKit(BUCKET.bucket_id), group.names
             await group.catalog.submit_all(BUCKET, OpenShard, op_id=kit.next_id(), at=kit.at)
-            assert await can_do_without(group.keeper, b, patience_s=PATIENCE_S)
+            assert await can_do_without(group.keeper, b, retry_timeout_s=RETRY_TIMEOUT_S)
             store = next(store for store in group.keeper.stores if store.replica == c)
             group.transport.leave(c)  # it works, and hears nothing
             await write(group, kit, 20)
@@ -56,9 +56,9 @@ def test_a_store_that_came_back_does_not_count_before_it_has_caught_up(tmp_path)
             assert not await can_do_without(group.keeper, b)
             assert await can_do_without(group.keeper, c)
             group.transport.join(c, store)
-            assert await can_do_without(group.keeper, b, patience_s=PATIENCE_S)
+            assert await can_do_without(group.keeper, b, retry_timeout_s=RETRY_TIMEOUT_S)
             group.keeper.remove(c)
-            assert not await can_do_without(group.keeper, b, patience_s=PATIENCE_S)
+            assert not await can_do_without(group.keeper, b, retry_timeout_s=RETRY_TIMEOUT_S)
             await store.close()
 
     asyncio.run(scenario())
@@ -71,13 +71,15 @@ def test_a_store_that_stalled_is_waited_for(tmp_path, monkeypatch) -> None:
     async def scenario():
         async with open_group(tmp_path) as group:
             _, b, c = group.names
-            assert await can_do_without(group.keeper, b, patience_s=PATIENCE_S)
+            assert await can_do_without(group.keeper, b, retry_timeout_s=RETRY_TIMEOUT_S)
             store = next(store for store in group.keeper.stores if store.replica == c)
             group.keeper.hangs(store)
-            assert not await can_do_without(group.keeper, b, patience_s=PATIENCE_S)  # at once
+            assert not await can_do_without(
+                group.keeper, b, retry_timeout_s=RETRY_TIMEOUT_S
+            )  # at once
             group.keeper.goes_on(store)
             assert not await can_do_without(group.keeper, b)
-            assert await can_do_without(group.keeper, b, patience_s=PATIENCE_S)
+            assert await can_do_without(group.keeper, b, retry_timeout_s=RETRY_TIMEOUT_S)
 
     asyncio.run(scenario())
 
@@ -91,7 +93,7 @@ def test_writes_under_way_do_not_hide_that_the_others_follow(tmp_path) -> None:
             await group.catalog.submit_all(BUCKET, OpenShard, op_id=kit.next_id(), at=kit.at)
             writing = asyncio.create_task(write(group, kit, 400))  # noqa: TID251 - awaited below
             for replica in group.names:
-                assert await can_do_without(group.keeper, replica, patience_s=PATIENCE_S)
+                assert await can_do_without(group.keeper, replica, retry_timeout_s=RETRY_TIMEOUT_S)
             await writing
 
     asyncio.run(scenario())

@@ -8,10 +8,10 @@ import pytest
 from objstore.metadata.partitioning import partition_of
 from objstore.metadata.sqlite.file import open_catalog_writer
 from objstore.metadata.sqlite.reader import CatalogReader
-from objstore.metadata.sqlite.stats import CatalogStats
 from objstore.metadata.state_machine.commands import OpenShard
 from objstore.metadata.unreplicated.transaction import Transactor
 from objstore.model.errors import CorruptRecord, NoSuchBucket
+from objstore.observability.catalog_stats import CatalogStats
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 
 BUCKET = bucket_record()

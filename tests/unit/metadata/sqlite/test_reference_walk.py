@@ -9,7 +9,6 @@ import pytest
 
 from objstore.metadata.sqlite.file import open_catalog_writer
 from objstore.metadata.sqlite.reader import CatalogReader
-from objstore.metadata.sqlite.stats import CatalogStats
 from objstore.metadata.state_machine.commands import (
     AbortUpload,
     CloseShard,
@@ -21,6 +20,7 @@ from objstore.metadata.state_machine.commands import (
 from objstore.metadata.unreplicated.transaction import Transactor
 from objstore.model.errors import CorruptRecord
 from objstore.model.objects import ExtentBody, Versioning
+from objstore.observability.catalog_stats import CatalogStats
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 
 PARTITION = 7

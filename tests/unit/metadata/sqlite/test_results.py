@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from objstore.metadata.replicas.host import PATIENCE_S
+from objstore.metadata.replicas.host import RETRY_TIMEOUT_S
 from objstore.metadata.sqlite import results
 from objstore.metadata.sqlite.file import open_catalog_writer
 from objstore.metadata.sqlite.results import OpResults
@@ -73,8 +73,8 @@ def test_the_result_of_a_slow_upload_is_kept_as_long_as_others(connection, monke
 
 def test_no_number_of_writes_pushes_out_the_result_of_a_retry():
     """A call is tried again for so long; 11,000 writes a second were measured."""
-    assert results.KEPT_MS >= 1_000 * (PATIENCE_S + 5)
-    assert results.KEPT_COUNT >= 30_000 * PATIENCE_S
+    assert results.KEPT_MS >= 1_000 * (RETRY_TIMEOUT_S + 5)
+    assert results.KEPT_COUNT >= 30_000 * RETRY_TIMEOUT_S
 
 
 def test_the_number_of_results_is_bounded(connection, monkeypatch):

@@ -9,8 +9,8 @@ from contextlib import closing
 import apsw
 
 from objstore.metadata.sqlite.file import open_catalog_reader
-from objstore.metadata.sqlite.stats import CatalogStats
 from objstore.metadata.unreplicated.checkpointer import REST_PAGES, Checkpointer
+from objstore.observability.catalog_stats import CatalogStats
 
 PAGE_BYTES = 4096
 

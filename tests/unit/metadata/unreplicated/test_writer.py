@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from objstore.metadata import CatalogStore
 from objstore.metadata.partitioning import partition_of
-from objstore.metadata.sqlite import wal_keeper
+from objstore.metadata.sqlite import wal_limiter as wal_keeper
 from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.state_machine.commands import Deleted, Done, OpenShard, Written
 from objstore.metadata.unreplicated import writer as log_driver

@@ -11,7 +11,6 @@ from types import SimpleNamespace
 import apsw
 import pytest
 
-from objstore.cluster.links.shared_page import PageReader, SharedPage
 from objstore.consensus import ReplicaId
 from objstore.metadata.partitioning import partitions_of
 from objstore.metadata.replicas.catalog import ReplicatedCatalog
@@ -21,6 +20,7 @@ from objstore.metadata.workers.replicas import FollowedReplicas
 from objstore.metadata.workers.serving_board import SERVING_WORD, ServingBoard
 from objstore.metadata.workers.writer import WriterEndpoint
 from objstore.model.errors import CorruptRecord, DriveUnavailable
+from objstore.rpc.shared_page import PageReader, SharedPage
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 from tests.kit.catalogues.replica_group import open_group
 from tests.kit.fakes.framed_pair import beside

@@ -8,10 +8,10 @@ import socket
 
 import pytest
 
+from objstore.config.settings import ListenSettings
 from objstore.server.console import port as console_port
-from objstore.server.console.late import ConsoleApps, LateConsole
+from objstore.server.console.lazy import ConsoleApps, LazyConsole
 from objstore.server.console.port import ConsolePort
-from objstore.server.settings.tree import ListenSettings
 
 
 @pytest.fixture(autouse=True)
@@ -54,7 +54,7 @@ def test_the_application_is_made_when_somebody_asks_and_once() -> None:
 
     async def story():
         port = ConsolePort(ListenSettings(console_address="127.0.0.1:0"))
-        await port.start(LateConsole(make), None)
+        await port.start(LazyConsole(make), None)
         assert made == []
 
         def ask():

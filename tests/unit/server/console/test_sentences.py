@@ -9,11 +9,12 @@ from itertools import product
 from pathlib import Path
 
 import objstore
-from objstore.cluster.peers import greeting, peer
+from objstore.cluster.peers import handshake as greeting
+from objstore.cluster.peers import peer
+from objstore.drives import monitor as drive_watch
+from objstore.drives.degraded import Availability, degraded_state, why_none
+from objstore.membership import removal
 from objstore.model.objects import Scheme
-from objstore.server.cluster import removal
-from objstore.server.stores import drive_watch
-from objstore.server.stores.shortfall import Reach, shortfall, why_none
 from tests.kit.fakes.peer_nodes import node
 
 TEXTS = Path(objstore.__file__).parent / "console" / "web" / "texts" / "zh-CN.json"
@@ -25,9 +26,9 @@ def sentences():
     """Return what is said of drives and nodes, one by one."""
     counts = (0, 1, 3)
     for away, readable, writable in product(counts, counts, counts):
-        reach = Reach(3, away, 3, readable, writable)
+        reach = Availability(3, away, 3, readable, writable)
         yield why_none(reach)
-        yield shortfall(reach, Scheme(1, 2), inline_limit_bytes=9)
+        yield degraded_state(reach, Scheme(1, 2), inline_limit_bytes=9)
     for error in (ConnectionRefusedError(), socket.gaierror(), TimeoutError()):
         yield peer._explain(error)
     one, other = (node(name, nodes=("a", name)) for name in "bc")

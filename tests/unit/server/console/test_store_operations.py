@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from objstore.server.console.inside import Inside
+from objstore.console.admin.inside import Inside
 from objstore.server.console.store_operations import lacking
 
 

@@ -9,14 +9,14 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from objstore.clock import SystemClock
 from objstore.cluster.control.sqlite_store import SqliteControlStore
+from objstore.config.root_keys import KeyOrigin, RootKeys
+from objstore.config.settings import Secret, build_settings
 from objstore.metadata.lookups import CatalogStore, SqlCatalog
 from objstore.model.instant import Instant
+from objstore.observability.metrics import Metrics
 from objstore.server.gateway.build import GatewayParts, open_gateway
-from objstore.server.monitoring.metrics import Metrics
-from objstore.server.process.clock import SystemClock
-from objstore.server.settings.root_keys import KeyOrigin, RootKeys
-from objstore.server.settings.tree import Secret, build_settings
 from objstore.service.ports import Ids
 from tests.kit.catalogues.commands import bucket_record
 

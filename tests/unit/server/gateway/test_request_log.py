@@ -5,8 +5,8 @@ from __future__ import annotations
 import structlog
 
 from objstore.model.errors import AccessDenied, ClientDisconnected, InvariantError, StorageFull
+from objstore.observability.metrics import Metrics
 from objstore.server.gateway.request_log import RequestLog
-from objstore.server.monitoring.metrics import Metrics
 
 
 def told(status: int, *, is_verbose: bool) -> tuple[list[dict], Metrics]:

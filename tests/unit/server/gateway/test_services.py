@@ -6,10 +6,10 @@ import inspect
 
 import pytest
 
+from objstore.config.settings import Settings
 from objstore.model.errors import InvariantError
 from objstore.s3.operations import OPERATIONS
 from objstore.server.gateway.services import Services
-from objstore.server.settings.tree import Settings
 
 
 def services():

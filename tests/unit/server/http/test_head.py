@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from objstore.clock import SystemClock
 from objstore.model.errors import InvariantError
 from objstore.server.http.head import HeadDate, render_error, render_head
-from objstore.server.process.clock import SystemClock
 
 DATE = HeadDate(SystemClock())
 

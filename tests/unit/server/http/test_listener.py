@@ -11,11 +11,12 @@ import ssl
 import pytest
 import uvloop
 
-from objstore.server.http.listener import Listener, bind, bind_first
+from objstore.config.addresses import Address
+from objstore.config.settings import ListenSettings
+from objstore.config.sockets import bind, bind_first
+from objstore.model.startup import StartupError
+from objstore.server.http.listener import Listener
 from objstore.server.http.tls import load_tls
-from objstore.server.settings.addresses import Address
-from objstore.server.settings.refusal import StartRefused
-from objstore.server.settings.tree import ListenSettings
 from tests.kit.clients.certificates import make_certificates
 
 
@@ -23,7 +24,7 @@ def test_taken_port_is_told_with_the_next_step() -> None:
     """The most common failed start of all."""
     with socket.create_server(("127.0.0.1", 0)) as other:
         port = other.getsockname()[1]
-        with pytest.raises(StartRefused) as refusal:
+        with pytest.raises(StartupError) as refusal:
             bind(Address("127.0.0.1", port))
     assert f"cannot listen on 127.0.0.1:{port}: address already in use" in str(refusal.value)
     assert "--address" in refusal.value.next_step
@@ -36,7 +37,7 @@ def test_a_port_for_root_is_told_with_the_next_step(monkeypatch) -> None:
         raise PermissionError(errno.EACCES, "Permission denied")
 
     monkeypatch.setattr(socket.socket, "bind", refuse)
-    with pytest.raises(StartRefused, match="permission denied") as refusal:
+    with pytest.raises(StartupError, match="permission denied") as refusal:
         bind(Address("127.0.0.1", 443))
     assert "below 1024" in refusal.value.next_step
 
@@ -48,7 +49,7 @@ def test_unknown_host_is_told(monkeypatch) -> None:
         raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
 
     monkeypatch.setattr(socket, "getaddrinfo", find_nothing)
-    with pytest.raises(StartRefused, match="host of .* is not known"):
+    with pytest.raises(StartupError, match="host of .* is not known"):
         bind(Address("no such host", 0))
 
 
@@ -69,7 +70,7 @@ def test_a_machine_without_ipv6_listens_on_what_it_has(monkeypatch) -> None:
     with bound:
         assert bound.getsockname()[0] == "127.0.0.1"
     monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: [six])
-    with pytest.raises(StartRefused, match="not supported"):
+    with pytest.raises(StartupError, match="not supported"):
         bind(Address("::1", 0))
 
 
@@ -88,7 +89,7 @@ def test_all_addresses_are_those_of_both_families(host) -> None:
 def test_of_two_servers_that_start_together_one_is_refused(take) -> None:
     """Both can bind the port; the second would learn that it is taken after it has opened its directories, or never."""
     (first,) = take(Address("127.0.0.1", 0))
-    with first, pytest.raises(StartRefused, match="in use"):
+    with first, pytest.raises(StartupError, match="in use"):
         take(Address(*first.getsockname()))
 
 
@@ -133,7 +134,7 @@ def test_processes_of_one_node_share_a_port_and_others_do_not() -> None:
     where = Address(*first.getsockname())
     with first:
         (second,) = bind(where, is_shared=True)
-        with second, pytest.raises(StartRefused, match="in use"):
+        with second, pytest.raises(StartupError, match="in use"):
             bind_first(where)
 
 

@@ -6,8 +6,8 @@ import asyncio
 
 import pytest
 
+from objstore.config.settings import build_settings
 from objstore.server.http.memory_limit import MIB, _Limited, memory_limit, uploads_at_once
-from objstore.server.settings.tree import build_settings
 
 
 @pytest.mark.parametrize(
@@ -57,7 +57,7 @@ def test_uploads_wait_for_their_turn_and_others_do_not():
             await limited({"method": method, "path": path, "headers": pairs}, None, send)
             return told[:1]
 
-        limited = _Limited(app, 1, patience_s=0.01)
+        limited = _Limited(app, 1, retry_timeout_s=0.01)
         async with asyncio.TaskGroup() as group:
             group.create_task(ask("first", content_length=b"20000000"))
             group.create_task(ask("small", content_length=b"10"))

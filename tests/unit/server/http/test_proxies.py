@@ -2,9 +2,9 @@
 
 import pytest
 
+from objstore.config.sources import load_settings
+from objstore.config.validation import check
 from objstore.server.http.proxies import TrustedProxies
-from objstore.server.settings.check import check
-from objstore.server.settings.sources import load_settings
 
 PROXIES = TrustedProxies(["10.0.0.0/8", "fd00::1", "::ffff:172.16.0.0/108"])
 

@@ -13,8 +13,8 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import NameOID
 
 from objstore.model.instant import Instant
+from objstore.model.startup import StartupError
 from objstore.server.http.tls import expiry_notice, expiry_s, load_tls, reload_tls
-from objstore.server.settings.refusal import StartRefused
 
 
 def make_pair(
@@ -81,7 +81,7 @@ def test_mismatched_pair_is_told_as_such(tmp_path) -> None:
     """The usual mistake of a renewal; OpenSSL's own text would not help."""
     cert, _ = make_pair(tmp_path, "one")
     _, key = make_pair(tmp_path, "two")
-    with pytest.raises(StartRefused, match="is not the private key of the certificate"):
+    with pytest.raises(StartupError, match="is not the private key of the certificate"):
         load_tls(cert, key)
 
 
@@ -91,11 +91,11 @@ def test_other_faults_are_told_plainly(tmp_path) -> None:
     _, locked = make_pair(tmp_path, "locked", passphrase=b"x")
     garbage = tmp_path / "garbage"
     garbage.write_text("nothing", encoding="ascii")
-    with pytest.raises(StartRefused, match="cannot read"):
+    with pytest.raises(StartupError, match="cannot read"):
         load_tls(cert, tmp_path / "missing")
-    with pytest.raises(StartRefused, match="not in PEM form"):
+    with pytest.raises(StartupError, match="not in PEM form"):
         load_tls(garbage, key)
-    with pytest.raises(StartRefused, match="passphrase"):
+    with pytest.raises(StartupError, match="passphrase"):
         load_tls(cert, locked)
 
 
@@ -112,7 +112,7 @@ def test_failed_renewal_keeps_the_old_certificate(tmp_path) -> None:
     cert, key = make_pair(tmp_path, "one")
     context = load_tls(cert, key)
     _, other = make_pair(tmp_path, "two")
-    with pytest.raises(StartRefused):
+    with pytest.raises(StartupError):
         reload_tls(context, cert, other)
     assert b"one" in served_name(context)
 
@@ -123,7 +123,7 @@ def test_the_end_of_the_served_certificate_is_known(tmp_path) -> None:
     context = load_tls(cert, key)
     february = datetime.datetime(2020, 2, 1, tzinfo=datetime.UTC).timestamp()
     assert expiry_s(context) == february
-    with pytest.raises(StartRefused):
+    with pytest.raises(StartupError):
         reload_tls(context, *make_pair(tmp_path, "locked", passphrase=b"x"))
     assert expiry_s(context) == february
     reload_tls(context, *make_pair(tmp_path, "two", days=32, is_rsa=True))

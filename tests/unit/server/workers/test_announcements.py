@@ -8,7 +8,7 @@ import anyio
 
 from objstore.model.names import CanonicalId
 from objstore.server.workers.announcements import AnnouncedWrites, AnnouncementEndpoint
-from objstore.service.writes_under_way import WritesUnderWay
+from objstore.service.writes_in_flight import WritesInFlight
 
 ANN = CanonicalId("a" * 64)
 
@@ -17,7 +17,7 @@ def test_each_process_counts_what_the_others_have_begun() -> None:
     """Two that look at the same moment must not both find room for one; what a dead worker has begun takes none."""
 
     async def story() -> None:
-        owned = WritesUnderWay()
+        owned = WritesInFlight()
         methods = AnnouncementEndpoint(owned).methods
 
         async def call(method, body, *, deadline_s):

@@ -6,18 +6,18 @@ import asyncio
 
 import pytest
 
-from objstore.cluster.links.shared_page import SharedPage
-from objstore.server.monitoring.metrics import Metrics
-from objstore.server.settings.refusal import StartRefused
-from objstore.server.settings.root_keys import KeyOrigin, RootKeys
-from objstore.server.settings.tree import Secret, build_settings
+from objstore.config.root_keys import KeyOrigin, RootKeys
+from objstore.config.settings import Secret, build_settings
+from objstore.model.startup import StartupError
+from objstore.observability.metrics import Metrics
+from objstore.rpc.shared_page import SharedPage
 from objstore.server.workers import group as workers
-from objstore.server.workers.group import Crew, WorkerGroup
+from objstore.server.workers.group import WorkerGroup, WorkerSetup
 
 
 def crew_of(directory, workers=3):
     settings = build_settings({"dirs": (directory,), "workers": workers})
-    return Crew(
+    return WorkerSetup(
         settings, RootKeys("root", Secret("secret-key"), KeyOrigin.GIVEN), bytes(24), "c", bytes
     )
 
@@ -36,7 +36,7 @@ def test_no_worker_is_started_from_a_program_that_was_replaced(tmp_path, monkeyp
         assert group.notice() == "restart the server: objstore 9 instead of 8 is installed"
         assert group.problem() == "", "clients can still be sent here"
         assert b"objstore_restart_wanted 1.0" in metrics.exposition()[0]
-        with pytest.raises(StartRefused, match="replaced while it started"):
+        with pytest.raises(StartupError, match="replaced while it started"):
             await group._wait_until_serving()
         assert not await group._is_replaced(slot)
         assert group.problem() == "1 of 2 processes serve"
@@ -54,7 +54,7 @@ def test_workers_that_cannot_start_refuse_the_start(tmp_path, monkeypatch) -> No
         page = SharedPage()
         group = WorkerGroup(crew_of(tmp_path), {}, Metrics(), page)
         assert group.problem() == "1 of 3 processes serve"
-        with pytest.raises(StartRefused, match="ends as soon as it starts"):
+        with pytest.raises(StartupError, match="ends as soon as it starts"):
             async with group:
                 raise AssertionError
         assert await group.drain(1.0) == 0

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from objstore.server.settings.root_keys import KeyOrigin, RootKeys
-from objstore.server.settings.tree import Secret, UserSettings, build_settings
+from objstore.config.root_keys import KeyOrigin, RootKeys
+from objstore.config.settings import Secret, UserSettings, build_settings
 from objstore.server.workers.messages import Assignment, decode_assignment, encode_assignment
 
 

@@ -7,7 +7,7 @@ import socket
 import subprocess
 import sys
 
-from objstore.cluster.links.shared_page import SharedPage
+from objstore.rpc.shared_page import SharedPage
 
 
 def test_a_worker_whose_owner_is_gone_ends() -> None:

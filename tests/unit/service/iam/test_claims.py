@@ -6,7 +6,7 @@ from contextlib import suppress
 import pytest
 
 from objstore.service.iam.claims import Claims, read_claims, read_tags
-from objstore.service.iam.refusals import PackedPolicyTooLarge
+from objstore.service.iam.errors import PackedPolicyTooLarge
 
 TAGS = "https://aws.amazon.com/tags"
 NAMES = ("sub", "SUB", "aud", "Aud", "oaud", "a", "A", "b", "a/b", "", "80:sub", "k", "\u212a")

@@ -22,14 +22,7 @@ from objstore.service.iam.actions import actions_of_iam, actions_of_sts
 from objstore.service.iam.attachments import size_of
 from objstore.service.iam.call import IamCall
 from objstore.service.iam.directory import Directory
-from objstore.service.iam.issuer_keys import IssuerKeys
-from objstore.service.iam.managed import PolicyActions
-from objstore.service.iam.paging import page_of
-from objstore.service.iam.parameters import Parameters
-from objstore.service.iam.permission import require
-from objstore.service.iam.providers import ProviderActions
-from objstore.service.iam.records import Kind, account_id_of, item_key
-from objstore.service.iam.refusals import (
+from objstore.service.iam.errors import (
     ConcurrentModification,
     DeleteConflict,
     Denied,
@@ -38,6 +31,13 @@ from objstore.service.iam.refusals import (
     NoSuchEntity,
     ValidationError,
 )
+from objstore.service.iam.issuer_keys import IssuerKeys
+from objstore.service.iam.managed import PolicyActions
+from objstore.service.iam.paging import page_of
+from objstore.service.iam.parameters import Parameters
+from objstore.service.iam.permission import require
+from objstore.service.iam.providers import ProviderActions
+from objstore.service.iam.records import Kind, account_id_of, item_key
 from objstore.service.iam.roles import RoleActions
 from objstore.service.iam.sealing import Sealer
 from objstore.service.iam.sessions import Sessions

@@ -8,10 +8,10 @@ from objstore.model.names import CanonicalId
 from objstore.model.objects import Identity
 from objstore.policy.caller import account_caller
 from objstore.service.iam.call import IamCall
-from objstore.service.iam.directory import Held
+from objstore.service.iam.directory import LoadedEntity
+from objstore.service.iam.errors import LimitExceeded
 from objstore.service.iam.parameters import Parameters
 from objstore.service.iam.records import Entity, Kind, account_id_of
-from objstore.service.iam.refusals import LimitExceeded
 from objstore.service.iam.tagging import TagActions
 
 OWNER = CanonicalId("ab" * 32)
@@ -28,7 +28,7 @@ class Shelf:
         self.role = record
 
     async def find(self, _):
-        return Held(self.role, 1)
+        return LoadedEntity(self.role, 1)
 
     def do(self, action, **parameters):
         actions = TagActions(self, Kind.ROLE, "Role", self.find).actions()

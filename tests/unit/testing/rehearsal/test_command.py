@@ -6,8 +6,8 @@ import gc
 import resource
 from types import SimpleNamespace
 
-from objstore.server.process import file_limit
-from objstore.server.settings.tree import build_settings
+from objstore.config.settings import build_settings
+from objstore.drives import file_limit
 from objstore.testing.rehearsal import command
 from objstore.testing.rehearsal.command import fitted
 

@@ -13,7 +13,7 @@ DEADLINE_S = 300
 LATE = (
     "http.client",
     "importlib.metadata",
-    "objstore.metadata.replicas.keeper",
+    "objstore.metadata.replicas.local_coordinator",
     "objstore.server.console.mount",
     "objstore.server.workers.group",
     "prometheus_client",

@@ -6,10 +6,10 @@ import asyncio
 
 import pytest
 
-from objstore.server.monitoring.health import Readiness
-from objstore.server.process.clock import SystemClock
-from objstore.server.settings.refusal import StartRefused
-from objstore.server.settings.tree import build_settings
+from objstore.clock import SystemClock
+from objstore.config.settings import build_settings
+from objstore.model.startup import StartupError
+from objstore.observability.health import Readiness
 from objstore.testing.rehearsal.door import Door
 from objstore.testing.rehearsal.stage import open_stage
 from objstore.testing.rehearsal.stage_clock import StageClock
@@ -30,7 +30,7 @@ def test_a_node_that_cannot_open_refuses_the_start(tmp_path):
         async with opening(tmp_path)[0]:
             raise AssertionError("it opened")
 
-    with pytest.raises(StartRefused, match=r"thesis\.txt"):
+    with pytest.raises(StartupError, match=r"thesis\.txt"):
         asyncio.run(story())
 
 

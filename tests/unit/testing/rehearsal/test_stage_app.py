@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from objstore.server.settings.tree import ListenSettings
+from objstore.config.settings import ListenSettings
 from objstore.testing.rehearsal.interventions import Intervention, Named
 from objstore.testing.rehearsal.stage_app import Seen, StageApp
 

@@ -1,0 +1,323 @@
+"""Asks a store as its root: over its server if that runs, else by opening the store for a moment.
+
+Both ways take the same signed form to the same application, so that a command does the same either way.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import http.client
+import json
+import os
+import re
+import ssl
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+from urllib.parse import quote, urlencode, urlsplit
+from xml.etree import ElementTree as ET
+
+from objstore.api.app import NodeApp
+from objstore.cli.healthcheck import own_url
+from objstore.clock import SystemClock
+from objstore.config.root_keys import RootKeys, stored_root_keys
+from objstore.config.settings import ClusterSettings, Settings
+from objstore.config.sources import load_settings
+from objstore.config.text import printable
+from objstore.model.instant import Instant
+from objstore.model.startup import StartupError
+from objstore.observability.logs import configure_logs
+from objstore.s3.signature import SigningKey, derive_signing_key
+from objstore.s3.signature.canonical import canonical_query, canonical_request, encode_component
+from objstore.s3.signature.timestamps import format_basic
+from objstore.s3.signature.verify import string_to_sign
+from objstore.server.bootstrap import open_node
+from objstore.storage.layout import IDENTITY_NAME
+from objstore.storage.posix_drive import is_served
+
+__all__ = ["Ask", "Refused", "administration", "signed_headers"]
+
+_Send = Callable[["Message"], Awaitable[tuple[int, bytes]]]
+"""Takes a signed request to the store; returns status and body of the answer."""
+
+
+class Message(NamedTuple):
+    """A request."""
+
+    method: str
+    path: str
+    query: str
+    headers: Mapping[str, str]
+    body: bytes
+
+
+_REGION: Final = "us-east-1"
+_TYPE: Final = "application/x-www-form-urlencoded"
+_HOST: Final = "localhost"
+_TIMEOUT_S: Final = 30.0
+_PAGE_ITEMS: Final = 1000
+_UNKNOWN_KEY: Final = "InvalidClientTokenId"
+_BUCKET_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
+_CONTROL_REFERENCE: Final = re.compile(rb"&#([12]?\d|3[01]|6553[45]);")
+"""The server writes control characters as references, most of which XML 1.0 parsers reject."""
+_KEYS_IN_ENVIRONMENT: Final = "OBJSTORE_ROOT_ACCESS_KEY and OBJSTORE_ROOT_SECRET_KEY"
+
+
+class Refused(Exception):
+    """The store said no; `code` is the one of IAM."""
+
+    def __init__(self, code: str, text: str) -> None:
+        super().__init__(text)
+        self.code = code
+
+
+@asynccontextmanager
+async def administration(
+    dirs: Sequence[Path], *, url: str | None, config: Path | None
+) -> AsyncIterator[Ask]:
+    """Give a function that asks the store. Raises `StartupError` where there is none, or it cannot be reached."""
+    flags = {"dirs": tuple(dirs)} if dirs else {}
+    settings = load_settings(flags=flags, environ=os.environ, config_file=config)
+    keys = _root_keys(settings)
+    served_at = url or own_url(os.environ, config)
+    send = _over_http(served_at, is_verified=url is not None)
+    ask = Ask(keys, send, host=urlsplit(served_at).netloc)
+    try:
+        await ask("sts", "GetCallerIdentity")
+    except (OSError, http.client.HTTPException, Refused) as error:
+        if url is not None or (isinstance(error, Refused) and error.code != _UNKNOWN_KEY):
+            raise StartupError(f"{served_at} does not take the root keys: {error}") from error
+    else:
+        yield ask
+        return
+    _require_store(settings)
+    _require_free(settings, served_at)
+    configure_logs(replace(settings.log, log_level="error"))
+    alone = replace(settings, workers=1, cluster=ClusterSettings())
+    async with open_node(alone, clock=SystemClock()) as node:
+        yield Ask(keys, _in_process(node.app))
+
+
+def _root_keys(settings: Settings) -> RootKeys:
+    keys = stored_root_keys(settings.access, settings.storage.dirs)
+    if keys is not None:
+        return keys
+    if _is_store(settings):
+        where = "this store does not keep its root keys, since its server was given them"
+        step = f"give them here, too: in {_KEYS_IN_ENVIRONMENT}, or the server's settings with --config"
+    else:
+        where = "there are no root keys to ask with"
+        step = (
+            "name the directories of the store with --data, or the server's settings with --config"
+        )
+    raise StartupError(where, next_step=step)
+
+
+def _is_store(settings: Settings) -> bool:
+    return any((directory / IDENTITY_NAME).exists() for directory in settings.storage.dirs)
+
+
+def _require_store(settings: Settings) -> None:
+    """Refuse to make a store where somebody mistyped a directory."""
+    if not _is_store(settings):
+        shown = ", ".join(map(str, settings.storage.dirs))
+        raise StartupError(
+            f"no server answers, and there is no store in {shown}",
+            next_step="name its directories with --data, or its server with --url",
+        )
+
+
+def _require_free(settings: Settings, asked_at: str) -> None:
+    """Refuse directories that a server has open which was not found: it listens elsewhere."""
+    for directory in settings.storage.dirs:
+        if is_served(directory):
+            raise StartupError(
+                f"a server has {directory} open, but does not answer at {asked_at}",
+                next_step="name its address, as in --url http://127.0.0.1:9090",
+            )
+
+
+class Ask:
+    """Asks a store as its root; every refusal is `Refused`."""
+
+    def __init__(self, keys: RootKeys, send: _Send, *, host: str = _HOST) -> None:
+        """Make it; links are made for the `host` that the admin API is asked at."""
+        self._keys = keys
+        self._send = send
+        self._host = host
+
+    async def __call__(self, service: str, action: str, **parameters: str) -> ET.Element:
+        """Do an action of IAM or STS; return its document."""
+        body = urlencode({"Action": action, **parameters}).encode()
+        return _document(await self._signed(service, "POST", "/", "", body))
+
+    async def members(self, action: str, element: str, **parameters: str) -> list[ET.Element]:
+        """Return the members of a list element of an IAM action, from all pages."""
+        found: list[ET.Element] = []
+        while True:
+            page = await self("iam", action, MaxItems=str(_PAGE_ITEMS), **parameters)
+            found += page.iterfind(f"*/{element}/member")
+            if page.findtext("*/IsTruncated") != "true":
+                return found
+            parameters["Marker"] = page.findtext("*/Marker", "")
+
+    async def bucket_names(self) -> list[str]:
+        """Return the names of all buckets, from all pages."""
+        names: list[str] = []
+        query = first = f"max-buckets={_PAGE_ITEMS}"
+        while True:
+            page = _document(await self._signed("s3", "GET", "/", query, b""))
+            names += [one.text or "" for one in page.iterfind("Buckets/Bucket/Name")]
+            token = page.findtext("ContinuationToken")
+            if not token:
+                return names
+            query = f"continuation-token={quote(token, safe='')}&{first}"
+
+    async def bucket(self, method: str, name: str, query: str = "", body: bytes = b"") -> bytes:
+        """Send an S3 request for a bucket. A name such as `photos/cat.jpg` must not become a request for an object."""
+        if _BUCKET_NAME.fullmatch(name) is None:
+            raise Refused("InvalidBucketName", f"'{name}' is not a valid bucket name.")
+        status, answer = await self._signed("s3", method, f"/{name}", query, body)
+        if status >= http.client.BAD_REQUEST:
+            _document((status, answer))
+        return answer
+
+    async def api(
+        self,
+        method: str,
+        path: str,
+        document: Mapping[str, object] | None = None,
+        *,
+        query: Mapping[str, str] | None = None,
+    ) -> Any:
+        """Do an operation of the admin API; return its answer."""
+        pairs = [
+            (name.encode(), encode_component(value.encode()))
+            for name, value in (query or {}).items()
+        ]
+        body = b"" if document is None else json.dumps(document).encode()
+        query_string = canonical_query(pairs).decode("ascii")
+        status, text = await self._signed(
+            "s3", method, f"/_/api/v1/{path}", query_string, body, host=self._host
+        )
+        try:
+            answer = json.loads(text)
+        except ValueError as error:
+            raise Refused(str(status), "no answer of an objstore server") from error
+        if status >= http.client.BAD_REQUEST:
+            raise Refused(answer["code"], answer["message"])
+        return answer
+
+    async def _signed(
+        self, service: str, method: str, path: str, query: str, body: bytes, *, host: str = _HOST
+    ) -> tuple[int, bytes]:
+        message = Message(method, path, query, {}, body)
+        headers = signed_headers(self._keys, service, message, now=SystemClock().now(), host=host)
+        return await self._send(message._replace(headers=headers))
+
+
+def _document(answer: tuple[int, bytes]) -> ET.Element:
+    """Read a document without its namespaces. Raises `Refused` for the one of a refusal."""
+    status, text = answer
+    text = _CONTROL_REFERENCE.sub(lambda found: printable(chr(int(found[1]))).encode(), text)
+    try:
+        document = ET.fromstring(text)  # noqa: S314 - what the own server answers
+    except ET.ParseError as error:
+        raise Refused(str(status), "no answer of an objstore server") from error
+    for element in document.iter():
+        element.tag = element.tag.rpartition("}")[2]
+    if status < http.client.BAD_REQUEST:
+        return document
+    message, detail = document.findtext(".//Message", ""), document.findtext("Detail")
+    raise Refused(document.findtext(".//Code", ""), f"{message} ({detail})" if detail else message)
+
+
+def signed_headers(
+    keys: RootKeys, service: str, message: Message, *, now: Instant, host: str = _HOST
+) -> Mapping[str, str]:
+    """Return the headers of a request that is signed for a service."""
+    timestamp = format_basic(now)
+    day = timestamp[:8].decode("ascii")
+    scope = f"{day}/{_REGION}/{service}/aws4_request"
+    digest = hashlib.sha256(message.body).hexdigest()
+    signed = {
+        "content-type": _TYPE if service != "s3" else "application/octet-stream",
+        "host": host,
+        "x-amz-content-sha256": digest,
+        "x-amz-date": timestamp.decode("ascii"),
+    }
+    lines = "".join(f"{name}:{value}\n" for name, value in signed.items()).encode()
+    names = ";".join(signed)
+    is_bare = message.query and "=" not in message.query
+    query = f"{message.query}=" if is_bare else message.query
+    request = canonical_request(
+        message.method,
+        message.path.encode(),
+        query.encode(),
+        lines,
+        names.encode(),
+        digest.encode(),
+    )
+    secret = keys.secret_key.reveal()
+    key = SigningKey(derive_signing_key(secret, date=day, region=_REGION, service=service))
+    signature = key.sign(string_to_sign(timestamp, scope.encode(), request)).decode("ascii")
+    authorization = (
+        f"AWS4-HMAC-SHA256 Credential={keys.access_key}/{scope}, SignedHeaders={names}, "
+        f"Signature={signature}"
+    )
+    length = {"content-length": str(len(message.body))} if message.body else {}
+    return {**signed, **length, "authorization": authorization}
+
+
+def _over_http(url: str, *, is_verified: bool) -> _Send:
+    server = urlsplit(url)
+
+    async def send(message: Message) -> tuple[int, bytes]:
+        connection = _connection(server.scheme, server.netloc, is_verified=is_verified)
+        try:
+            target = f"{message.path}?{message.query}" if message.query else message.path
+            connection.request(message.method, target, message.body, dict(message.headers))
+            answer = connection.getresponse()
+            return answer.status, answer.read()
+        finally:
+            connection.close()
+
+    return send
+
+
+def _connection(scheme: str, netloc: str, *, is_verified: bool) -> http.client.HTTPConnection:
+    """Open a connection. The server of this machine is not asked for its certificate, which names another host."""
+    if scheme != "https":
+        return http.client.HTTPConnection(netloc, timeout=_TIMEOUT_S)
+    context = ssl.create_default_context()
+    if not is_verified:
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
+    return http.client.HTTPSConnection(netloc, timeout=_TIMEOUT_S, context=context)
+
+
+def _in_process(app: NodeApp) -> _Send:
+    async def send(message: Message) -> tuple[int, bytes]:
+        headers = [(name.encode(), value.encode()) for name, value in message.headers.items()]
+        scope = {
+            "type": "http",
+            "method": message.method,
+            "scheme": "http",
+            "raw_path": message.path.encode(),
+            "query_string": message.query.encode(),
+            "headers": headers,
+        }
+        sent: list[dict[str, Any]] = []
+
+        async def receive() -> dict[str, Any]:
+            return {"type": "http.request", "body": message.body, "more_body": False}
+
+        async def keep(part: Any) -> None:
+            sent.append(part)
+
+        await app(scope, receive, keep)
+        return sent[0]["status"], b"".join(bytes(part.get("body", b"")) for part in sent[1:])
+
+    return send

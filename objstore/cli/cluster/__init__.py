@@ -1,0 +1,1 @@
+"""The `objstore-node cluster` commands."""

@@ -1,0 +1,65 @@
+"""Asks a node to change who holds data, and writes down what comes of it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from objstore.cli.cluster.status import Given, ask_node
+from objstore.membership.changes import CHANGE, ChangeRequest, Outlook
+
+__all__ = ["ask_for_change", "plan_lines"]
+
+_UNITS: Final = ("B", "KB", "MB", "GB", "TB", "PB")
+_HOUR_S: Final = 3_600
+
+
+def ask_for_change(
+    given: Given, environ: Mapping[str, str], config: Path | None, wish: Mapping[str, str | int]
+) -> tuple[str, Outlook]:
+    """Return the answer for programs, and for people. Raises `StartupError`."""
+    asked = msgspec.msgpack.encode(msgspec.convert(wish, ChangeRequest))
+    answer = ask_node(given, environ, config, CHANGE, asked)
+    outlook = msgspec.msgpack.decode(answer, type=Outlook)
+    return msgspec.json.format(msgspec.json.encode(outlook), indent=2).decode(), outlook
+
+
+def plan_lines(outlook: Outlook) -> Iterator[str]:
+    """Yield what a person wants to know."""
+    yield f"{outlook.scheme}"
+    width = max((len(node.address) for node in outlook.nodes), default=0)
+    for node in outlook.nodes:
+        yield f"  {node.address:<{width}}  {node.share:6.1%} of the data  {node.out}".rstrip()
+    if outlook.etcd:
+        survives = (len(outlook.etcd) - 1) // 2
+        what = (
+            f"it survives the loss of {survives}"
+            if survives
+            else "it needs all of them, until another one is there"
+        )
+        yield f"etcd is on {', '.join(outlook.etcd)}: {what}"
+    if outlook.moves_bytes:
+        hours = outlook.takes_s / _HOUR_S
+        yield f"this moves {_size(outlook.moves_bytes)}, about {hours:.1f} hours at {outlook.pace} % of the time"
+    if outlook.is_in_place:
+        yield "all data is where it belongs"
+        return
+    move = outlook.move
+    if not outlook.pace:
+        yield "STOPPED: `objstore-node cluster pace 50` goes on"
+    elif move is None or move.ring_version != outlook.ring_version:
+        yield "the move begins"
+    if move is not None and move.ring_version == outlook.ring_version:
+        part = move.partitions_done / max(move.partitions, 1)
+        done = f"{move.moved} pieces with {_size(move.moved_bytes)} moved"
+        yield f"{part:.0%} looked through, {done}, {move.waiting} wait for a drive"
+
+
+def _size(size_bytes: float) -> str:
+    unit = 0
+    while size_bytes >= 1000 and unit < len(_UNITS) - 1:
+        size_bytes, unit = size_bytes / 1000, unit + 1
+    return f"{size_bytes:.1f} {_UNITS[unit]}" if unit else f"{size_bytes:.0f} B"

@@ -1,0 +1,168 @@
+"""Asks a node how the others are, and writes that down for people and for programs."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Final, TypeVar
+
+import msgspec
+
+from objstore import __version__
+from objstore.clock import SystemClock
+from objstore.cluster.peers.credentials import credentials_of
+from objstore.cluster.peers.dial import dial
+from objstore.cluster.peers.handshake import CLOCK_ALARM_MS, Handshake
+from objstore.cluster.peers.local_node import LocalNode, NodeRefused
+from objstore.cluster.peers.peer import NodeView
+from objstore.cluster.peers.peers import VIEWS
+from objstore.config.cluster_secret import read_secret_file
+from objstore.config.nodes import own_node
+from objstore.config.settings import ClusterSettings
+from objstore.config.sources import load_settings
+from objstore.membership.policy_warnings import POLICY_WARNINGS
+from objstore.membership.redundancy import SAFETY, Redundancy
+from objstore.model.errors import InvalidArgument, ObjstoreError
+from objstore.model.startup import StartupError
+from objstore.rpc.framed_transport import FramedConnection
+from objstore.service.policy_warnings import PolicyWarning
+
+__all__ = [
+    "Given",
+    "ask_for_nodes",
+    "ask_for_policy_warnings",
+    "ask_for_safety",
+    "ask_node",
+    "dial_node",
+    "json_of",
+    "lines_of",
+]
+
+T = TypeVar("T")
+
+_ANSWER_S: Final = 10.0
+_HEAD: Final = ("STATE", "ADDRESS", "ZONE", "VERSION", "CLOCK", "NODE")
+
+
+Given = Mapping[str, str | None]
+"""Settings from the command line, by name."""
+
+
+def ask_for_nodes(given: Given, environ: Mapping[str, str], config: Path | None) -> list[NodeView]:
+    """Return what the node with these settings knows. Raises `StartupError`."""
+    return msgspec.msgpack.decode(ask_node(given, environ, config, VIEWS), type=list[NodeView])
+
+
+def ask_for_safety(
+    given: Given, environ: Mapping[str, str], config: Path | None
+) -> Redundancy | None:
+    """Return what the store survives; None where the catalogue is on one machine, and that is told by every start."""
+    try:
+        answer = ask_node(given, environ, config, SAFETY)
+    except StartupError:
+        return None
+    return msgspec.msgpack.decode(answer, type=Redundancy)
+
+
+def ask_for_policy_warnings(
+    given: Given, environ: Mapping[str, str], config: Path | None
+) -> list[PolicyWarning]:
+    """Return warnings about stored policies. An older node, or one that is still starting, reports none."""
+    try:
+        answer = ask_node(given, environ, config, POLICY_WARNINGS)
+    except StartupError:
+        return []
+    return msgspec.msgpack.decode(answer, type=list[PolicyWarning])
+
+
+def ask_node(
+    given: Given,
+    environ: Mapping[str, str],
+    config: Path | None,
+    method: str,
+    body: bytes = b"",
+    *,
+    deadline_s: float = _ANSWER_S,
+) -> bytes:
+    """Ask the node with these settings for something. Raises `StartupError`."""
+    ask: Callable[[FramedConnection], Awaitable[bytes]] = lambda node: node.call(  # noqa: E731 - said once
+        method, body, deadline_s=deadline_s
+    )
+    return dial_node(given, environ, config, ask)
+
+
+def dial_node(
+    given: Given,
+    environ: Mapping[str, str],
+    config: Path | None,
+    talk: Callable[[FramedConnection], Awaitable[T]],
+) -> T:
+    """Connect to the node with these settings, and return what comes of the talk. Raises `StartupError`."""
+    wanted = ("peer_address", "cluster_secret_file")
+    flags = {name: text for name, text in given.items() if text}
+    settings = load_settings(flags=flags, environ=environ, config_file=config, only=wanted)
+    cluster = settings.cluster
+    if not cluster.peer_address or cluster.cluster_secret_file is None:
+        raise StartupError(
+            "the settings name no node: it needs peer_address and cluster_secret_file",
+            next_step="name the settings of the server with --config, or give both as options",
+        )
+    try:
+        return asyncio.run(_talk(cluster, cluster.cluster_secret_file, talk))
+    except InvalidArgument as error:
+        raise StartupError(
+            str(error), next_step="`objstore-node cluster status` names all nodes"
+        ) from error
+    except (OSError, ValueError, ObjstoreError, NodeRefused) as error:
+        raise StartupError(
+            f"{cluster.peer_address} does not answer: {str(error) or 'it takes too long'}",
+            next_step="ask another node with --peer-address, or start this one",
+        ) from error
+
+
+async def _talk(
+    cluster: ClusterSettings,
+    secret_file: Path,
+    talk: Callable[[FramedConnection], Awaitable[T]],
+) -> T:
+    credentials = [credentials_of(secret) for secret in read_secret_file(secret_file)]
+    own = LocalNode(credentials, Handshake(version=__version__), SystemClock())
+    async with dial(own_node(cluster), own) as answered:
+        return await talk(answered.connection)
+
+
+def json_of(
+    views: Sequence[NodeView],
+    safety: Redundancy | None = None,
+    warnings: Sequence[PolicyWarning] = (),
+) -> str:
+    """Return one document."""
+    told = {"nodes": views, "safety": safety, "policy_warnings": warnings}
+    return msgspec.json.format(msgspec.json.encode(told), indent=2).decode()
+
+
+def lines_of(views: Sequence[NodeView]) -> Iterator[str]:
+    """Yield a table, and below each node what somebody should do about it."""
+    rows = [_HEAD, *(_row(view) for view in views)]
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    for number, row in enumerate(rows):
+        cells = zip(row, widths, strict=True)
+        yield "  ".join(cell.ljust(width) for cell, width in cells).rstrip()
+        if number and (problem := views[number - 1].problem):
+            yield f"  {problem}"
+
+
+def _row(view: NodeView) -> tuple[str, ...]:
+    ahead_ms = view.clock_ahead_ms
+    clock = f"{ahead_ms / 1000:+.1f} s" if abs(ahead_ms) >= CLOCK_ALARM_MS else "ok"
+    if not view.node_id:
+        clock = "-"
+    return (
+        view.state,
+        view.address,
+        view.zone or "-",
+        view.version or "-",
+        clock,
+        view.node_id or "-",
+    )

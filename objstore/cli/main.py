@@ -1,0 +1,336 @@
+"""The command line, `objstore-node`.
+
+Only what the help needs is imported here: a command imports its own machinery when it runs, so that `--help` answers at
+once. What goes wrong before serving is told in plain words with a next step, exit code 2, no traceback.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+import time
+from collections.abc import Callable, Mapping
+from importlib import import_module
+from pathlib import Path
+from typing import Any, NoReturn
+
+import click
+
+from objstore import machine
+from objstore.cli.errors import print_startup_error
+from objstore.cli.output import echo
+from objstore.config.settings import Kind, SettingRow, Settings, setting_rows
+from objstore.model.startup import StartupError
+
+__all__ = ["announce", "cli", "main", "read_settings", "run_command", "serve_command"]
+
+_STARTED_S = time.monotonic()
+
+_CLI_HELP = """objstore: an S3-compatible object store.
+
+\b
+Start here:
+  objstore-node serve --dev      try it: fixed keys, temporary data
+  objstore-node serve ./data     keep data in ./data
+
+\b
+Completion by the Tab key, in bash (zsh and fish likewise):
+  eval "$(_OBJSTORE_NODE_COMPLETE=bash_source objstore-node)"
+"""
+_SERVE_HELP = """Serve S3 with data in the directories DIR.
+
+The first start makes a root key pair, keeps it in the first directory and shows it once. Every option is also a setting of
+the same name in the environment and in a TOML file; the command line wins over the environment, the environment over the file.
+
+Ctrl-C, SIGTERM and closing the terminal end the server when the requests in flight are done.
+
+\b
+Examples:
+  objstore-node serve --dev
+  objstore-node serve ./data
+  objstore-node serve ./data --bucket photos --bucket backups
+  objstore-node serve /mnt/a /mnt/b /mnt/c --address 0.0.0.0:9000
+  objstore-node serve ./data --tls-cert chain.pem --tls-key key.pem
+  objstore-node serve --config /etc/objstore.toml
+"""
+_HEALTHCHECK_HELP = """Ask a running server whether it is ready: exit code 0 for yes, 1 for no.
+
+For container and service supervisors. It asks the address that the server's own settings name, in the environment and in their
+file; one that was given to the server as `--address` is said here as `--url`. The certificate of an https server is not
+verified: this asks whether the server on this machine works, not who it is.
+
+\b
+Examples:
+  objstore-node healthcheck
+  objstore-node healthcheck --url https://127.0.0.1:9000
+"""
+_CHECK_HELP = """Verify that everything is there, whole, and the same in all its copies.
+
+Name all directories of the store. Reads every row of the catalogue, compares its replicas where there are some, and reads and
+verifies each shard that objects and parts consist of. Objects that cannot be read are named. It changes nothing and may run
+beside the server; while there are writes, replicas are a moment behind, and what was deleted meanwhile is missing: look again.
+
+Exit code: 0 all is well; 1 something is not; 2 nothing can be said.
+
+\b
+Examples:
+  objstore-node check ./data
+  objstore-node check /mnt/a /mnt/b /mnt/c
+"""
+_VERSION_HELP = """Show the versions of objstore, Python, SQLite and the libraries; paste it into a bug report.
+
+\b
+Examples:
+  objstore-node version
+"""
+
+
+_ELSEWHERE = {
+    **dict.fromkeys(
+        ("access", "account", "bucket", "key", "policy", "user"),
+        "objstore.cli.admin.commands",
+    ),
+    **dict.fromkeys(("explain", "search", "share", "status"), "objstore.cli.admin.api_commands"),
+    **dict.fromkeys(("backup", "restore"), "objstore.cli.backup"),
+    "bench": "objstore.cli.bench.command",
+    "cluster": "objstore.cli.cluster.commands",
+}
+"""Commands that stand in modules of their own, and in which: `serve` starts without loading them."""
+
+
+class _Commands(click.Group):
+    """The commands, each loaded when somebody names it."""
+
+    def list_commands(self, _context: click.Context) -> list[str]:
+        """Return all names."""
+        return sorted({*self.commands, *_ELSEWHERE})
+
+    def get_command(self, context: click.Context, name: str) -> click.Command | None:
+        """Return the command of a name, None if there is none."""
+        if name in _ELSEWHERE and name not in self.commands:
+            self.add_command(getattr(import_module(_ELSEWHERE[name]), name))
+        return super().get_command(context, name)
+
+
+def main() -> None:
+    """Run the command line; the entry point of `objstore-node`."""
+    run_command(cli)
+
+
+def run_command(command: click.Command) -> NoReturn:
+    """Run a command on this process's arguments, tell what goes wrong in plain words, and end."""
+    try:
+        code = command.main(standalone_mode=False)
+    except click.ClickException as error:
+        error.show()
+        code = error.exit_code
+    except click.Abort:
+        code = 130
+    except StartupError as refusal:
+        code = print_startup_error(refusal, "objstore-node cannot start:")
+    sys.exit(code if isinstance(code, int) else 0)
+
+
+@click.group(
+    cls=_Commands, help=_CLI_HELP, context_settings={"help_option_names": ["-h", "--help"]}
+)
+@click.version_option(package_name="objstore", prog_name="objstore-node")
+def cli() -> None:
+    """Group the commands; each of them is listed by what registers itself here."""
+
+
+def _serve(dirs: tuple[Path, ...], config: Path | None, **options: Any) -> int:
+    settings = read_settings(dirs, config, options)
+    if settings.storage.dirs and not machine.is_linux():
+        import platform  # noqa: PLC0415 - see the module docstring
+
+        raise StartupError(
+            f"a server that keeps data needs Linux, and this is {platform.system()}",
+            next_step="use --dev without a directory to try it, or run it in a container or a virtual machine with Linux",
+        )
+    from functools import partial  # noqa: PLC0415 - see the module docstring
+
+    from objstore.clock import SystemClock  # noqa: PLC0415
+    from objstore.observability.logs import startup_errors_logged  # noqa: PLC0415
+    from objstore.server.bootstrap import open_node  # noqa: PLC0415
+    from objstore.server.serve import run  # noqa: PLC0415
+
+    open_here = partial(open_node, clock=SystemClock())
+    if settings.cluster.join:
+        from objstore.server.cluster_node import open_cluster_node  # noqa: PLC0415
+
+        open_here = partial(open_cluster_node, clock=SystemClock())
+    with startup_errors_logged(settings.log):
+        return run(settings, open_here, announce=announce, started_s=_STARTED_S)
+
+
+def read_settings(
+    dirs: tuple[Path, ...], config: Path | None, options: Mapping[str, Any]
+) -> Settings:
+    """Return the settings of a server that is about to start, with its log open. Raises `StartupError`."""
+    from objstore.config.sources import load_settings  # noqa: PLC0415
+    from objstore.config.validation import check  # noqa: PLC0415
+    from objstore.observability.logs import configure_logs, startup_errors_logged  # noqa: PLC0415 - see the module docstring
+    from objstore.server.process.terminal import append_always  # noqa: PLC0415
+
+    flags = {name: value for name, value in options.items() if value not in (None, ())}
+    if dirs:
+        flags["dirs"] = dirs
+    settings = load_settings(flags=flags, environ=os.environ, config_file=config)
+    for stream in filter(None, (sys.stdout, sys.stderr)):
+        append_always(stream)
+    configure_logs(settings.log)
+    with startup_errors_logged(settings.log):
+        if problems := check(settings):
+            raise StartupError(
+                *problems, next_step="see `objstore-node serve --help` and docs/settings.md"
+            )
+    return settings
+
+
+def announce(text: str) -> None:
+    """Show a text at the terminal, as long as there is one."""
+    from objstore.observability.nonblocking_output import NonBlockingOutput  # noqa: PLC0415 - see the module docstring
+
+    output = NonBlockingOutput(sys.stdout)
+    output.write(f"{text}\n")
+    output.flush()
+
+
+# What a path leads to is told by the code that wants it: click only knows that something "is not readable".
+
+
+def _option(row: SettingRow) -> click.Option:
+    """Make the option of a setting. Values stay texts: all sources share one set of parsers."""
+    notes = [f"env {row.env}"]
+    if row.default not in (None, "", False, ()):
+        shown = f"{row.default:g}" if row.kind is Kind.SECONDS else row.default
+        notes.insert(0, f"default {shown}")
+    help_text = f"{row.meaning}  [{'; '.join(notes)}]"
+    if row.kind is Kind.FLAG:
+        return click.Option([row.flag, row.name], is_flag=True, default=None, help=help_text)
+    return click.Option(
+        [row.flag, row.name],
+        type=click.Path(readable=False) if row.kind is Kind.PATH else str,
+        metavar="|".join(row.choices) or row.kind.value.removesuffix("..."),
+        multiple=row.kind is Kind.TEXTS,
+        default=None,
+        help=help_text,
+        shell_complete=_complete(row.choices) if row.choices else None,
+    )
+
+
+def _complete(choices: tuple[str, ...]) -> Callable[[Any, Any, str], list[str]]:
+    return lambda _context, _parameter, begun: [c for c in choices if c.startswith(begun)]
+
+
+def serve_command(serve: Callable[..., int] = _serve) -> click.Command:
+    """Make the command `serve`; `serve` gets the directories, the file of settings and the options."""
+    directories = click.Argument(
+        ["dirs"],
+        metavar="DIR...",
+        nargs=-1,
+        type=click.Path(path_type=Path, readable=False),
+        required=False,
+    )
+    config = click.Option(
+        ["--config"],
+        type=click.Path(path_type=Path, readable=False),
+        metavar="FILE",
+        help="Settings in TOML, under the names of docs/settings.md.  [env OBJSTORE_CONFIG]",
+    )
+    options = [_option(row) for row in setting_rows() if row.flag]
+    return click.Command(
+        "serve",
+        callback=serve,
+        params=[directories, config, *options],
+        help=_SERVE_HELP,
+        short_help="Serve S3 from directories.",
+    )
+
+
+def _http_url(_context: click.Context, _parameter: click.Parameter, url: str | None) -> str | None:
+    if url is not None and not re.match(r"https?://[^/]", url):
+        raise click.BadParameter(f"{url!r} is not http(s)://HOST[:PORT]")
+    return url
+
+
+@click.command(help=_HEALTHCHECK_HELP, short_help="Ask a running server whether it is ready.")
+@click.option(
+    "--url",
+    metavar="URL",
+    callback=_http_url,
+    help="Base URL of the server.  [default: from the settings]",
+)
+@click.option(
+    "--config",
+    type=click.Path(path_type=Path, readable=False),
+    metavar="FILE",
+    help="The settings file of the server.  [env OBJSTORE_CONFIG]",
+)
+@click.option(
+    "--timeout-s",
+    type=click.FloatRange(min=0, min_open=True),
+    metavar="SECONDS",
+    default=3.0,
+    show_default=True,
+    help="How long to wait for the answer.",
+)
+def healthcheck(url: str | None, config: Path | None, timeout_s: float) -> int:
+    """See the help."""
+    from objstore.cli.healthcheck import ask_readiness, own_url  # noqa: PLC0415
+
+    try:
+        asked = url or own_url(os.environ, config)
+    except StartupError as refusal:
+        return print_startup_error(refusal, "objstore-node healthcheck does not know whom to ask:")
+    except ValueError as error:
+        raise click.UsageError(f"address: {error}") from error
+    is_ready, text = ask_readiness(asked, timeout_s=timeout_s)
+    click.echo(text, err=not is_ready)
+    return 0 if is_ready else 1
+
+
+@click.command(
+    "check",
+    help=_CHECK_HELP,
+    short_help="Verify that everything is there and whole.",
+)
+@click.argument(
+    "dirs",
+    metavar="DIR...",
+    nargs=-1,
+    required=True,
+    type=click.Path(path_type=Path, readable=False),
+)
+def check_command(dirs: tuple[Path, ...]) -> int:
+    """See the help."""
+    from objstore.integrity.store_check import check_store  # noqa: PLC0415 - see the module docstring
+
+    try:
+        result = check_store(dirs)
+    except StartupError as refusal:
+        return print_startup_error(refusal, "objstore-node check finds no store:")
+    for line in result.lines():
+        echo(line)
+    return 0 if result.is_whole else 1
+
+
+@click.command(
+    help=_VERSION_HELP, short_help="Show the versions of objstore and of what it is built on."
+)
+def version() -> None:
+    """See the help."""
+    from objstore.observability.versions import version_lines  # noqa: PLC0415
+
+    for line in version_lines():
+        click.echo(line)
+
+
+for _command in (serve_command(), healthcheck, check_command, version):
+    cli.add_command(_command)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,386 @@
+"""The etcd of a node: started, watched over and ended with it.
+
+    has data                                            started
+    blank, and somebody on the list knows a cluster     counted as a member of it, then started
+    blank, and so are all that it takes                 marked, then started as one of the first members
+    ended before it ever served, or since its data      counted anew, then started without any data
+        is of no use, and others know a cluster
+
+A process that ends is started again, after a wait that grows. Nothing here ends the node: without etcd everything that exists is
+served as before. Key and certificate are in memory alone, and follow from the cluster secret.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import random
+import ssl
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from ipaddress import ip_address
+from pathlib import Path
+from typing import Final, Protocol
+
+import structlog
+
+from objstore import machine
+from objstore.cluster.etcd.client import EtcdClient
+from objstore.cluster.etcd.exit_diagnosis import ExitDiagnosis
+from objstore.cluster.etcd.initial_members import (
+    MemberState,
+    NodeAddress,
+    Part,
+    Step,
+    first_members,
+    founding_list,
+    next_step,
+    wanted_members,
+)
+from objstore.cluster.etcd.member_files import MemberFiles
+from objstore.cluster.etcd.members import EtcdSettings
+from objstore.cluster.etcd.membership import add_member, correct_address, list_members
+from objstore.cluster.etcd.messages import RangeReply
+from objstore.cluster.etcd.program import EtcdProgram
+from objstore.model.errors import Unavailable
+
+__all__ = ["Knowledge", "LocalMember", "MemberProof"]
+
+RETRY_MIN_S: Final = 0.2
+RETRY_MAX_S: Final = 10.0
+END_S: Final = 5.0
+"""An etcd that was asked to end hands its lead over first; one without others would wait for them. Killing it loses nothing."""
+STEADY_S: Final = 60.0
+"""Whoever ran for so long is started again at once."""
+
+_log = structlog.get_logger("objstore.etcd")
+
+_LOST: Final = "where it is lost on most machines for good: `objstore-node cluster recover`"
+
+Ask = Callable[[NodeAddress], Awaitable[Part]]
+"""Asks another node for its part in etcd; raises `Unavailable`."""
+
+
+@dataclass(frozen=True, slots=True)
+class MemberProof:
+    """What proves a member. All of it follows from the cluster secret."""
+
+    authority: bytes
+    """PEM of the certificate that all trust."""
+    chain: bytes
+    """PEM of the own key and certificate."""
+    calling: ssl.SSLContext
+    """For clients of this process."""
+
+
+class Knowledge(Protocol):
+    """What a node knows of the cluster, also while it has no etcd."""
+
+    def removed(self) -> Collection[NodeAddress]:
+        """Return the nodes that were taken away for good."""
+        ...
+
+    def has_cluster(self) -> bool:
+        """Tell whether the node belongs to a cluster, whatever became of its etcd: then it never founds another one."""
+        ...
+
+    async def recoveries(self) -> int:
+        """Return how often the cluster began anew with another etcd."""
+        ...
+
+
+class LocalMember:
+    """The member of one node. `run` has to run beside everything that uses it."""
+
+    def __init__(
+        self,
+        directory: Path,
+        nodes: Sequence[NodeAddress],
+        own: NodeAddress,
+        *,
+        program: EtcdProgram,
+        proof: MemberProof,
+        knowledge: Knowledge,
+    ) -> None:
+        """Make the member over a directory of its own; `nodes` is the list that all nodes were given."""
+        self._files = MemberFiles(directory, own)
+        self._nodes = tuple(nodes)
+        self._own = own
+        self._program = program
+        self._proof = proof
+        self._knowledge = knowledge
+        self._retry_s = RETRY_MIN_S
+        self._told: object = None
+        self.pid = 0
+        """Of the process while it runs."""
+        self._is_doubted = self._has_begun_anew = False
+        """Its etcd ended before it ever served, or because of its data: the others may remember more of it than it does."""
+        self._has_ended = False
+        """Its etcd ended by itself: it may be none of the members any more."""
+        self.serving = asyncio.Event()
+        """Set while its process runs and has answered for a majority."""
+
+    # --- standing
+
+    @property
+    def part(self) -> Part:
+        """What to answer others that ask."""
+        is_known = self._files.has_data() or self._knowledge.has_cluster()
+        standing = MemberState.MEMBER if is_known else MemberState.BLANK
+        if self._files.is_founding:
+            standing = MemberState.FOUNDING
+        return Part(standing, founding_list(self._nodes), is_serving=self.serving.is_set())
+
+    # --- running
+
+    async def run(self, ask: Ask) -> None:
+        """Keep the member running until cancelled, and end it then."""
+        self._files.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        while True:
+            try:
+                start = await self._start_options(ask)
+                if start is not None:
+                    await self._run_once(start)
+            except Unavailable as error:
+                self._tell("etcd_cannot_join", str(error), next_step=_LOST)
+            except OSError as error:
+                self._tell("etcd_has_no_drive", str(error))
+            await asyncio.sleep(self._retry_s * random.uniform(0.5, 1.0))  # noqa: S311 - spreads retries
+            self._retry_s = min(2 * self._retry_s, RETRY_MAX_S)
+
+    async def _start_options(self, ask: Ask) -> list[str] | None:
+        """Return what this start is, or None where it has to wait; raise `OSError` without a drive, which is no blank one."""
+        files = self._files
+        files.directory.stat()
+        if self._is_doubted and (start := await self._begin_anew(ask)):
+            return start
+        if files.has_data() and await self._is_worthless(ask):
+            self._tell("etcd_was_removed", str(self._own))
+            files.forget()
+        if files.has_data():
+            return []
+        if files.is_founding:
+            return files.founding_options()
+        if self._own not in wanted_members(self._nodes, self._knowledge.removed()):
+            return None
+        founding = founding_list(self._nodes)
+        told = await self._ask_all(ask)
+        step = next_step(self._nodes, told)
+        if step is Step.FOUND:
+            return files.begin_founding(founding)
+        if step is Step.JOIN:
+            return await self._join()
+        if step is Step.COMPARE:
+            others = [str(node) for node, part in told.items() if part.founding != founding]
+            self._tell("etcd_waits_for_the_same_list_on_all_nodes", sorted(others), own=founding)
+            return None
+        silent = sorted(str(node) for node in self._nodes if node not in told)
+        self._tell("etcd_waits_for_first_start_of", silent)
+        return None
+
+    async def _ask_all(self, ask: Ask) -> Mapping[NodeAddress, Part]:
+        told = {self._own: self.part}
+
+        async def ask_one(node: NodeAddress) -> None:
+            with suppress(Unavailable):
+                told[node] = await ask(node)
+
+        async with asyncio.TaskGroup() as group:
+            for node in self._nodes:
+                if node != self._own:
+                    group.create_task(ask_one(node))
+        return told
+
+    async def _begin_anew(self, ask: Ask) -> list[str] | None:
+        """Be another member where the others know a cluster: they remember more of this one than it does, and etcd refuses that.
+
+        Done once, since it may have ended for another reason; without a majority of others it goes on as it is.
+        """
+        told = await self._ask_all(ask)
+        others = [part for node, part in told.items() if node != self._own]
+        if all(part.standing is not MemberState.MEMBER for part in others):
+            return None
+        start = None
+        with suppress(Unavailable):
+            start = await self._join(is_anew=True)
+        if start is not None:
+            self._files.forget()
+            self._has_begun_anew = True
+        return start
+
+    async def _is_worthless(self, ask: Ask) -> bool:
+        """Tell whether what this member has is of no use: it was removed, or another etcd has begun anew without it."""
+        told = await self._ask_all(ask)
+        known = max(self._files.recoveries(), await self._knowledge.recoveries())
+        if max(part.recoveries for part in told.values()) > known:
+            return True
+        return self._has_ended and not await self._is_counted()
+
+    async def _is_counted(self) -> bool:
+        """Tell whether the others count this member still, or cannot say."""
+        if len(self._nodes) == 1:
+            return True
+        client = self._others()
+        try:
+            known = {self._own.member_url, self._files.address()}
+            return any(known.intersection(each.urls) for each in await list_members(client))
+        except Unavailable:
+            return True
+        finally:
+            client.close()
+
+    def _others(self) -> EtcdClient:
+        """Return how the members of other nodes are asked: those that began first, since others seldom are any."""
+        urls = tuple(node.client_url for node in self._nodes if node != self._own)
+        return EtcdClient(EtcdSettings(urls, key_prefix="objstore/", tls=self._proof.calling))
+
+    async def _join(self, *, is_anew: bool = False) -> list[str] | None:
+        if first_members(self._nodes) == (self._own,):
+            self._tell(
+                "etcd_is_lost", "others on the list know a cluster, and this node had its only etcd"
+            )
+            return None
+        client = self._others()
+        try:
+            members_max = len(first_members(self._nodes))
+            members = await add_member(client, self._own, members_max=members_max, is_anew=is_anew)
+        finally:
+            client.close()
+        if not members:
+            self._tell(
+                "etcd_has_all_members",
+                "this node takes the place of one that is dead after `objstore-node cluster remove`",
+            )
+            return None
+        return self._files.begin_joining(members)
+
+    async def _run_once(self, start: list[str]) -> None:
+        """Start the process and return when it has ended."""
+        clock = asyncio.get_running_loop().time
+        started_s = clock()
+        words = ExitDiagnosis()
+        with _in_memory(self._proof.authority, self._proof.chain) as descriptors:
+            process = await asyncio.create_subprocess_exec(
+                *self._program.command([*self._options(*descriptors), *start]),
+                stdin=asyncio.subprocess.DEVNULL,
+                stdout=asyncio.subprocess.DEVNULL,
+                stderr=asyncio.subprocess.PIPE,
+                pass_fds=descriptors,
+                start_new_session=True,  # Ctrl-C is for the node, which ends etcd last
+            )
+            self.pid = process.pid
+            try:
+                async with asyncio.TaskGroup() as group:
+                    waiting = group.create_task(self._await_service())
+                    await _read_words(process, words)
+                    await process.wait()
+                    waiting.cancel()
+            finally:
+                self.serving.clear()
+                await _end(process)
+                self.pid = 0
+        if clock() - started_s >= STEADY_S:
+            self._retry_s = RETRY_MIN_S
+        self._has_ended = True
+        is_of_use = self._files.has_served and not words.data_is_useless
+        self._is_doubted = not (is_of_use or self._has_begun_anew)
+        self._tell("etcd_ended", words.cause, code=process.returncode)
+
+    def _options(self, authority: int, chain: int) -> list[str]:
+        own = self._own
+        listening = own.bracketed if _is_ip(own.host) else "0.0.0.0"  # noqa: S104 - etcd takes no names here
+        trusted, proof = (f"/proc/self/fd/{number}" for number in (authority, chain))
+        options = [
+            f"--name={own}",
+            f"--data-dir={self._files.data}",
+            f"--listen-client-urls={own.client_url.replace(own.bracketed, listening, 1)}",
+            f"--advertise-client-urls={own.client_url}",
+            f"--listen-peer-urls={own.member_url.replace(own.bracketed, listening, 1)}",
+            f"--initial-advertise-peer-urls={own.member_url}",
+            "--initial-cluster-token=objstore",
+            "--pre-vote=true",
+            "--auto-compaction-retention=1",
+            "--logger=zap",
+            "--log-level=warn",
+            self._program.trusting_option,
+        ]
+        for prefix in ("", "peer-"):
+            options += [
+                f"--{prefix}trusted-ca-file={trusted}",
+                f"--{prefix}cert-file={proof}",
+                f"--{prefix}key-file={proof}",
+                f"--{prefix}client-cert-auth=true",
+            ]
+        return options
+
+    async def _await_service(self) -> None:
+        """Wait until the member answers for a majority; the founding is over then."""
+        settings = EtcdSettings(
+            (self._own.client_url,), key_prefix="objstore/", tls=self._proof.calling
+        )
+        client = EtcdClient(settings)
+        try:
+            while True:
+                with suppress(Unavailable):
+                    await client.read("/v3/kv/range", {"key": b"objstore/"}, RangeReply)
+                    await correct_address(client, self._own)
+                    break
+                await asyncio.sleep(RETRY_MIN_S)
+        finally:
+            client.close()
+        self._files.note_served()
+        self._told = None
+        self._has_begun_anew = False
+        self.serving.set()
+        _log.info("etcd_serves", member=str(self._own))
+
+    def _tell(self, event: str, cause: object, **more: object) -> None:
+        """Log what keeps this member from running, once for each reason."""
+        if self._told != (event, cause):
+            self._told = (event, cause)
+            _log.warning(event, cause=cause, **more)
+
+
+async def _read_words(process: asyncio.subprocess.Process, words: ExitDiagnosis) -> None:
+    """Take what the process says, so that it never waits for a reader; the last of it tells why it ended."""
+    if process.stderr is None:
+        return
+    rest = b""
+    while data := await process.stderr.read(65_536):
+        *lines, rest = (rest[-65_536:] + data).split(b"\n")
+        for line in lines:
+            words.hear(line)
+
+
+async def _end(process: asyncio.subprocess.Process) -> None:
+    if process.returncode is not None:
+        return
+    process.terminate()
+    try:
+        await asyncio.wait_for(asyncio.shield(process.wait()), END_S)
+    except TimeoutError:
+        process.kill()
+        await process.wait()
+
+
+@contextmanager
+def _in_memory(*contents: bytes) -> Iterator[tuple[int, ...]]:
+    """Give descriptors of files that no drive ever holds."""
+    descriptors: list[int] = []
+    try:
+        for content in contents:
+            descriptors.append(machine.shared_memory(len(content)))
+            os.pwrite(descriptors[-1], content, 0)
+        yield tuple(descriptors)
+    finally:
+        for descriptor in descriptors:
+            os.close(descriptor)
+
+
+def _is_ip(host: str) -> bool:
+    try:
+        ip_address(host)
+    except ValueError:
+        return False
+    return True

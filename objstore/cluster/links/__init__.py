@@ -1,1 +1,0 @@
-"""What two processes say to each other."""

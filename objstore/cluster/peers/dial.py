@@ -1,0 +1,107 @@
+"""Opens the talk connection to another node."""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from typing import Final
+
+from objstore.cluster.peers.handshake import (
+    LENGTH_BYTES,
+    NAME_FOR_TLS,
+    ClockReading,
+    Handshake,
+    Kind,
+    decode_handshake,
+    encode_handshake,
+    length_of,
+    opening,
+)
+from objstore.cluster.peers.local_node import LocalNode
+from objstore.model.errors import CorruptRecord, InvariantError
+from objstore.rpc.frame_stream import FrameStream
+from objstore.rpc.framed_transport import FramedConnection, TransportLimits
+from objstore.rpc.tcp import HANDSHAKE_S, Streams, connect, open_streams
+
+__all__ = [
+    "CONNECT_S",
+    "RPC_BYTES_MAX",
+    "Answered",
+    "dial",
+    "read_handshake",
+]
+
+RPC_BYTES_MAX: Final = 1 << 20
+"""A larger frame would keep heartbeats waiting: what is large goes over bulk connections."""
+CONNECT_S: Final = 2.0
+"""One lost packet is sent again after a second."""
+
+
+@dataclass(frozen=True, slots=True)
+class Answered:
+    """An open talk connection, and what the other node said of itself."""
+
+    connection: FramedConnection
+    greeting: Handshake
+    reading: ClockReading
+
+
+@asynccontextmanager
+async def dial(address: str, own: LocalNode) -> AsyncIterator[Answered]:
+    """Open a talk connection for the length of the block.
+
+    Raises `OSError` (`TimeoutError` is one), or `NodeRefused` where somebody has to do something first.
+    """
+    stream: FrameStream | None = None
+    try:
+        reader, writer = await _open(address, own)
+        stream = FrameStream(reader, writer, frame_bytes_max=RPC_BYTES_MAX)
+        asked = own.clock.now()
+        writer.write(encode_handshake(own.greeting()))
+        async with asyncio.timeout(HANDSHAKE_S):
+            answer = await read_handshake(reader)
+        reading = ClockReading(asked, own.clock.now(), answer.clock)
+        own.judge(answer, reading)
+        connection = FramedConnection(stream, address, _refuse, TransportLimits())
+        serving = asyncio.get_running_loop().create_task(connection.run())
+        try:
+            yield Answered(connection, answer, reading)
+        finally:
+            connection.close()
+            await serving
+    finally:
+        if stream is not None:
+            await stream.end()
+
+
+async def read_handshake(reader: asyncio.StreamReader) -> Handshake:
+    """Read one greeting. Raises `OSError` where none comes."""
+    try:
+        length = length_of(await reader.readexactly(LENGTH_BYTES))
+        return decode_handshake(await reader.readexactly(length))
+    except (asyncio.IncompleteReadError, CorruptRecord) as error:
+        raise ConnectionResetError(f"no greeting: {error}") from error
+
+
+async def _open(address: str, own: LocalNode) -> Streams:
+    loop = asyncio.get_running_loop()
+    for credentials in own.credentials:
+        async with asyncio.timeout(CONNECT_S):
+            connected = await connect(*own.endpoint(address))
+        try:
+            await loop.sock_sendall(connected, opening(Kind.TALK, credentials.secret_id))
+        except BaseException:
+            connected.close()
+            raise
+        try:
+            return await open_streams(connected, credentials.calling, NAME_FOR_TLS)
+        except ssl.SSLCertVerificationError:
+            continue
+    raise own.stranger(address)
+
+
+async def _refuse(_connection: FramedConnection, method: str, _body: bytes) -> bytes:
+    raise InvariantError(f"{method}: a node asks over the connection that it opened itself")

@@ -1,0 +1,197 @@
+"""What two nodes tell each other first, and whether they may go on. Pure.
+
+    opening, 16 bytes in the clear     "objpeer", `t` for talk or `b` for bulk, 8 bytes that name the secret
+    TLS 1.3                            both sides verify (`credentials`)
+    greetings                          of the caller, then of the node that was called
+
+The secret has a name because nodes hold two of them while one is changed: the caller tries its own one after the other.
+
+A greeting is a length of 4 bytes, big endian, and MessagePack of a map: versions that do not know a field of the other read the
+rest. The caller greets first. The answer carries the objection of the node that was called, if it has one; both judge by the same
+rules, and a refusal names both nodes, what each of them has, and what to do.
+
+Clocks are judged by the caller alone. It knows when it asked and when it was answered, so that nobody is refused because a
+process stood still in between.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import Enum
+from typing import Final
+
+import msgspec
+
+from objstore.model.errors import CorruptRecord
+from objstore.model.instant import Instant
+
+__all__ = [
+    "CLOCK_ALARM_MS",
+    "HANDSHAKE_BYTES_MAX",
+    "LENGTH_BYTES",
+    "NAME_FOR_TLS",
+    "OPENING_BYTES",
+    "PROTOCOLS",
+    "ClockReading",
+    "Handshake",
+    "Kind",
+    "decode_handshake",
+    "encode_handshake",
+    "length_of",
+    "lists_differ",
+    "objection",
+    "opening",
+    "read_opening",
+]
+
+PROTOCOLS: Final = (1, 1)
+"""The oldest and the newest protocol between nodes that this version speaks."""
+_WORD: Final = b"objpeer"
+_SECRET_ID_BYTES: Final = 8
+OPENING_BYTES: Final = len(_WORD) + 1 + _SECRET_ID_BYTES
+NAME_FOR_TLS: Final = "objstore"
+"""`ssl` wants one; nobody verifies it."""
+HANDSHAKE_BYTES_MAX: Final = 64 * 1024
+LENGTH_BYTES: Final = 4
+CLOCK_ALARM_MS: Final = 1_000
+"""Clocks that differ by more make wrong dates, and are told."""
+_CLOCK_REFUSED_MS: Final = 60_000
+"""From here on signed requests and the ages of data go wrong: such a node does not join."""
+
+
+class Kind(Enum):
+    """What a connection is for."""
+
+    TALK = b"t"
+    """Many small requests at the same time: frames."""
+    BULK = b"b"
+    """One request after the other, with many bytes."""
+
+
+def opening(kind: Kind, secret_id: bytes) -> bytes:
+    """Return what a caller says in the clear."""
+    return _WORD + kind.value + secret_id
+
+
+def read_opening(data: bytes) -> tuple[Kind, bytes]:
+    """Return the kind of a connection, and which secret is meant. Raises `CorruptRecord` for what no node says."""
+    try:
+        kind = Kind(data[len(_WORD) : len(_WORD) + 1])
+    except ValueError:
+        kind = None
+    if kind is None or not data.startswith(_WORD) or len(data) != OPENING_BYTES:
+        raise CorruptRecord("this is no node of a store")
+    return kind, data[-_SECRET_ID_BYTES:]
+
+
+class Handshake(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """Who speaks. New fields have a default; none is ever given another meaning."""
+
+    protocol_min: int = PROTOCOLS[0]
+    protocol_max: int = PROTOCOLS[1]
+    level: int = 1
+    """Of features that all nodes of a cluster must have before one uses them."""
+    node_id: str = ""
+    """Empty for somebody who only asks, such as a command."""
+    session: int = 0
+    """One life of the node: another number means that it was started again."""
+    connection: int = 0
+    """Talk connections of one session are numbered: a lower number that comes late means nothing."""
+    clock: Instant = Instant(0)
+    address: str = ""
+    """Where the node listens for others, as the list of all nodes names it."""
+    zone: str = ""
+    version: str = ""
+    """Of the program."""
+    nodes: tuple[str, ...] = ()
+    """The list of all nodes that it was given."""
+    objection: str = ""
+    """Why the node that was called does not go on."""
+
+    @property
+    def name(self) -> str:
+        """What people know it by."""
+        return self.address or "a command"
+
+    def is_after(self, other: Handshake) -> bool:
+        """Tell whether a node said this later than the other one, in the same life."""
+        return self.session == other.session and self.connection > other.connection
+
+
+def encode_handshake(greeting: Handshake) -> bytes:
+    """Return the bytes of a greeting, with their length in front."""
+    content = msgspec.msgpack.encode(greeting)
+    return len(content).to_bytes(LENGTH_BYTES, "big") + content
+
+
+def length_of(prefix: bytes) -> int:
+    """Return how many bytes of a greeting follow. Raises `CorruptRecord`."""
+    length = int.from_bytes(prefix, "big")
+    if not 0 < length <= HANDSHAKE_BYTES_MAX:
+        raise CorruptRecord("a greeting has a length out of bounds", size=length)
+    return length
+
+
+def decode_handshake(content: bytes) -> Handshake:
+    """Read what follows the length. Raises `CorruptRecord`."""
+    try:
+        return msgspec.msgpack.decode(content, type=Handshake)
+    except msgspec.DecodeError as error:
+        raise CorruptRecord(f"the greeting of a node cannot be read: {error}") from error
+
+
+def objection(own: Handshake, other: Handshake) -> str:
+    """Say why these two do not talk, and what to do about it; nothing if they do."""
+    newest = min(own.protocol_max, other.protocol_max)
+    if newest < max(own.protocol_min, other.protocol_min):
+        older = min(own, other, key=lambda greeting: greeting.protocol_max)
+        return f"{_protocols(own)}, {_protocols(other)}: upgrade {older.name}, one release after the other"
+    if other.node_id and own.node_id == other.node_id:
+        if own.session == other.session:
+            return f"{other.name} is this node: the list of nodes names it twice"
+        return (
+            f"{own.name} and {other.name} are both node {own.node_id}: "
+            "one of them has a copy of the other's directories, which can serve only once. Empty those of the copy, "
+            "and it begins as a new machine"
+        )
+    return ""
+
+
+def lists_differ(own: Handshake, other: Handshake) -> str:
+    """Say that two nodes were not given the same list. One that holds the other is a cluster that grows, node by node."""
+    mine, theirs = set(own.nodes), set(other.nodes)
+    if mine <= theirs or theirs <= mine:
+        return ""
+    return (
+        f"{own.name} has {', '.join(sorted(mine - theirs))} in its list of nodes where {other.name} has "
+        f"{', '.join(sorted(theirs - mine))}: give all nodes the same list (--join)"
+    )
+
+
+def _protocols(greeting: Handshake) -> str:
+    spoken = sorted({greeting.protocol_min, greeting.protocol_max})
+    return f"{greeting.name} (objstore {greeting.version}) speaks protocol {' to '.join(map(str, spoken))}"
+
+
+@dataclass(frozen=True, slots=True)
+class ClockReading:
+    """The clock of another node, read by asking: its answer was made between two moments here."""
+
+    asked: Instant
+    answered: Instant
+    theirs: Instant
+
+    @property
+    def ahead_ms(self) -> int:
+        """How far the other clock is ahead at least, below zero for behind; 0 where the wait may explain all of it."""
+        return max(self.theirs - self.answered, 0) + min(self.theirs - self.asked, 0)
+
+    def objection(self, own: Handshake, other: Handshake) -> str:
+        """Say that two clocks are too far apart for one cluster."""
+        if abs(self.ahead_ms) < _CLOCK_REFUSED_MS:
+            return ""
+        how = "ahead of" if self.ahead_ms > 0 else "behind"
+        return (
+            f"the clock of {other.name} is {abs(self.ahead_ms) / 1000:.0f} s {how} the one of {own.name}: "
+            "set both by NTP (`timedatectl set-ntp true`)"
+        )

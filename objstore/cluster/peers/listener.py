@@ -1,0 +1,195 @@
+"""The port where other nodes call: lets in who has the secret, and answers over what they opened.
+
+Promises
+    * Nobody gets a byte of the store before both sides have verified each other.
+    * A node has one talk connection here. When it opens another one, the earlier is over, with all that it asked for, before the
+      first request of the new one is looked at: nothing that a former life sent is done after what the present one sends.
+    * Strangers take a bounded number of places, each for a bounded time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import Final, cast
+
+import structlog
+
+from objstore.cluster.peers.credentials import Credentials
+from objstore.cluster.peers.dial import (
+    RPC_BYTES_MAX,
+    read_handshake,
+)
+from objstore.cluster.peers.handshake import (
+    OPENING_BYTES,
+    Handshake,
+    Kind,
+    encode_handshake,
+    objection,
+    read_opening,
+)
+from objstore.cluster.peers.local_node import LocalNode
+from objstore.model.errors import CorruptRecord, Unavailable
+from objstore.rpc.frame_stream import FrameStream
+from objstore.rpc.framed_transport import FramedConnection, TransportLimits
+from objstore.rpc.tcp import HANDSHAKE_S, TLS_SHUTDOWN_S
+
+__all__ = ["Methods", "PeerListener", "TakeBulk"]
+
+Methods = Mapping[str, Callable[[bytes], Awaitable[bytes]]]
+"""What other nodes may ask for over talk connections."""
+TakeBulk = Callable[[socket.socket, Credentials], Awaitable[None]]
+"""Serves a bulk connection from its handshake to its end."""
+
+_STRANGERS_MAX: Final = 64
+_FULL_S: Final = 0.1
+"""How long to wait when the process has no descriptor left."""
+
+_log = structlog.get_logger("objstore.peers")
+
+
+class PeerListener:
+    """Listens for other nodes for as long as `run` runs."""
+
+    def __init__(
+        self,
+        listening: Sequence[socket.socket],
+        own: LocalNode,
+        methods: Methods,
+        take_bulk: TakeBulk,
+    ) -> None:
+        self._listening = listening
+        self._own = own
+        self._methods = methods
+        self._take_bulk = take_bulk
+        self._strangers = asyncio.Semaphore(_STRANGERS_MAX)
+        self._guests: dict[str, dict[asyncio.Task[None], Handshake]] = {}
+        self.on_call: Callable[[Handshake], None] = lambda _greeting: None
+        """Told of each node that was let in."""
+
+    async def run(self) -> None:
+        """Let others in until cancelled."""
+        async with asyncio.TaskGroup() as group:
+            for listening in self._listening:
+                group.create_task(self._accept(listening, group))
+
+    async def _accept(self, listening: socket.socket, group: asyncio.TaskGroup) -> None:
+        loop = asyncio.get_running_loop()
+        listening.setblocking(False)
+        while True:
+            await self._strangers.acquire()
+            try:
+                connected, address = await loop.sock_accept(listening)
+            except OSError as error:
+                self._strangers.release()
+                _log.warning("peer_not_accepted", cause=str(error))
+                await asyncio.sleep(_FULL_S)
+                continue
+            group.create_task(self._serve(connected, str(address[0])))
+
+    async def _serve(self, connected: socket.socket, caller: str) -> None:
+        try:
+            guest = await self._let_in(connected, caller)
+        except (OSError, CorruptRecord) as error:
+            _log.info("peer_not_let_in", caller=caller, cause=str(error) or repr(error))
+            return
+        except Exception:  # noqa: BLE001 - a bug: the others are still let in
+            _log.exception("peer_not_let_in", caller=caller)
+            return
+        finally:
+            self._strangers.release()
+        if guest is not None:
+            stream, greeting = guest
+            try:
+                await self._talk(stream, greeting)
+            finally:
+                await stream.end()
+
+    async def _let_in(
+        self, connected: socket.socket, caller: str
+    ) -> tuple[FrameStream, Handshake] | None:
+        """See who it is; None for a bulk connection, which somebody else serves from here on."""
+        try:
+            async with asyncio.timeout(HANDSHAKE_S):
+                kind, credentials = await self._read_opening(connected, caller)
+            if kind is Kind.BULK:
+                await self._take_bulk(connected, credentials)
+                return None
+            reader, writer = await _secure(connected, credentials)
+        except BaseException:
+            connected.close()
+            raise
+        stream = FrameStream(reader, writer, frame_bytes_max=RPC_BYTES_MAX)
+        try:
+            async with asyncio.timeout(HANDSHAKE_S):
+                greeting = await read_handshake(reader)
+        except BaseException:
+            await stream.end()
+            raise
+        why = objection(self._own.about, greeting)
+        writer.write(encode_handshake(self._own.greeting(why)))
+        if why:
+            await stream.end()
+            raise ConnectionRefusedError(why)
+        return stream, greeting
+
+    async def _read_opening(
+        self, connected: socket.socket, caller: str
+    ) -> tuple[Kind, Credentials]:
+        loop = asyncio.get_running_loop()
+        data = b""
+        while len(data) < OPENING_BYTES:
+            piece = await loop.sock_recv(connected, OPENING_BYTES - len(data))
+            if not piece:
+                raise ConnectionResetError("said nothing")
+            data += piece
+        kind, wanted = read_opening(data)
+        for credentials in self._own.credentials:
+            if credentials.secret_id == wanted:
+                return kind, credentials
+        _log.info("peer_has_another_secret", caller=caller)
+        return kind, self._own.credentials[0]  # TLS tells the caller, too
+
+    async def _talk(self, stream: FrameStream, greeting: Handshake) -> None:
+        """Answer one node until its connection ends, or it opens another one."""
+        guests = self._guests.setdefault(greeting.node_id, {})
+        earlier = tuple(guests) if greeting.node_id else ()
+        if any(guests[task].is_after(greeting) for task in earlier):
+            return
+        own_task = cast("asyncio.Task[None]", asyncio.current_task())
+        guests[own_task] = greeting
+        try:
+            for task in earlier:
+                task.cancel()
+            if earlier:
+                await asyncio.wait(earlier)
+            self.on_call(greeting)
+            limits = TransportLimits()
+            await FramedConnection(stream, greeting.name, self._answer, limits).run()
+        finally:
+            del guests[own_task]
+            if not guests:
+                self._guests.pop(greeting.node_id, None)
+
+    async def _answer(self, _connection: FramedConnection, method: str, body: bytes) -> bytes:
+        answer = self._methods.get(method)
+        if answer is None:
+            raise Unavailable("the node does not offer this, or not yet", method=method)
+        return await answer(body)
+
+
+async def _secure(
+    connected: socket.socket, credentials: Credentials
+) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    loop = asyncio.get_running_loop()
+    reader = asyncio.StreamReader(loop=loop)
+    protocol = asyncio.StreamReaderProtocol(reader, loop=loop)
+    transport, _ = await loop.connect_accepted_socket(
+        lambda: protocol,
+        connected,
+        ssl=credentials.answering,
+        ssl_handshake_timeout=HANDSHAKE_S,
+        ssl_shutdown_timeout=TLS_SHUTDOWN_S,
+    )
+    return reader, asyncio.StreamWriter(transport, protocol, reader, loop)

@@ -1,0 +1,67 @@
+"""What this process is towards other nodes: what it proves, what it says of itself, and whom it refuses."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field
+from itertools import count
+
+import msgspec
+
+from objstore.cluster.peers.credentials import Credentials
+from objstore.cluster.peers.handshake import ClockReading, Handshake, objection
+from objstore.model.instant import Clock
+
+__all__ = ["LocalNode", "NodeRefused", "Route"]
+
+Route = Callable[[str], str]
+"""Returns where a node of the list is reached from here: the same address, unless something stands in between."""
+
+
+class NodeRefused(Exception):
+    """Two nodes must not talk until somebody does what the text says."""
+
+    def __init__(self, why: str, *, is_copy: bool = False) -> None:
+        """Take the text; `is_copy` says that one of the two has the other's drives a second time."""
+        super().__init__(why)
+        self.is_copy = is_copy
+
+
+@dataclass(frozen=True, slots=True)
+class LocalNode:
+    """One life of this node."""
+
+    credentials: Sequence[Credentials]
+    about: Handshake
+    clock: Clock
+    route: Route = str
+
+    numbers: Iterator[int] = field(default_factory=lambda: count(1))
+
+    def greeting(self, objection: str = "") -> Handshake:
+        """Return what to say now."""
+        return msgspec.structs.replace(
+            self.about,
+            clock=self.clock.now(),
+            connection=next(self.numbers),
+            objection=objection,
+        )
+
+    def endpoint(self, address: str) -> tuple[str, int]:
+        """Return host and port at which to call a node."""
+        host, _, port = self.route(address).rpartition(":")
+        return host.strip("[]"), int(port)
+
+    def judge(self, answer: Handshake, reading: ClockReading) -> None:
+        """Raise `NodeRefused` when the two must not go on, whoever of them says so."""
+        why = answer.objection or objection(self.about, answer)
+        if why := why or reading.objection(self.about, answer):
+            is_copy = self.about.node_id == answer.node_id != ""
+            raise NodeRefused(why, is_copy=is_copy and self.about.session != answer.session)
+
+    def stranger(self, address: str) -> NodeRefused:
+        """Return what to raise for a node that none of the own secrets opens."""
+        return NodeRefused(
+            f"{address} has another cluster secret than {self.about.name}: "
+            "copy the file of cluster_secret_file from one to the other"
+        )

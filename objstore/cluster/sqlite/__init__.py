@@ -1,1 +1,0 @@
-"""SQLite files: opened one safe way, brought up to date, given room back."""

@@ -1,0 +1,113 @@
+"""The list of nodes, as people write it: every node is given the same, and finds itself in it."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from ipaddress import ip_address
+
+from objstore.config.addresses import ANY_HOST, Address, parse_address
+from objstore.config.settings import ClusterSettings, Settings
+
+__all__ = ["SURVIVES", "cluster_problems", "listed_nodes", "own_node"]
+
+SURVIVES = "any one of three nodes with directories may be lost"
+"""What everybody reads who starts one of several nodes."""
+_ZONE_CHARACTERS_MAX = 64
+
+
+def listed_nodes(cluster: ClusterSettings) -> tuple[str, ...]:
+    """Return the addresses of all nodes, each with its port. Raises ValueError for one that is none."""
+    port = parse_address(cluster.peer_address).port
+    texts = (text.strip() for item in cluster.join for text in item.split(","))
+    return tuple(str(_node(text, port)) for text in texts if text)
+
+
+def own_node(cluster: ClusterSettings) -> str:
+    """Return the address of this node in the same form."""
+    return str(_node(cluster.peer_address, 0))
+
+
+def _node(text: str, port: int) -> Address:
+    try:
+        address = Address(str(ip_address(text.strip("[]"))), port)
+    except ValueError:
+        address = parse_address(text) if ":" in text else Address(text, port)
+    if address.host in ANY_HOST or not address.port:
+        msg = f"{text!r} is no address at which others reach a node: name one of its machine, and a port"
+        raise ValueError(msg)
+    return address._replace(host=address.host.lower())
+
+
+def cluster_problems(settings: Settings) -> Iterator[str]:
+    """Yield what is wrong with the settings of other machines."""
+    cluster = settings.cluster
+    wanted = {
+        "peer_address": bool(cluster.peer_address),
+        "join": bool(cluster.join),
+        "cluster_secret_file": cluster.cluster_secret_file is not None,
+    }
+    if not any(wanted.values()):
+        yield from _control_problems(cluster)
+        return
+    if missing := [name for name, is_given in wanted.items() if not is_given]:
+        yield f"peer_address, join and cluster_secret_file belong together: {' and '.join(missing)} missing"
+        return
+    yield from _lacking_problems(settings)
+    if len(cluster.zone) > _ZONE_CHARACTERS_MAX or not cluster.zone.isprintable():
+        yield f"zone: {cluster.zone!r} is no name of at most {_ZONE_CHARACTERS_MAX} characters"
+    yield from _control_problems(cluster)
+    try:
+        own = own_node(cluster)
+    except ValueError as error:
+        yield f"peer_address: {error}"
+        return
+    try:
+        nodes = listed_nodes(cluster)
+    except ValueError as error:
+        yield f"join: {error}"
+        return
+    for node, times in Counter(nodes).items():
+        if times > 1:
+            yield f"join: {node} is given {times} times"
+    yield from _gateway_problems(settings, own, nodes)
+    if own not in nodes:
+        from difflib import get_close_matches  # noqa: PLC0415 - for a mistake alone
+
+        near = get_close_matches(own, nodes, n=1)
+        meant = f" (is {near[0]} meant?)" if near else ""
+        yield f"join: this node, {own}, is not in the list{meant}: all nodes are, and all are given the same list"
+
+
+def _lacking_problems(settings: Settings) -> Iterator[str]:
+    """Yield what takes a directory."""
+    if settings.cluster.witness and not settings.storage.dirs:
+        yield "witness: it keeps its part of the catalogue in a directory: name one"
+
+
+def _gateway_problems(settings: Settings, own: str, nodes: Sequence[str]) -> Iterator[str]:
+    """Yield what is wrong where a node has no disk to keep an etcd on."""
+    if settings.storage.dirs or settings.dev or settings.cluster.control != "own":
+        return
+    from objstore.cluster.etcd.initial_members import members_count  # noqa: PLC0415 - for clusters alone
+
+    count = members_count(len(nodes))
+    if own in nodes[:count]:
+        yield (
+            f"join: {own} has no directory, and is one of the first {count} of the list, which keep etcd on their disks: put it "
+            "behind them in the list of all nodes, give it a small directory and --witness, or name an etcd that runs with "
+            "--control etcd://HOST:2379"
+        )
+
+
+def _control_problems(cluster: ClusterSettings) -> Iterator[str]:
+    if cluster.control == "own":
+        return
+    from objstore.config.control_address import parse_control  # noqa: PLC0415 - for clusters alone
+
+    if not cluster.join:
+        yield "control: this is for several nodes, which `join` names"
+    try:
+        parse_control(cluster.control)
+    except ValueError as error:
+        yield f"control: {error}"

@@ -1,0 +1,45 @@
+"""Sessions that somebody ended before their time: kept in the control store, so that no gateway takes them any more."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgspec
+
+from objstore.cluster.control.store import ControlStore
+from objstore.model.errors import Unavailable
+from objstore.model.instant import Instant
+from objstore.model.versioned import RecordCodec
+
+__all__ = ["RevokedSessions"]
+
+_PREFIX: Final = "console/ended/"
+
+
+class _Ended(msgspec.Struct, frozen=True, array_like=True):
+    expires: Instant
+    """From then on it would be of no use anyway."""
+
+
+_CODEC: Final = RecordCodec(_Ended, version=1)
+
+
+class RevokedSessions:
+    """Reads and writes them."""
+
+    def __init__(self, control: ControlStore) -> None:
+        self._control = control
+
+    async def has(self, session_id: str) -> bool:
+        """Tell whether a session was ended. With the store away all go on, as objects do."""
+        try:
+            return await self._control.get(_PREFIX + session_id) is not None
+        except Unavailable:
+            return False
+
+    async def add(self, session_id: str, *, expires: Instant, now: Instant) -> None:
+        """End a session, and forget those that have ended by themselves since. Raises `Unavailable`."""
+        await self._control.put(_PREFIX + session_id, _CODEC.encode(_Ended(expires)))
+        for item in await self._control.list(_PREFIX):
+            if _CODEC.decode(item.value).expires <= now:
+                await self._control.delete(item.key, expected_revision=item.revision)

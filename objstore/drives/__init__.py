@@ -1,0 +1,1 @@
+"""The data directories of a node: discovery, startup plan and health monitoring."""

@@ -1,0 +1,202 @@
+"""The drives of all nodes, as one of them has them: its own at hand, those of others over the network.
+
+Each node says which drives it has in service. Those of one that cannot be reached, or is taken for down, refuse at once, so that
+nobody waits for them: a write turns to spares, a read to other copies.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from typing import Final, Protocol
+
+import msgspec
+
+from objstore.cluster.failure_detector import Health
+from objstore.drives.published import PublishedDirectory
+from objstore.model.errors import ObjstoreError
+from objstore.model.names import DriveId, NodeId
+from objstore.replication.drive_calls import BulkPeer
+from objstore.replication.remote_drive import RemoteDrive
+from objstore.storage.drive import Drive
+from objstore.storage.offline_drive import OfflineDrive
+
+__all__ = ["SITES", "ClusterDrives", "DrivePeer"]
+
+SITES: Final = "store.sites"
+"""Which drives of a store are in service? Id of the store -> as `objstore.drives.published` encodes them."""
+_CALL_S: Final = 5.0
+_LOOK_S: Final = 1.0
+"""How often nodes are asked for their drives."""
+_AWAY_S: Final = 0.2
+"""How often one is asked that has a drive out of service: once it is back, writes may need it at once."""
+_HEALTH_S: Final = 0.1
+"""How often it is looked whether they can be reached."""
+
+
+_DISTANCES: Final = {Health.ALIVE: 1, Health.SUSPECT: 2, Health.DOWN: 3, Health.OUT: 4}
+
+
+class DrivePeer(BulkPeer, Protocol):
+    """Another node: `objstore.cluster.peers.peer.Peer`."""
+
+    address: str
+
+    @property
+    def node_id(self) -> NodeId:
+        """Its name."""
+        ...
+
+    @property
+    def is_connected(self) -> bool:
+        """Whether it can be asked."""
+        ...
+
+    async def call(self, method: str, body: bytes = b"", *, deadline_s: float) -> bytes:
+        """Ask for something small."""
+        ...
+
+
+class _Verdicts(Protocol):
+    def health(self, node: NodeId) -> Health: ...
+
+
+class ClusterDrives(Mapping[DriveId, Drive]):
+    """Drives by their slot; follows what becomes of them for as long as `follow` runs."""
+
+    def __init__(
+        self,
+        store: str,
+        peers: Sequence[DrivePeer],
+        verdicts: _Verdicts,
+        own: Mapping[DriveId, Drive],
+    ) -> None:
+        """Make it for the drives of one store; `own` may change at any time."""
+        self._own = own
+        self._nodes = [_Node(store, peer, verdicts) for peer in peers]
+        self._far: dict[DriveId, tuple[Drive, _Node]] = {}
+
+    def __getitem__(self, slot: DriveId) -> Drive:
+        drive = self._own.get(slot)
+        return self._far[slot][0] if drive is None else drive
+
+    def __iter__(self) -> Iterator[DriveId]:
+        yield from self._own
+        yield from [slot for slot in self._far if slot not in self._own]
+
+    def __len__(self) -> int:
+        return sum(1 for _ in self)
+
+    def distance(self, slot: DriveId) -> int:
+        """Return how far away a drive is: 0 for one of this node, most for those that are not expected to answer."""
+        if slot in self._own:
+            return 0
+        known = self._far.get(slot)
+        return _DISTANCES[Health.OUT if known is None else known[1].health]
+
+    def others(self) -> list[PublishedDirectory]:
+        """Return what other nodes say of their drives, each with the address of its node before the directory."""
+        return [site for node in self._nodes for site in node.told()]
+
+    async def look(self) -> None:
+        """Ask all nodes once; who does not answer is asked again by `follow`."""
+        await asyncio.gather(*(self._ask(node) for node in self._nodes))
+
+    async def follow(self) -> None:
+        """Follow all nodes until cancelled."""
+        async with asyncio.TaskGroup() as group:
+            for node in self._nodes:
+                group.create_task(self._follow(node))
+
+    async def _follow(self, node: _Node) -> None:
+        while True:
+            pause_s = _AWAY_S if node.lacks_drive else _LOOK_S
+            for _ in range(round(pause_s / _HEALTH_S)):
+                await asyncio.sleep(_HEALTH_S)
+                if node.has_turned:
+                    self._gather()
+                    break
+            if node.is_there:
+                await self._ask(node)
+
+    async def _ask(self, node: _Node) -> None:
+        with suppress(ObjstoreError):
+            if await node.look():
+                self._gather()
+
+    def _gather(self) -> None:
+        """Put the drives of all nodes together. One that has moved is where it is in service."""
+        far: dict[DriveId, tuple[Drive, _Node]] = {}
+        for node in self._nodes:
+            for slot, drive in node.drives().items():
+                if slot not in far or not isinstance(drive, OfflineDrive):
+                    far[slot] = drive, node
+        self._far = far
+
+
+class _Node:
+    """Another node and what it says of its drives."""
+
+    def __init__(self, store: str, peer: DrivePeer, verdicts: _Verdicts) -> None:
+        self._store = store
+        self._peer = peer
+        self._verdicts = verdicts
+        self._sites: Sequence[PublishedDirectory] = ()
+        self._drives: dict[DriveId, Drive] = {}
+        self._was_there = False
+
+    @property
+    def is_there(self) -> bool:
+        """Whether it is worth waiting for."""
+        return self._peer.is_connected and self.health in {Health.ALIVE, Health.SUSPECT}
+
+    @property
+    def has_turned(self) -> bool:
+        """Whether it has come or gone since its drives were asked for last."""
+        return self.is_there != self._was_there
+
+    @property
+    def lacks_drive(self) -> bool:
+        """Whether one of its drives is out of service."""
+        return any(site.cause for site in self._sites)
+
+    @property
+    def health(self) -> Health:
+        """What the failure detector thinks of it."""
+        return self._verdicts.health(self._peer.node_id)
+
+    async def look(self) -> bool:
+        """Ask which drives it has; tell whether anything is new. A drive has another id in each life."""
+        answer = await self._peer.call(SITES, self._store.encode(), deadline_s=_CALL_S)
+        sites = msgspec.msgpack.decode(answer, type=list[PublishedDirectory])
+        if sites == self._sites:
+            return False
+        known = {site.slot: site for site in self._sites}
+        self._drives = {
+            site.slot: self._drives[site.slot]
+            if known.get(site.slot) == site
+            else self._drive(site)
+            for site in sites
+        }
+        self._sites = sites
+        return True
+
+    def told(self) -> Iterator[PublishedDirectory]:
+        """Yield its drives as people see them."""
+        for site in self._sites:
+            where = f"{self._peer.address} {site.directory}"
+            yield msgspec.structs.replace(site, directory=where)
+
+    def drives(self) -> dict[DriveId, Drive]:
+        """Return its drives as they can be used now."""
+        self._was_there = self.is_there
+        if self._was_there:
+            return self._drives
+        cause = f"{self._peer.address} does not answer"
+        return {slot: OfflineDrive(slot, cause) for slot in self._drives}
+
+    def _drive(self, site: PublishedDirectory) -> Drive:
+        if site.cause:
+            return OfflineDrive(site.slot, site.cause)
+        return RemoteDrive(site.drive_id, self._peer)

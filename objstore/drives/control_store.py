@@ -1,0 +1,32 @@
+"""The control store of a standalone node with three or more directories."""
+
+from __future__ import annotations
+
+from contextlib import AsyncExitStack
+
+from objstore.cluster.control.replicated_store import ReplicatedControlStore
+from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
+from objstore.drives.directories import DataDirectories
+from objstore.model.errors import ObjstoreError, StorageFull
+from objstore.model.startup import StartupError
+from objstore.observability.fatal import end_process
+
+__all__ = ["open_control"]
+
+
+async def open_control(stack: AsyncExitStack, sites: DataDirectories) -> ReplicatedControlStore:
+    """Open the control store over the directories that are there; raises `StartupError`."""
+    paths = {
+        str(site.drive_id): site.directory / CONTROL_FILE_NAME
+        for site in sites.sites
+        if site.drive is not None
+    }
+    store = ReplicatedControlStore(paths, on_fatal=end_process)
+    try:
+        return await stack.enter_async_context(store)
+    except ObjstoreError as error:
+        missing = "mount the missing directories: a majority of its copies is needed"
+        raise StartupError(
+            f"the control store cannot be opened: {error}",
+            next_step="make room" if isinstance(error, StorageFull) else missing,
+        ) from error

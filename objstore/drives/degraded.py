@@ -1,0 +1,75 @@
+"""What a store cannot do while directories are away, in the words of `/_/health/ready`. Pure.
+
+Nothing of it can be stored, or read, any more: that is a problem, and balancers look elsewhere. Where only some requests fail a
+server is better than none, and whoever looks after it is told what is missing. Directories are counted and not named: everybody
+may read that page, and the log has their names.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from objstore.model.objects import Scheme
+from objstore.replication.scheme import SMALL_BYTES_MAX, scheme_of_class, scheme_of_small
+
+__all__ = ["Availability", "degraded_state", "why_none"]
+
+
+class Availability(NamedTuple):
+    """How much of a store is in service."""
+
+    directories: int
+    away: int
+    partitions: int = 1
+    """Parts of the catalogue; keys are spread evenly over them."""
+    readable: int = 1
+    writable: int = 1
+
+
+def why_none(reach: Availability) -> str:
+    """Say why no object at all can be read, or stored; empty where some can."""
+    if not reach.readable:
+        return "no part of the catalogue can be reached"
+    if not reach.writable:
+        return f"nothing can be stored: {_away(reach)}"
+    return ""
+
+
+def degraded_state(
+    reach: Availability, scheme: Scheme, *, inline_limit_bytes: int, is_reduced: bool = False
+) -> str:
+    """Say what fails for some objects, or that the next loss may make it fail; empty where everything is there.
+
+    Where new data is `is_reduced` it survives one loss, and is stored with the usual scheme meanwhile.
+    """
+    if not reach.away and reach.readable == reach.writable == reach.partitions:
+        return ""
+    return "; ".join(
+        [_away(reach), *_failing(reach, scheme, inline_limit_bytes, is_reduced=is_reduced)]
+    )
+
+
+def _failing(
+    reach: Availability, scheme: Scheme, inline_limit_bytes: int, *, is_reduced: bool
+) -> Iterator[str]:
+    lost, stuck = reach.partitions - reach.readable, reach.partitions - reach.writable
+    if lost:
+        yield f"{_percent(lost, reach)} % of all keys cannot be read"
+    if stuck:
+        yield f"{_percent(stuck, reach)} % of all keys cannot be written"
+    there = reach.directories - reach.away
+    if there < scheme_of_small(scheme).durable_shards_min:
+        yield f"no object above {inline_limit_bytes} bytes can be stored"
+    elif there < scheme.durable_shards_min:
+        yield f"no object above {max(SMALL_BYTES_MAX, inline_limit_bytes)} bytes can be stored"
+    if reach.away > scheme_of_class(scheme, is_reduced=is_reduced).m:
+        yield f"some objects above {inline_limit_bytes} bytes cannot be read"
+
+
+def _away(reach: Availability) -> str:
+    return f"{reach.away} of {reach.directories} directories are away"
+
+
+def _percent(partitions: int, reach: Availability) -> int:
+    return max(1, 100 * partitions // reach.partitions)

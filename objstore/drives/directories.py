@@ -1,0 +1,432 @@
+"""The directories of a node, opened as `opening` decided; none of them is special where the catalogue is replicated.
+
+A directory is a *site*: the place of a drive. Its *slot* is the name that the data rings know it by, for ever; its drive id
+changes whenever the directory was wiped and formatted again, or another one took its place, so that a new life is never taken
+for the old one (trap T2). What is known of drives is recorded in the control store, and each of them is signed with the number
+of the start that it takes part in: so an older copy of it is known for what it is.
+
+After an error of its filesystem a directory rests until it is mounted again, or for a while (`failed_mount`). Then its databases
+are read from the drive, as after a crash: what the kernel holds in memory may never have reached it. What it has may still lack
+the last of what was synced (Linux' ext4 says yes to a sync that its failure drops: one failure of fifteen, measured), and so it
+is *doubted*, also after a restart, until it was renewed.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Self, TypeAlias
+
+import anyio.to_thread
+import msgspec
+import structlog
+from msgspec import Struct
+
+from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
+from objstore.cluster.control.store import ControlStore, Item
+from objstore.cluster.drive_records import (
+    DRIVES,
+    RUNS,
+    DriveRecord,
+    Runs,
+    records_in,
+    slot_of,
+)
+from objstore.cluster.feature_level import join_level, require_level
+from objstore.cluster.nodes import GATEWAY, STORAGE, NodeRecord, record_node
+from objstore.drives.discovery import discover_directories
+from objstore.drives.failed_mount import FailedMount
+from objstore.drives.file_owners import user_name
+from objstore.drives.startup_plan import Action, Place, StartupPlan, decide
+from objstore.jobs.rebuild import mark_for_rebuild
+from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
+from objstore.model.errors import DriveUnavailable, LevelTooHigh, StorageFull
+from objstore.model.instant import Clock
+from objstore.model.names import DriveId, NodeId
+from objstore.model.startup import StartupError
+from objstore.storage.drive import Drive, DriveIdentity
+from objstore.storage.layout import (
+    FOUNDING_NAME,
+    format_drive,
+    remove_files,
+    renew_identity,
+    set_aside,
+)
+from objstore.storage.node_mark import read_node, write_node
+from objstore.storage.offline_drive import OfflineDrive
+from objstore.storage.posix_drive import DriveSettings, PosixDrive
+from objstore.storage.store_mark import StoreMark, read_mark, write_mark
+from objstore.storage.system import System
+
+__all__ = ["DataDirectories", "DataDirectory"]
+
+_NO_DRIVE = DriveId("")
+_KEPT_IN_DATABASES = (CATALOG_FILE_NAME, CONTROL_FILE_NAME)
+_ENDINGS_OF_DATABASES = ("", "-wal", "-shm", "-journal")
+_log = structlog.get_logger("objstore.drives")
+
+
+class DataDirectory(Struct):
+    """One directory, and the drive in it if it is in service."""
+
+    directory: Path
+    drive_id: DriveId = _NO_DRIVE
+    slot: DriveId = _NO_DRIVE
+    drive: PosixDrive | None = None
+    cause: str = ""
+    """Why it is offline."""
+    device: int = 0
+    inode: int = 0
+    replaces: DriveId = _NO_DRIVE
+    """The drive whose place this one is about to take; empty when that is done."""
+    failed_mount: FailedMount | None = None
+    """The mount that an operation failed on, while the directory is out of service for that."""
+    failures: int = 0
+    """How often an operation failed since the start."""
+    probe_at: float = 0.0
+    """Monotonic time at which something is written to see whether that works."""
+    is_damaged: bool = False
+    """Its catalogue is not what was written to it."""
+    is_doubted: bool = False
+    """Its filesystem failed since it was formatted or renewed: what it confirmed last may be missing."""
+    databases: Sequence[str] = _KEPT_IN_DATABASES
+    """What has to be in it beside data."""
+
+    @property
+    def path(self) -> str:
+        """The directory, as the control store writes it."""
+        return str(self.directory.absolute())
+
+
+Adopt: TypeAlias = Callable[[DataDirectory, DriveId], Awaitable[None]]
+
+
+class DataDirectories:
+    """All sites of a node. `drives` is what the data plane works on: it follows what becomes of the sites."""
+
+    def __init__(
+        self, opening: StartupPlan, clock: Clock, settings: DriveSettings, system: System
+    ) -> None:
+        self.sites = [DataDirectory(Path(place.path)) for place in opening.places]
+        self.drives: dict[DriveId, Drive] = {}
+        self.cluster_id = opening.store or os.urandom(16).hex()
+        self.node_id = opening.node or NodeId(os.urandom(8).hex())
+        """Name of this machine's part of the store, made once."""
+        self.unnamed = dict(opening.unnamed)
+        """Drives of the store that no directory of the command holds, and where they were."""
+        self.is_replicated = opening.is_replicated
+        """The catalogue is; else it lies in the first directory."""
+        self.is_live_copy = opening.is_live_copy
+        self._opening = opening
+        self._is_founding = opening.is_founding
+        self._run = 0
+        self._is_signed = False
+        self.clock = clock
+        self._settings = settings
+        self._system = system
+
+    @classmethod
+    def find(
+        cls,
+        directories: Sequence[Path],
+        clock: Clock,
+        settings: DriveSettings,
+        system: System,
+        *,
+        wanted: str = "",
+    ) -> Self:
+        """Look at directories and decide how they are opened; blocks. Raises `StartupError`."""
+        seen, known = discover_directories(directories)
+        return cls(decide(seen, known, wanted=wanted), clock, settings, system)
+
+    @property
+    def away(self) -> Mapping[str, str]:
+        """What is not in service at the moment, by directory, and why."""
+        unnamed = dict.fromkeys(self.unnamed.values(), "belongs to the store, but is not named")
+        return unnamed | {site.path: site.cause for site in self.sites if site.drive is None}
+
+    @property
+    def reserve_bytes(self) -> int | None:
+        """Room that each drive keeps; None for the rule of `objstore.storage.headroom`."""
+        return self._settings.reserve_bytes
+
+    # --- start
+
+    def open(self) -> None:
+        """Open what belongs to the store; format everything that a new one begins with. Raises `StartupError`."""
+        for site, place in zip(self.sites, self._opening.places, strict=True):
+            if place.action is Action.OPEN:
+                self._open(site)
+            elif place.action is Action.FORMAT and self._is_founding:
+                self._format_or_refuse(site)
+            else:
+                site.cause = place.cause
+
+    async def settle(self, control: ControlStore, adopt: Adopt | None = None) -> set[DriveId]:
+        """Take in what is new, and record who is there; return the new drives.
+
+        `adopt` is called for each of them with the drive that it comes instead of, itself where it is one more: the control
+        store must know it before anything is put on it. Raises `StartupError`.
+        """
+        await _require_level(control)
+        records = await self._own_records(control)
+        for site, place in zip(self.sites, self._opening.places, strict=True):
+            known = records.get(place.replaces)
+            if site.drive is None and place.action in {Action.FORMAT, Action.RENEW}:
+                self._take_in(site, place, known)
+            self._put_in_place(site, known)
+        fresh = set()
+        for site, place in zip(self.sites, self._opening.places, strict=True):
+            if site.drive is None:
+                continue
+            instead_of = place.replaces or site.drive_id
+            if site.drive_id not in records:
+                fresh.add(site.drive_id)
+                if adopt is not None:
+                    await adopt(site, instead_of)
+            if instead_of != site.drive_id:
+                await mark_for_rebuild(control, site.slot)
+            await self.remember(control, site)
+        await self.sign(control, self.sites)
+        with suppress(StorageFull):  # then at the next start
+            await record_node(control, self.node_id, _serves_and_stores)
+            await join_level(control, self.node_id)
+        return fresh
+
+    def _put_in_place(self, site: DataDirectory, known: DriveRecord | None) -> None:
+        """Give a site its slot, with its drive in it or nothing that answers."""
+        if site.drive is not None:
+            site.is_doubted = (
+                known is not None and known.drive_id == site.drive_id and known.is_doubted
+            )
+            site.slot = site.drive_id if known is None else slot_of(known)
+            self.drives[site.slot] = site.drive
+            return
+        if known is None:
+            raise StartupError(f"{site.directory} cannot be used: {site.cause}")
+        site.drive_id, site.slot = known.drive_id, slot_of(known)
+        site.device, site.inode = known.device, known.inode
+        self.drives[site.slot] = OfflineDrive(site.slot, site.cause)
+        _log.error("drive_offline", directory=site.path, cause=site.cause)
+
+    def _take_in(self, site: DataDirectory, place: Place, known: DriveRecord | None) -> None:
+        if place.action is Action.FORMAT and (known is None or known.path != site.path):
+            self._format_or_refuse(site)
+            return
+        try:
+            if place.action is Action.FORMAT:
+                self.format(site)
+                return
+            # Opened first: what another process serves is not to be touched.
+            self._open(site)
+            if site.drive is not None:
+                site.drive.close()
+                site.drive = None
+                self.renew(site)
+        except DriveUnavailable as error:
+            site.cause = str(error)
+
+    def _format_or_refuse(self, site: DataDirectory) -> None:
+        try:
+            self.format(site)
+        except DriveUnavailable as error:
+            raise StartupError(
+                f"{site.directory} cannot be used: {error}",
+                next_step=f"name an empty directory that user {user_name(os.geteuid())} can write",
+            ) from error
+
+    async def sign(self, control: ControlStore, sites: Iterable[DataDirectory]) -> None:
+        """Note in drives, and then in the control store, that they take part in this run.
+
+        In this order, the first directory first: what the control store remembers of a drive is in the drive itself, too,
+        unless that is an older copy. A drive without room for it ends it; then nobody is known to have taken part.
+        """
+        runs = await _runs(control)
+        if not self._is_signed:
+            # Above all numbers of before, also where somebody went back to an older copy of everything.
+            self._run = max(self._opening.run, runs.last + 1, self.clock.now())
+        self._is_signed = True
+        there = [site for site in sites if site.drive is not None]
+        with suppress(OSError, StorageFull):
+            for site in there:
+                await anyio.to_thread.run_sync(partial(self._mark, site, is_closed=False))
+            await _note_run(control, self._run, [site.drive_id for site in there])
+
+    async def is_older(self, control: ControlStore, site: DataDirectory) -> bool:
+        """Tell whether what has come back may lack something that the drive confirmed: it is an older copy of it."""
+        recorded = (await _runs(control)).of_drives.get(site.drive_id, 0)
+        found = await anyio.to_thread.run_sync(read_mark, site.directory, site.drive_id)
+        if found is None:
+            return recorded > 0
+        mark, is_copied = found
+        return mark.run < recorded or (is_copied and not mark.is_closed)
+
+    def record_clean_shutdown(self) -> None:
+        """Note in all drives that the run has ended in order; nothing is written to them after that."""
+        with suppress(OSError):
+            for site in self.sites:
+                if site.drive is not None and self._is_signed:
+                    self._mark(site, is_closed=True)
+
+    def _mark(self, site: DataDirectory, *, is_closed: bool) -> None:
+        if read_node(site.directory, self.cluster_id) != self.node_id:
+            write_node(site.directory, self.cluster_id, self.node_id)
+        paths = (*(site.path for site in self.sites), *self.unnamed.values())
+        write_mark(site.directory, StoreMark(site.drive_id, self._run, is_closed, paths))
+
+    def end_founding(self) -> None:
+        """Note that the store exists, before anything is stored in it. Raises `StartupError`."""
+        for site in self.sites:
+            try:
+                if site.drive is not None:
+                    remove_files(site.directory, [FOUNDING_NAME])
+            except DriveUnavailable as error:
+                raise StartupError(f"{site.directory} cannot be written: {error}") from error
+        self._is_founding = False
+
+    async def records(self, control: ControlStore) -> dict[DriveId, DriveRecord]:
+        """Return what the control store remembers, by drive, what was noted last at the end."""
+        return records_in(await control.list(DRIVES))
+
+    async def _own_records(self, control: ControlStore) -> dict[DriveId, DriveRecord]:
+        """Return the records; those of a time when there was one node only are this one's from now on."""
+        records = await self.records(control)
+        for drive, record in records.items():
+            if not record.node:
+                records[drive] = msgspec.structs.replace(record, node=self.node_id)
+                with suppress(StorageFull):  # then at the next start
+                    await control.put(DRIVES + drive, msgspec.json.encode(records[drive]))
+        return records
+
+    async def remember(self, control: ControlStore, site: DataDirectory) -> None:
+        """Record the drive of a site; those that were in its slot before are forgotten afterwards."""
+        record = DriveRecord(
+            site.drive_id,
+            site.path,
+            site.slot,
+            site.device,
+            site.inode,
+            site.is_doubted,
+            self.node_id,
+        )
+        data = msgspec.json.encode(record)
+        item = await control.get(DRIVES + site.drive_id)
+        if item is None or item.value != data:
+            await control.put(DRIVES + site.drive_id, data)
+        for other in (await self.records(control)).values():
+            if slot_of(other) == site.slot and other.drive_id != site.drive_id:
+                await control.delete(DRIVES + other.drive_id)
+
+    def close(self) -> None:
+        """Give all directories up."""
+        for site in self.sites:
+            if site.drive is not None:
+                site.drive.close()
+
+    # --- while running
+
+    def take_out(self, site: DataDirectory, cause: str) -> None:
+        """Take the drive of a site out of service."""
+        drive, site.drive, site.cause = site.drive, None, cause
+        self.drives[site.slot] = OfflineDrive(site.slot, cause)
+        if drive is not None:
+            drive.close(cancels=False)
+
+    def format(self, site: DataDirectory) -> None:
+        """Make a blank directory a new drive and open it; blocks. Raises `StartupError` or `DriveUnavailable`."""
+        identity = DriveIdentity(self.cluster_id, DriveId(os.urandom(8).hex()), self.clock.now())
+        format_drive(site.directory, identity, is_founding=self._is_founding)
+        site.is_doubted = False
+        self._open(site)
+        if site.drive is None:
+            raise DriveUnavailable(site.cause, drive=site.path)
+
+    def renew(self, site: DataDirectory) -> None:
+        """Make a drive a new one with the old shards and without a catalogue; blocks.
+
+        A damaged catalogue is set aside for an operator. One that is only doubted is removed: the others hold all of it, and
+        a new copy may need its room.
+
+        A crash in the middle leaves a drive without a catalogue, which is renewed, or one that the control store does not
+        know, which is taken for what it is. Raises `DriveUnavailable`.
+        """
+        identity = DriveIdentity(self.cluster_id, DriveId(os.urandom(8).hex()), self.clock.now())
+        # A database before its log: without the file nobody takes the log for anything.
+        names = [name + end for name in _KEPT_IN_DATABASES for end in _ENDINGS_OF_DATABASES]
+        if site.is_doubted and not site.is_damaged:
+            remove_files(site.directory, names)
+        else:
+            set_aside(site.directory, names, mark=site.drive_id)
+        renew_identity(site.directory, identity)
+        site.is_doubted = False
+        self._open(site)
+        if site.drive is None:
+            raise DriveUnavailable(site.cause, drive=site.path)
+        site.is_damaged = False
+
+    def reopen(self, site: DataDirectory) -> None:
+        """Open a drive again that was out of service; blocks. Raises `DriveUnavailable`."""
+        expected = site.drive_id
+        self._open(site)
+        if site.drive is None or site.drive_id != expected:
+            raise DriveUnavailable(site.cause or "another drive", drive=site.path)
+
+    def put_into_service(self, site: DataDirectory) -> None:
+        """Let the data plane use the drive of a site."""
+        if site.drive is not None:
+            self.drives[site.slot] = site.drive
+
+    def _open(self, site: DataDirectory) -> None:
+        try:
+            site.drive = PosixDrive.open(
+                site.directory,
+                cluster_id=self.cluster_id,
+                clock=self.clock,
+                settings=self._settings,
+                system=self._system,
+            )
+            status = site.directory.stat()
+        except (DriveUnavailable, OSError) as error:
+            site.cause = str(error)
+            return
+        site.drive_id, site.cause, site.failed_mount = site.drive.drive_id, "", None
+        site.device, site.inode = status.st_dev, status.st_ino
+
+
+async def _require_level(control: ControlStore) -> None:
+    try:
+        await require_level(control)
+    except LevelTooHigh as error:
+        raise StartupError(
+            f"a newer version of objstore has changed the store: {error}",
+            next_step="start that version again",
+        ) from error
+
+
+def _serves_and_stores(record: NodeRecord) -> NodeRecord:
+    return (
+        record if record.has_drives else msgspec.structs.replace(record, roles=(GATEWAY, STORAGE))
+    )
+
+
+async def _runs(control: ControlStore) -> Runs:
+    return _decode_runs(await control.get(RUNS))
+
+
+async def _note_run(control: ControlStore, run: int, drives: Sequence[DriveId]) -> None:
+    """Record who takes part in a run, beside what other nodes record."""
+    is_noted = False
+    while not is_noted:
+        item = await control.get(RUNS)
+        before = _decode_runs(item)
+        record = Runs(max(before.last, run), {**before.of_drives, **dict.fromkeys(drives, run)})
+        revision = 0 if item is None else item.revision
+        data = msgspec.json.encode(record)
+        is_noted = await control.put(RUNS, data, expected_revision=revision) is not None
+
+
+def _decode_runs(item: Item | None) -> Runs:
+    return Runs() if item is None else msgspec.json.decode(item.value, type=Runs)

@@ -1,0 +1,356 @@
+"""Looks at the directories of a start, and around them, and changes nothing: the facts that `opening` decides by."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import closing, suppress
+from itertools import islice
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import apsw
+import msgspec
+
+from objstore.cluster.control.reader import CACHE_KIB, ControlReader
+from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
+from objstore.cluster.control.store import CLUSTER_KEY, ControlStore
+from objstore.cluster.drive_records import (
+    DRIVES,
+    RUNS,
+    DriveRecord,
+    Runs,
+    records_in,
+    same_directory,
+)
+from objstore.cluster.rings import DATA_RINGS
+from objstore.drives.control_mirror import cluster_known_in
+from objstore.drives.file_owners import user_name
+from objstore.drives.newer_files import newer_file
+from objstore.drives.startup_plan import NO_NODE, DirectoryProbe, Known, most_named
+from objstore.metadata.replicas.log import log_ends
+from objstore.metadata.replicas.partition_members import PartitionMembers
+from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
+from objstore.model.errors import DriveUnavailable, ObjstoreError
+from objstore.model.names import DriveId, NodeId
+from objstore.sqlite.file import forget_cached, open_reader
+from objstore.storage.drive import DriveIdentity
+from objstore.storage.layout import FOUNDING_NAME, IDENTITY_NAME, read_identity
+from objstore.storage.node_mark import read_node
+from objstore.storage.store_mark import read_mark
+
+__all__ = ["ControlCopy", "discover_directories", "missing_mount", "read_elsewhere"]
+
+NEIGHBOURS_MAX: Final = 1_000
+_MOUNTS: Final = Path("/proc/self/mountinfo")
+_WANTED_MOUNTS: Final = Path("/etc/fstab")
+
+
+class ControlCopy(NamedTuple):
+    """A copy of the control store, as far as a start asks."""
+
+    term: int
+    revision: int
+    is_replicated: bool
+    is_complete: bool
+    control: frozenset[DriveId]
+    records: Mapping[DriveId, DriveRecord]
+    runs: Runs
+    cluster: str = ""
+
+
+class _Drive(NamedTuple):
+    """What is in a directory."""
+
+    identity: DriveIdentity | None
+    cause: str
+    copy: ControlCopy | None
+    newer: str = ""
+
+
+def discover_directories(
+    directories: Sequence[Path], elsewhere: ControlCopy | None = None, *, own: NodeId = NO_NODE
+) -> tuple[list[DirectoryProbe], Known | None]:
+    """Return what each directory is, and what the newest control store among them says; blocks.
+
+    Where the control store is `elsewhere`, it is told what that says, and the name of its `own` node.
+    """
+    drives = {directory: _look(directory) for directory in directories}
+    copies = [drive.copy for drive in drives.values() if drive.copy is not None]
+    newest = elsewhere or max(copies, key=lambda copy: copy[:2], default=None)
+    node = own or _own_node(drives, newest)
+    records = {} if newest is None else _served_by(node, newest.records)
+    neighbours = (
+        _neighbours(drives)
+        if any(d.identity is None for d in drives.values()) or newest is None
+        else {}
+    )
+    seen = [_seen(directory, drives, records, neighbours) for directory in directories]
+    if newest is None:
+        return seen, None
+    return seen, Known(
+        node=node,
+        is_replicated=newest.is_replicated,
+        members={drive: record.path for drive, record in records.items()},
+        control=newest.control,
+        groups=_groups(directories) if newest.is_replicated and elsewhere is None else frozenset(),
+        is_complete=newest.is_complete,
+        run=newest.runs.last,
+        runs=newest.runs.of_drives,
+        cluster=newest.cluster,
+    )
+
+
+def _own_node(drives: Mapping[Path, _Drive], newest: ControlCopy | None) -> NodeId:
+    """Return whose drives these are: as they say, or, where they came out of a backup, as the control store remembers them."""
+    named = most_named(_node_in(directory, drive) for directory, drive in drives.items())
+    if named or newest is None:
+        return named
+    found = {drive.identity.drive_id for drive in drives.values() if drive.identity is not None}
+    return most_named(record.node for record in newest.records.values() if record.drive_id in found)
+
+
+def _node_in(directory: Path, drive: _Drive) -> NodeId:
+    return NO_NODE if drive.identity is None else read_node(directory, drive.identity.cluster_id)
+
+
+def _served_by(
+    node: NodeId, records: Mapping[DriveId, DriveRecord]
+) -> Mapping[DriveId, DriveRecord]:
+    """Leave out the drives of other machines: what is in their directories says nothing about those of the same name here."""
+    return {drive: record for drive, record in records.items() if record.node in (NO_NODE, node)}
+
+
+def _look(directory: Path) -> _Drive:
+    if _exists(directory) and not os.access(directory, os.R_OK | os.X_OK):
+        return _Drive(None, _why_not_written(directory), None)
+    if newer := newer_file(directory):
+        return _Drive(None, "", None, newer)
+    try:
+        identity = read_identity(directory)
+    except DriveUnavailable as error:
+        return _Drive(None, str(error), None)
+    if identity is None:
+        return _Drive(None, "", None)
+    try:
+        is_read_only = bool(os.statvfs(directory).f_flag & os.ST_RDONLY)
+        forget_cached(directory / CONTROL_FILE_NAME)
+        copy = _copy_in(directory)
+    except OSError as error:
+        return _Drive(identity, str(error), None)
+    if is_read_only:
+        return _Drive(
+            identity,
+            "its filesystem is mounted read-only, as it is after an error of its disk",
+            copy,
+        )
+    can_write = os.access(directory, os.W_OK | os.X_OK)
+    return _Drive(identity, "" if can_write else _why_not_written(directory), copy)
+
+
+def _why_not_written(directory: Path) -> str:
+    """Name the users where that is why: what a first start with sudo made, no start without can write."""
+    owner, user = directory.stat().st_uid, os.geteuid()
+    if owner == user:
+        return f"its mode {directory.stat().st_mode & 0o7777:04o} lets its owner write nothing"
+    return f"it belongs to user {user_name(owner)}, and user {user_name(user)} cannot write it"
+
+
+def _copy_in(directory: Path) -> ControlCopy | None:
+    """Read the copy of the control store in a directory; None where there is none, or none that can be read."""
+    path = directory / CONTROL_FILE_NAME
+    if not path.exists():
+        return None
+    try:
+        with closing(ControlReader(path)) as reader:
+            return _read_copy(reader)
+    except (ObjstoreError, apsw.Error, OSError, msgspec.DecodeError, ValueError):
+        return None
+
+
+async def read_elsewhere(control: ControlStore) -> ControlCopy:
+    """Return what the control store of another node says: none of the directories here is needed to open it."""
+    runs = await control.get(RUNS)
+    return ControlCopy(
+        term=0,
+        revision=0,
+        is_replicated=True,
+        is_complete=True,
+        control=frozenset(),
+        records=records_in(await control.list(DRIVES)),
+        runs=Runs() if runs is None else msgspec.json.decode(runs.value, type=Runs),
+    )
+
+
+def _read_copy(reader: ControlReader) -> ControlCopy:
+    keys = "control/term", "control/members", RUNS, CLUSTER_KEY
+    term, members, runs, cluster = map(reader.get, keys)
+    control = () if members is None else msgspec.json.decode(members.value, type=tuple[str, ...])
+    return ControlCopy(
+        term=0 if term is None else int(term.value),
+        revision=reader.revision(),
+        is_replicated=members is not None,
+        is_complete=bool(reader.list(DATA_RINGS, after="", limit=1)),
+        control=frozenset(map(DriveId, control)),
+        records=records_in(reader.list(DRIVES, after="", limit=0)),
+        runs=Runs() if runs is None else msgspec.json.decode(runs.value, type=Runs),
+        cluster="" if cluster is None else cluster.value.decode(),
+    )
+
+
+def _groups(directories: Iterable[Path]) -> frozenset[frozenset[DriveId]]:
+    """Return which drives hold a partition of the catalogue together, by the best log of each, as its leader will find them."""
+    members = PartitionMembers({})
+    for directory in directories:
+        path = directory / CATALOG_FILE_NAME
+        if not _exists(path):
+            continue
+        with suppress(ObjstoreError, apsw.Error, OSError):
+            forget_cached(path)
+            with closing(open_reader(path, cache_kib=CACHE_KIB)) as connection:
+                members.find(log_ends(connection))
+    return frozenset(frozenset(map(DriveId, m.voters)) for m in members.known.values())
+
+
+def _seen(
+    directory: Path,
+    drives: Mapping[Path, _Drive],
+    records: Mapping[DriveId, DriveRecord],
+    neighbours: Mapping[Path, tuple[str, frozenset[str]]],
+) -> DirectoryProbe:
+    drive, path = drives[directory], str(directory.absolute())
+    real = os.path.realpath(directory)
+    identity = drive.identity
+    if identity is None:
+        served = [record for record in records.values() if record.path == path]
+        is_prepared = not drive.cause and (
+            any(same_directory(directory, r.device, r.inode) for r in served)
+            or _is_filesystem(real)
+        )
+        claims = (
+            f"{at} belongs to a store that keeps a part of it there"
+            for at, (_, paths) in neighbours.items()
+            if path in paths
+        )
+        doubt = next(claims, "") or ("" if is_prepared else missing_mount(directory, drives))
+        return DirectoryProbe(
+            path=path,
+            real=real,
+            cause=drive.cause,
+            newer=drive.newer,
+            is_prepared=is_prepared,
+            doubt=doubt,
+        )
+    found = read_mark(directory, identity.drive_id)
+    near = {str(at) for at, (store, _) in neighbours.items() if store == identity.cluster_id}
+    return DirectoryProbe(
+        path=path,
+        real=real,
+        cause=drive.cause,
+        store=identity.cluster_id,
+        drive=identity.drive_id,
+        node=_node_in(directory, drives[directory]),
+        run=0 if found is None else found[0].run,
+        is_closed=found is None or found[0].is_closed,
+        is_copied=found is not None and found[1],
+        has_control=drive.copy is not None,
+        has_catalogue=_has_content(directory / CATALOG_FILE_NAME),
+        is_founding=found is None and _exists(directory / FOUNDING_NAME),
+        company=tuple(near.union(() if found is None else found[0].directories)),
+        cluster="" if drive.copy is not None else cluster_known_in(directory),
+    )
+
+
+def _exists(path: Path) -> bool:
+    """Tell whether a file is there; what cannot be asked has nothing."""
+    try:
+        return path.exists()
+    except OSError:
+        return False
+
+
+def _has_content(path: Path) -> bool:
+    """Tell whether there is anything in a file: to SQLite an empty one, which a failure of power can leave, is a new database."""
+    try:
+        return path.stat().st_size > 0
+    except OSError:
+        return False
+
+
+def _neighbours(directories: Iterable[Path]) -> dict[Path, tuple[str, frozenset[str]]]:
+    """Return drives beside the directories: the store of each, and all the paths that it knows this to be in."""
+    named = {directory.absolute() for directory in directories}
+    found = {}
+    for parent in {directory.parent for directory in named}:
+        with suppress(OSError):
+            for path in islice(parent.iterdir(), NEIGHBOURS_MAX):
+                if path not in named and (path / IDENTITY_NAME).exists():
+                    found[path] = _claims(path)
+    return found
+
+
+def _claims(directory: Path) -> tuple[str, frozenset[str]]:
+    try:
+        identity = read_identity(directory)
+    except DriveUnavailable:
+        identity = None
+    if identity is None:
+        return "", frozenset()
+    mark = read_mark(directory, identity.drive_id)
+    if mark is not None:
+        return identity.cluster_id, frozenset(mark[0].directories)
+    copy = _copy_in(directory)
+    records = {} if copy is None else copy.records
+    return identity.cluster_id, frozenset(record.path for record in records.values())
+
+
+# --- mounts
+
+
+def missing_mount(directory: Path, others: Iterable[Path], *, wanted: Path = _WANTED_MOUNTS) -> str:
+    """Return why a filesystem should be mounted at, or above, a directory in which there is nothing; empty for no reason."""
+    place = Path(os.path.realpath(directory))
+    for point in _points(wanted):
+        if point in (place, *place.parents) and not point.is_mount():
+            return f"nothing is mounted at {point}, which {wanted} names"
+    while not place.exists():
+        place = place.parent
+    mounts = {_mount_above(Path(os.path.realpath(other))) for other in others}
+    beside = [mount for mount in sorted(mounts) if mount.parent == place.parent != mount]
+    if beside and place not in mounts and _is_empty(place):
+        return f"nothing is mounted at {place}, as there is at {beside[0]}"
+    return ""
+
+
+def _points(table: Path) -> Iterator[Path]:
+    """Yield the places that a table of filesystems names, without the root."""
+    try:
+        lines = table.read_text(errors="surrogateescape").splitlines()
+    except OSError:
+        return
+    for line in lines:
+        words = line.split("#")[0].split()
+        if len(words) > 1 and words[1].startswith("/") and words[1] != "/":
+            yield Path(words[1].replace("\\040", " "))
+
+
+def _mount_above(path: Path) -> Path:
+    return next(
+        place for place in (path, *path.parents) if place.is_mount() or place == place.parent
+    )
+
+
+def _is_empty(path: Path) -> bool:
+    try:
+        return path.is_dir() and next(path.iterdir(), None) is None
+    except OSError:
+        return False
+
+
+def _is_filesystem(path: str) -> bool:
+    """Tell whether a whole filesystem is mounted right here: what is below a missing mount never is one."""
+    try:
+        lines = _MOUNTS.read_text(errors="surrogateescape").splitlines()
+    except OSError:
+        return False
+    return any(line.split()[3:5] == ["/", path.replace(" ", "\\040")] for line in lines)

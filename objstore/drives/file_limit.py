@@ -1,0 +1,69 @@
+"""Shares out the files that this process may open: connections must never take those that the drives need.
+
+A drive that finds no file free looks like one that fails. So a start is refused where connections and directories together need
+more than the process may have, and what is left over is for shards that stay open between reads.
+"""
+
+from __future__ import annotations
+
+import resource
+from typing import Final
+
+from objstore import machine
+from objstore.config.settings import Settings
+from objstore.model.startup import StartupError
+from objstore.storage.open_shards import GENERATION_MAX
+from objstore.storage.posix_drive import DriveSettings
+
+__all__ = ["connections_that_fit", "drive_settings", "raise_file_limit"]
+
+FILES_ALONE: Final = 64
+"""What a process has open whatever it serves."""
+FILES_A_DIRECTORY: Final = 32
+"""Databases with their logs, the lock, and the files of all threads of a drive; 14 when idle."""
+NO_LIMIT: Final = 1 << 20
+NO_LIMIT_ELSEWHERE: Final = 10_240
+"""A Mac names no limit, and refuses more than this."""
+
+
+def raise_file_limit(connections_max: int, directories: int) -> None:
+    """Allow as many open files as the machine grants this process; raise `StartupError` where that is too few."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    granted = _granted()
+    if soft != granted:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (granted, hard))
+    needed = _needed(connections_max, directories)
+    if granted < needed:
+        raise StartupError(
+            f"connections_max is {connections_max}, which needs {needed} files with {directories} directories, "
+            f"but this process may open only {granted} files",
+            next_step="lower connections_max or raise the limit (ulimit -n, LimitNOFILE=)",
+        )
+
+
+def connections_that_fit(directories: int) -> int:
+    """Return how many connections this process can take beside its directories; 0 and less where it cannot even have these."""
+    return _granted() - _needed(0, max(1, directories))
+
+
+def _granted() -> int:
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if hard != resource.RLIM_INFINITY:
+        return hard
+    return max(soft, NO_LIMIT if machine.is_linux() else NO_LIMIT_ELSEWHERE)
+
+
+def drive_settings(settings: Settings) -> DriveSettings:
+    """Return how drives are opened, with their share of the files that are left over."""
+    storage, directories = settings.storage, max(1, len(settings.storage.dirs))
+    soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    granted = NO_LIMIT if soft == resource.RLIM_INFINITY else soft
+    left = granted - _needed(settings.listen.connections_max, directories)
+    return DriveSettings(
+        reserve_bytes=storage.reserve_bytes or None,
+        kept_shards=min(GENERATION_MAX, max(1, left // (2 * directories))),
+    )
+
+
+def _needed(connections_max: int, directories: int) -> int:
+    return connections_max + FILES_ALONE + FILES_A_DIRECTORY * directories

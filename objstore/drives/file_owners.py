@@ -1,0 +1,77 @@
+"""Finds files of a store that this process may not use: what an administrator restored, or ran once, belongs to root."""
+
+from __future__ import annotations
+
+import os
+import pwd
+import shlex
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Final
+
+from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
+from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
+from objstore.model.startup import StartupError
+from objstore.storage.layout import QUARANTINE_NAME, SHARDS_NAME, TMP_NAME, TRASH_NAME
+
+__all__ = ["foreign_files", "refuse_foreign", "require_readable", "user_name"]
+
+_NAMES: Final = (
+    *(
+        f"{name}{end}"
+        for name in (CATALOG_FILE_NAME, CONTROL_FILE_NAME)
+        for end in ("", "-wal", "-shm")
+    ),
+    *(SHARDS_NAME, TMP_NAME, TRASH_NAME, QUARANTINE_NAME),
+)
+
+
+def foreign_files(directories: Sequence[Path]) -> dict[Path, str]:
+    """Return, by directory, why a file in it cannot be used. Directories that are closed themselves are not for this to tell."""
+    found = {directory: _why_foreign(directory) for directory in directories}
+    return {directory: cause for directory, cause in found.items() if cause}
+
+
+def require_readable(directories: Sequence[Path]) -> None:
+    """Raise `StartupError` where another user than this one has to look at a store."""
+    for directory in directories:
+        for path, how in ((directory, os.R_OK | os.X_OK), (directory / CONTROL_FILE_NAME, os.R_OK)):
+            if path.exists() and not _may(path, how):
+                owner, who = user_name(path.stat().st_uid), user_name(os.geteuid())
+                raise StartupError(
+                    f"{path} belongs to {owner}, and {who} may not read it",
+                    next_step=f"run the command as {owner}, who runs the server",
+                )
+
+
+def refuse_foreign(found: Mapping[Path, str]) -> StartupError:
+    """Return what to say about them."""
+    who = user_name(os.geteuid())
+    where = shlex.join(map(str, found))
+    return StartupError(
+        *found.values(),
+        next_step=f"as root: chown -R {who} {where}; always start the server as {who}",
+    )
+
+
+def _why_foreign(directory: Path) -> str:
+    if not _may(directory, os.W_OK):
+        return ""
+    for path in (directory / name for name in _NAMES):
+        needed = os.R_OK | os.W_OK | (os.X_OK if path.is_dir() else 0)
+        if path.exists() and not _may(path, needed):
+            owner, who = user_name(path.stat().st_uid), user_name(os.geteuid())
+            return f"{path} belongs to {owner}: {who}, who runs this server, has no permission to read and write it"
+    return ""
+
+
+def _may(path: Path, how: int) -> bool:
+    return os.access(path, how, effective_ids=os.access in os.supports_effective_ids)
+
+
+def user_name(uid: int) -> str:
+    """Return the name of a user, or the number where it has none, as in many containers."""
+    try:
+        return pwd.getpwuid(uid).pw_name
+    except KeyError:
+        return str(uid)

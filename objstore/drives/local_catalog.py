@@ -1,0 +1,148 @@
+"""The catalogue of a node with three or more directories: a store on each, a ring, a keeper.
+
+The ring says which three drives hold a partition. It is published in the control store, like the data ring, and changes
+when drives come or go for good; the keeper then moves the replicas.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from typing import Final
+
+import structlog
+
+from objstore.cluster.control.store import ControlStore
+from objstore.cluster.drive_records import nodes_of
+from objstore.cluster.nodes import zones_of
+from objstore.cluster.rings import METADATA_RINGS, publish_ring
+from objstore.consensus import Membership, ReplicaId
+from objstore.drives.directories import DataDirectory
+from objstore.drives.replica_stores import ReplicaStores
+from objstore.metadata.replicas.catalog import ReplicatedCatalog
+from objstore.metadata.replicas.local_coordinator import LocalCoordinator
+from objstore.metadata.replicas.store import ReplicaStore
+from objstore.metadata.replicas.survey import can_do_without
+from objstore.metadata.replicas.transport import LocalTransport
+from objstore.metadata.version_cache import VERSION_CACHE_BYTES
+from objstore.model.instant import Clock
+from objstore.model.names import DriveId, NodeId, PartitionId
+from objstore.placement import METADATA_PARTITIONS, ONE_ZONE, Member, Ring, assign, in_domains
+
+__all__ = ["NodeReplicas"]
+
+WIDTH: Final = 3
+_ALONE: Final = NodeId("")
+_FOUNDED: Final = "metadata/founded"
+_log = structlog.get_logger("objstore.replicas")
+
+
+class NodeReplicas(ReplicaStores):
+    """Opens, founds and replaces the stores of a node."""
+
+    def __init__(
+        self,
+        control: ControlStore,
+        *,
+        node: NodeId = _ALONE,
+        unnamed: Sequence[DriveId] = (),
+        clock: Clock | None = None,
+    ) -> None:
+        """Make it; `unnamed` are drives of the node that hold replicas, and that nobody has named at this start."""
+        self._control = control
+        self._node = node
+        self._clock = clock
+        self._unnamed = unnamed
+        self._ring: Ring | None = None
+        self.keeper = LocalCoordinator(control, {})
+        self.keeper.away = frozenset(map(ReplicaId, unnamed))
+        self.catalog = ReplicatedCatalog(self.keeper, kept_bytes=VERSION_CACHE_BYTES)
+        super().__init__(self.keeper, self.catalog, LocalTransport())
+
+    async def open(self, sites: Sequence[DataDirectory], *, fresh: Collection[DriveId]) -> None:
+        """Open the stores of the sites that are in service, and name leaders; `fresh` are drives without a past."""
+        await self.place([site.drive_id for site in sites])
+        is_founded = await self._control.get(_FOUNDED) is not None
+        stores = {
+            site.drive_id: store
+            for site in sites
+            if (store := self.open_store(site, is_new=not is_founded or site.drive_id in fresh))
+        }
+        await self._found(sites, stores)
+        for store in stores.values():
+            self.keeper.add(store)
+        await self.keeper.open()
+
+    async def place(self, drives: Sequence[DriveId]) -> None:
+        """Publish the ring of these drives and those of other nodes, if it is not the one that there is.
+
+        Where too few are named to hold all replicas, those that are missing keep theirs.
+        """
+        if len(drives) < WIDTH:
+            drives = [*drives, *self._unnamed]
+
+        async def decide(newest: Ring | None) -> Ring | None:
+            nodes = await nodes_of(self._control, lambda record: record.drive_id)
+            known = () if newest is None else newest.members
+            others = [m for m in known if nodes.get(m.drive, self._node) != self._node]
+            own = [Member(drive, self._node, ONE_ZONE) for drive in drives]
+            zones = await zones_of(self._control)
+            members = in_domains([*others, *own], nodes, zones, alone="site")
+            return _next_ring(newest, members)
+
+        rings = await publish_ring(self._control, METADATA_RINGS, decide)
+        self._ring = rings[max(rings)]
+        self.keeper.want(_replicas(self._ring))
+        has_others = len(self._ring.members) > len(drives)
+        self.stamp = self._clock if has_others else None
+        for store in self.keeper.stores:
+            store.stamp_by(self.stamp)
+
+    async def can_do_without(self, drive: DriveId, *, retry_timeout_s: float) -> bool:
+        """Tell whether the others hold all that is committed; waits so long for that."""
+        return await can_do_without(self.keeper, ReplicaId(drive), retry_timeout_s=retry_timeout_s)
+
+    async def close(self) -> None:
+        """Close all stores."""
+        self.catalog.close()
+        await super().close()
+
+    async def _found(
+        self, sites: Sequence[DataDirectory], stores: dict[DriveId, ReplicaStore]
+    ) -> None:
+        """Create all partitions, once. What a log of one replica left is where its partitions begin."""
+        if await self._control.get(_FOUNDED) is not None:
+            return
+        ring = self._ring
+        founders = {
+            partition: Membership(tuple(sorted(ReplicaId(d) for d in ring.homes(partition))))
+            for partition in map(PartitionId, range(METADATA_PARTITIONS))
+            if ring is not None
+        }
+        for site in sites:
+            store = stores.get(site.drive_id)
+            left = [] if store is None else store.reader.partitions()
+            for partition in left:
+                founders[partition] = Membership((ReplicaId(site.drive_id),))
+        for drive, store in stores.items():
+            own = {p: m for p, m in founders.items() if m.is_voter(ReplicaId(drive))}
+            await store.found(own)
+        await self._control.put(_FOUNDED, b"1")
+
+
+def _next_ring(newest: Ring | None, members: tuple[Member, ...]) -> Ring | None:
+    if newest is not None and newest.members == members:
+        return None
+    return assign(
+        members,
+        newest,
+        partitions_count=METADATA_PARTITIONS,
+        width=WIDTH,
+        version=1 if newest is None else newest.version + 1,
+    )
+
+
+def _replicas(ring: Ring) -> dict[PartitionId, tuple[ReplicaId, ...]]:
+    return {
+        partition: tuple(ReplicaId(drive) for drive in ring.homes(partition))
+        for partition in map(PartitionId, range(ring.partitions_count))
+    }

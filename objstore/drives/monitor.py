@@ -1,0 +1,454 @@
+"""Watches the directories of a node: open files go on working in a directory that was wiped, so somebody has to look.
+
+Each site is looked at twice a second, on a thread of its own, because a drive that hangs must not keep others from being
+seen. What is wrong takes the drive out of service at once, as a whole: shards, catalogue, copy of the control store.
+
+    identity and files there, writable        in service; one that was only away comes back as the drive that it was
+    the same directory, but blank             wiped: formatted as a new drive in the same slot; the replicas copy what
+                                              the ring gives them, and what the slot should hold is rebuilt
+    identity there, catalogue gone, damaged   renewed: the catalogue is set aside, the rest as after a wipe; what a
+                                              look-up could not read counts as damaged
+    its filesystem failed                     out of service until it is mounted again, or can be written after a rest
+                                              (`failed_mount`); then doubted, and renewed, too
+    anything else (missing, another directory, half empty)     out of service until it changes
+
+A catalogue that is there is given up only while the others hold all that is committed. Until then it serves as it is.
+
+A drive that hangs stays, but is suspended: nobody waits for it, and it goes on when what hangs has ended. Where many hang
+at once it is not the drives, and nobody would be left to turn to: then they are waited for.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+from collections.abc import Awaitable, Callable, Sequence
+from enum import Enum
+from functools import partial
+from pathlib import Path
+from time import monotonic
+from typing import Final, NamedTuple, Protocol, TypeAlias, TypeVar
+
+import anyio
+import anyio.to_thread
+import apsw
+import structlog
+
+from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
+from objstore.cluster.control.store import ControlStore
+from objstore.cluster.drive_records import same_directory
+from objstore.drives.directories import DataDirectories, DataDirectory
+from objstore.drives.failed_mount import FailedMount
+from objstore.jobs.rebuild import mark_for_rebuild
+from objstore.machine import ThreadPool
+from objstore.metadata.replicas.scheduling_lag import SchedulingLag
+from objstore.metadata.replicas.trust import is_damage, is_failure
+from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
+from objstore.model.errors import DriveUnavailable, ObjstoreError
+from objstore.model.limits import MIB
+from objstore.model.names import DriveId
+from objstore.sqlite.file import descriptors_of
+from objstore.storage.headroom import usage_of
+from objstore.storage.layout import SHARDS_NAME, TMP_NAME, read_identity
+from objstore.storage.posix_drive import PosixDrive
+from objstore.storage.publish import replace_file
+from objstore.storage.system import FAILURES
+
+__all__ = ["DriveMonitor", "DriveState", "guard_drives", "look_at", "prove"]
+
+T = TypeVar("T")
+_Step: TypeAlias = Callable[[DataDirectory], Awaitable[None]]
+
+LOOK_EVERY_S: Final = 0.5
+CLOSE_LOOK_S: Final = 0.05
+CLOSE_BYTES: Final = 32 * MIB
+"""With so little room beside the reserve small objects could use it up, and much of the reserve, between two looks."""
+CLOSE_LOOKS: Final = 100
+"""So many follow on the first one that found no room: the store is full when the next drive is."""
+SETTLED_LOOKS: Final = 3
+"""So often in a row a directory must be found blank, or without its catalogue, and unchanged: emptying it takes a while."""
+RETRY_TIMEOUT_S: Final = 12.0
+"""So long a doubted drive that is out of service waits for the others to hold everything, while they serve."""
+STALLED_S: Final = 1.0
+"""A drive of which nothing has come to its end for so long hangs."""
+GUARD_EVERY_S: Final = 0.2
+PROBE_NAME: Final = "objstore-probe"
+PROBE_EVERY_S: Final = 10.0
+_log = structlog.get_logger("objstore.drives")
+
+
+class DriveState(Enum):
+    """What a look at a directory finds."""
+
+    FINE = "in order"
+    BLANK = "wiped: empty, but the same directory"
+    MISSING = "not there"
+    ANOTHER = "another directory: is it mounted?"
+    DAMAGED = "identity is gone or foreign"
+    NO_CATALOG = "files of its catalogue are gone"
+    READ_ONLY = "read-only"
+    FAILING = "its filesystem fails"
+
+
+class _Look(NamedTuple):
+    state: DriveState
+    changed_ns: int = 0
+    """When names in it changed last, where that tells whether somebody is still removing them."""
+    lacks_room: bool = False
+    is_close: bool = False
+    """Whether little more is left than the reserve."""
+
+
+_FAILED: Final = (DriveState.READ_ONLY, DriveState.FAILING)
+
+
+class ControlOnDrives(ControlStore, Protocol):
+    """The control store, of which drives have copies; where there are several nodes, one drive of each."""
+
+    @property
+    def has_majority(self) -> bool:
+        """Tell whether it can be changed."""
+        ...
+
+    def lose(self, name: str) -> None:
+        """Do without what is on a drive."""
+        ...
+
+    def was_full(self, name: str) -> bool:
+        """Tell whether what is on a drive that is in service has to be given everything again."""
+        ...
+
+    async def adopt(self, name: str, path: Path, *, instead_of: str) -> None:
+        """Have a copy on a drive again; raise `ObjstoreError` where that does not work at the moment."""
+        ...
+
+
+class ReplicasOnDrives(Protocol):
+    """The catalogue, of which each drive has a part: `ReplicaStores` and what follows."""
+
+    def growth_bytes(self, drive: DriveId) -> int: ...
+    def limit(self, drive: DriveId, *, lacks_room: bool) -> None: ...
+    def fault_of(self, drive: DriveId) -> Exception | None: ...
+    def has_let_go(self, drive: DriveId) -> bool: ...
+    def leave(self, drive: DriveId, cause: Exception) -> None: ...
+    def join(self, site: DataDirectory, *, is_new: bool) -> None: ...
+
+    async def place(self, drives: Sequence[DriveId]) -> None:
+        """Let these drives of the node hold the catalogue."""
+        ...
+
+    async def can_do_without(self, drive: DriveId, *, retry_timeout_s: float) -> bool:
+        """Tell whether the others hold all that is committed; waits so long for that."""
+        ...
+
+
+class DriveMonitor:
+    """Looks after all sites until it is cancelled."""
+
+    def __init__(
+        self,
+        sites: DataDirectories,
+        control: ControlOnDrives,
+        replicas: ReplicasOnDrives,
+        *,
+        on_return: Callable[[DataDirectory], None],
+    ) -> None:
+        self._sites = sites
+        self._control = control
+        self._replicas = replicas
+        self._on_return = on_return
+        self._returning = anyio.Lock()
+        self._noted: set[DriveId] = set()
+        """Drives that the control store knows to be doubted."""
+        self._told: dict[str, str] = {}
+        """Why a directory could not come back when that was last said, by path."""
+
+    async def run(self) -> None:
+        """Watch every site."""
+        async with anyio.create_task_group() as group:
+            group.start_soon(guard_drives, self._in_service, len(self._sites.sites))
+            for site in self._sites.sites:
+                group.start_soon(self._watch, site)
+
+    async def _watch(self, site: DataDirectory) -> None:
+        thread = ThreadPool(1, thread_name_prefix=f"watch {site.directory.name}")
+        previous, count = _Look(DriveState.FINE), 0
+        try:
+            while True:
+                growth_bytes = self._replicas.growth_bytes(site.drive_id)
+                look = await _in_thread(thread, partial(self._look, site, growth_bytes))
+                self._replicas.limit(site.drive_id, lacks_room=look.lacks_room)
+                count = count + 1 if look == previous else 1
+                previous = look
+                if site.drive is None and look.state is not DriveState.FINE:
+                    self._control.lose(site.drive_id)
+                if site.drive is not None:
+                    await self._watch_in_service(site, look.state)
+                elif look.state in _FAILED:
+                    site.is_doubted = True
+                elif (step := await self._way_back(site, look.state, count)) is not None:
+                    await self._try(site, step)
+                await self._note_doubt(site)
+                is_close = look.is_close or (look.lacks_room and count < CLOSE_LOOKS)
+                await anyio.sleep(CLOSE_LOOK_S if is_close else LOOK_EVERY_S)
+        finally:
+            thread.shutdown(wait=False)
+
+    def _look(self, site: DataDirectory, growth_bytes: int) -> _Look:
+        """Look at a directory, and whether its catalogue may still grow; blocks."""
+        state = look_at(site)
+        if state is DriveState.FINE and site.drive is not None and monotonic() >= site.probe_at:
+            state = _probe(site)
+        try:
+            if state in {DriveState.BLANK, DriveState.NO_CATALOG}:
+                return _Look(state, changed_ns=_last_change(site.directory))
+            if state is DriveState.FINE:
+                usage = usage_of(site.directory, self._sites.reserve_bytes)
+                left_bytes = usage.free_bytes - usage.reserve_bytes - growth_bytes
+                is_close = 0 <= left_bytes < CLOSE_BYTES
+                return _Look(state, lacks_room=left_bytes < 0, is_close=is_close)
+        except OSError as error:
+            return _Look(_state_of(error))
+        return _Look(state)
+
+    async def _watch_in_service(self, site: DataDirectory, state: DriveState) -> None:
+        fault = self._replicas.fault_of(site.drive_id)
+        retired = site.drive.failure if site.drive is not None else ""
+        if state is not DriveState.FINE:
+            site.is_doubted |= state in _FAILED
+            if state is DriveState.FAILING:
+                await self._note_failure(site)
+            self._take_out(site, state.value)
+        elif fault is not None and is_damage(fault):
+            if await self._can_do_without(site):
+                site.is_damaged = True
+                self._take_out(site, f"its catalogue is damaged: {fault}")
+        elif fault is not None or retired:
+            await self._note_failure(site)
+            site.is_doubted |= bool(retired) or (fault is not None and is_failure(fault))
+            self._take_out(site, retired or f"an operation failed: {fault}")
+        elif self._control.was_full(site.drive_id):
+            await self._try(site, self._catch_up)
+        elif site.is_doubted and await self._can_do_without(site):
+            self._take_out(site, "its filesystem failed before")
+
+    async def _note_failure(self, site: DataDirectory) -> None:
+        site.failures += 1
+        remember = partial(FailedMount, site.directory, failures=site.failures)
+        site.failed_mount = await anyio.to_thread.run_sync(remember)
+
+    async def _way_back(self, site: DataDirectory, state: DriveState, looks: int) -> _Step | None:
+        """Return what brings a site back that is out of service, if anything does by now."""
+        if not self._replicas.has_let_go(site.drive_id):
+            return None
+        if state is DriveState.BLANK:
+            return self._start_anew if looks >= SETTLED_LOOKS else None
+        if state is DriveState.NO_CATALOG:
+            return self._renew if looks >= SETTLED_LOOKS else None
+        if state is not DriveState.FINE:
+            return None
+        if not (site.is_damaged or site.is_doubted):
+            return self._take_back
+        is_spare = await self._can_do_without(site, retry_timeout_s=RETRY_TIMEOUT_S)
+        return self._renew_if_spared if is_spare else self._take_back
+
+    async def _can_do_without(self, site: DataDirectory, *, retry_timeout_s: float = 0.0) -> bool:
+        return await self._replicas.can_do_without(site.drive_id, retry_timeout_s=retry_timeout_s)
+
+    def _in_service(self) -> list[PosixDrive]:
+        return [site.drive for site in self._sites.sites if site.drive is not None]
+
+    def _take_out(self, site: DataDirectory, cause: str) -> None:
+        failure = DriveUnavailable(cause, drive=site.path)
+        _log.error("drive_lost", directory=site.path, drive=site.drive_id, cause=cause)
+        self._sites.take_out(site, cause)
+        self._replicas.leave(site.drive_id, failure)
+        self._control.lose(site.drive_id)
+
+    async def _note_doubt(self, site: DataDirectory) -> None:
+        """Remember over restarts that a filesystem failed; tried again until it is noted."""
+        if site.is_doubted and site.drive_id not in self._noted:
+            with contextlib.suppress(ObjstoreError):
+                await self._sites.remember(self._control, site)
+                self._noted.add(site.drive_id)
+
+    async def _try(self, site: DataDirectory, step: _Step) -> None:
+        try:
+            async with self._returning:
+                await step(site)
+        except (ObjstoreError, apsw.Error, OSError) as error:
+            site.cause = str(error)
+            if self._told.get(site.path) != site.cause:
+                self._told[site.path] = site.cause
+                _log.warning("drive_return_failed", directory=site.path, cause=site.cause)
+        else:
+            self._told.pop(site.path, None)
+
+    async def _start_anew(self, site: DataDirectory) -> None:
+        site.replaces = site.replaces or site.drive_id
+        await anyio.to_thread.run_sync(self._sites.format, site)
+        await self._return(site, instead_of=site.replaces)
+
+    async def _renew(self, site: DataDirectory) -> None:
+        site.replaces = site.replaces or site.drive_id
+        await anyio.to_thread.run_sync(partial(self._prove_and, self._sites.renew, site))
+        await self._return(site, instead_of=site.replaces)
+
+    async def _renew_if_spared(self, site: DataDirectory) -> None:
+        """Asked once more, now that no other drive is on its way: one may have failed, or have been emptied, since."""
+        if await self._can_do_without(site):
+            await self._renew(site)
+
+    def _prove_and(
+        self, step: Callable[[DataDirectory], None], site: DataDirectory, *, is_needed: bool = False
+    ) -> None:
+        prove(site, is_needed=is_needed)
+        step(site)
+
+    async def _take_back(self, site: DataDirectory) -> None:
+        if await self._sites.is_older(self._control, site):
+            # From now on it comes back only as a new drive, when the others can do without it.
+            site.is_doubted = True
+            raise DriveUnavailable("an older copy of the drive", drive=site.path)
+        reopen = partial(self._prove_and, self._sites.reopen, site, is_needed=True)
+        await anyio.to_thread.run_sync(reopen)
+        await self._return(site, instead_of=site.replaces or site.drive_id)
+
+    async def _catch_up(self, site: DataDirectory) -> None:
+        """Give a copy of the control store again what it missed, for example while its drive was full."""
+        path = site.directory / CONTROL_FILE_NAME
+        await self._control.adopt(site.drive_id, path, instead_of=site.drive_id)
+
+    async def _return(self, site: DataDirectory, *, instead_of: DriveId) -> None:
+        """Control store first: it must know the new drive before anything is put on it."""
+        control, replicas = self._control, self._replicas
+        try:
+            await control.adopt(
+                site.drive_id, site.directory / CONTROL_FILE_NAME, instead_of=instead_of
+            )
+            if instead_of != site.drive_id:
+                await mark_for_rebuild(control, site.slot)
+            await self._sites.remember(control, site)
+            await self._sites.sign(control, [site])
+            await replicas.place([other.drive_id for other in self._sites.sites])
+        except BaseException as error:
+            # Admitted by half it would serve nobody; out of service it is looked after, and tried again.
+            self._sites.take_out(site, str(error))
+            if instead_of != site.drive_id or control.has_majority:
+                control.lose(site.drive_id)
+            # Else its copy waits for the others: where all were away, none would ever find a majority alone.
+            raise
+        replicas.join(site, is_new=instead_of != site.drive_id)
+        site.replaces = DriveId("")
+        self._sites.put_into_service(site)
+        self._on_return(site)
+        _log.info("drive_returned", directory=site.path, drive=site.drive_id, was=instead_of)
+
+
+async def guard_drives(in_service: Callable[[], Sequence[PosixDrive]], sites_count: int) -> None:
+    """Suspend drives that hang, let those go on that do no longer; until cancelled."""
+    lateness = SchedulingLag()
+    while True:
+        drives = in_service()
+        limit_s = STALLED_S + lateness.allowance_s(monotonic())
+        hanging = [drive for drive in drives if drive.stalled_s > limit_s]
+        are_many = len(hanging) > max(1, sites_count // 3)
+        for drive in drives:
+            if drive.is_suspended:
+                if drive.resume(waits=are_many):
+                    _log.info("drive_goes_on", drive=drive.drive_id)
+            elif drive in hanging and not are_many:
+                _log.warning("drive_hangs", drive=drive.drive_id)
+                drive.suspend("drive hangs")
+        await lateness.sleep(GUARD_EVERY_S)
+
+
+def look_at(site: DataDirectory) -> DriveState:
+    """Return the state of a site's directory; blocks as long as the drive does."""
+    try:
+        return _state(site)
+    except (DriveUnavailable, OSError) as error:
+        return _state_of(error)
+
+
+def _state(site: DataDirectory) -> DriveState:
+    directory = site.directory
+    if not _is_there(directory):
+        return DriveState.MISSING
+    is_same = same_directory(directory, site.device, site.inode)
+    identity = read_identity(directory)
+    if not is_same and (site.drive is not None or identity is None):
+        # Without an identity a missing mount looks like this; with it, a drive may come back in another place.
+        return DriveState.ANOTHER
+    if identity is None:
+        return DriveState.BLANK
+    if identity.drive_id != site.drive_id:
+        return DriveState.DAMAGED if is_same else DriveState.ANOTHER
+    has_files = all(_is_there(directory / name) for name in site.databases)
+    if not (has_files or site.replaces):
+        return DriveState.NO_CATALOG
+    is_read_only = bool(os.statvfs(directory).f_flag & os.ST_RDONLY)
+    return DriveState.READ_ONLY if is_read_only else DriveState.FINE
+
+
+def _is_there(path: Path) -> bool:
+    """Tell whether a path leads to anything; raise `OSError` where that cannot be known, as `exists` does before Python 3.14."""
+    try:
+        path.stat()
+    except (FileNotFoundError, NotADirectoryError):
+        return False
+    return True
+
+
+def _state_of(error: Exception) -> DriveState:
+    """Tell a filesystem that fails from one with something else in it."""
+    reason = error if isinstance(error, OSError) else error.__cause__
+    has_failed = isinstance(reason, OSError) and reason.errno in FAILURES
+    return DriveState.FAILING if has_failed else DriveState.DAMAGED
+
+
+def _last_change(directory: Path) -> int:
+    """Return when a name was made or removed in a drive's directories, in ns; raises `OSError`."""
+    newest = directory.stat().st_mtime_ns
+    for path in (directory / SHARDS_NAME, *directory.glob(f"{SHARDS_NAME}/*")):
+        with contextlib.suppress(FileNotFoundError):
+            newest = max(newest, path.stat().st_mtime_ns)
+    return newest
+
+
+def _probe(site: DataDirectory) -> DriveState:
+    """Write something: where nobody else does, nobody would see a filesystem fail."""
+    site.probe_at = monotonic() + PROBE_EVERY_S
+    try:
+        prove(site)
+    except DriveUnavailable as error:
+        if _state_of(error) is DriveState.FAILING:
+            return DriveState.FAILING
+    return DriveState.FINE
+
+
+def prove(site: DataDirectory, *, is_needed: bool = False) -> None:
+    """Write something durably, before a directory is believed again; blocks. Raises `DriveUnavailable`.
+
+    A filesystem that an error made read-only does not always say so.
+    """
+    failed = site.failed_mount
+    if failed is not None and not failed.may_be_used(site.directory, is_needed=is_needed):
+        raise DriveUnavailable(
+            "its filesystem failed and was not mounted again since", drive=site.path
+        )
+    if failed is not None and descriptors_of(site.directory / CATALOG_FILE_NAME):
+        raise DriveUnavailable("files of before are still open", drive=site.path)
+    probe = site.directory / TMP_NAME / PROBE_NAME
+    try:
+        replace_file(probe, b"")
+        probe.unlink()
+    except OSError as error:
+        raise DriveUnavailable(
+            "directory cannot be written", drive=site.path, reason=str(error)
+        ) from error
+
+
+async def _in_thread(thread: ThreadPool, work: Callable[[], T]) -> T:
+    return await asyncio.get_running_loop().run_in_executor(thread, work)

@@ -1,0 +1,63 @@
+"""Hears when the kernel gives a filesystem up: after an error nothing else forgets what was in memory and never reached a drive.
+
+Nothing that can be read tells one mount from the next: Linux uses the numbers of mounts again, XFS and btrfs do not say in their
+options that they failed, and btrfs shows files another device than its mount. `inotify` tells the end of the filesystem itself,
+also where it was unmounted lazily and somebody had files open for some time, and it keeps nobody from unmounting.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import struct
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+__all__ = ["MountMonitor"]
+
+_EVENT: Final = struct.Struct("iIII")
+"""Watch, what happened, a number for renames, length of the name that follows."""
+_DELETE_SELF: Final = 0x400
+"""Asked for because something has to be; the end of a filesystem is always told."""
+_UNMOUNT: Final = 0x2000
+_EVENTS_BYTES: Final = 4096
+
+
+class MountMonitor:
+    """Watches the filesystem that a directory lies on at the moment; blocks while it is made."""
+
+    def __init__(self, directory: Path) -> None:
+        """Begin; where the machine cannot watch, the end of the filesystem is never heard."""
+        self._is_over = False
+        self._device = _device_of(directory)
+        library = ctypes.CDLL(None, use_errno=True)
+        self._descriptor = -1
+        if hasattr(library, "inotify_init1"):
+            self._descriptor = library.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)
+        if self._descriptor >= 0:
+            library.inotify_add_watch(self._descriptor, os.fsencode(directory), _DELETE_SELF)
+
+    def __del__(self) -> None:
+        if self._descriptor >= 0:
+            os.close(self._descriptor)
+
+    def is_over(self, directory: Path) -> bool:
+        """Tell whether the filesystem is gone, or the directory lies on another one by now; blocks."""
+        self._is_over = self._is_over or self._has_heard() or _device_of(directory) != self._device
+        return self._is_over
+
+    def _has_heard(self) -> bool:
+        with suppress(OSError):  # nothing has happened, or nothing can be heard
+            while events := os.read(self._descriptor, _EVENTS_BYTES):
+                if any(event[1] & _UNMOUNT for event in _EVENT.iter_unpack(events)):
+                    return True
+        return False
+
+
+def _device_of(directory: Path) -> int | None:
+    """Return the device, or None from a filesystem that answers nothing but errors: once it answers, it is another."""
+    try:
+        return directory.stat().st_dev
+    except OSError:
+        return None

@@ -1,0 +1,53 @@
+"""Finds what a newer version wrote into a directory: this one must neither guess at it nor change it."""
+
+from __future__ import annotations
+
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Final
+
+import apsw
+import msgspec
+
+from objstore.cluster.control import sqlite_store as sqlite_control_store
+from objstore.metadata.sqlite import file as catalog_file
+from objstore.sqlite.file import forget_cached, open_reader
+from objstore.storage.layout import IDENTITY_NAME, MARK_NAME, NODE_NAME
+
+__all__ = ["newer_file"]
+
+_JSON_FORMAT: Final = 1
+_SQLITE: Final = {
+    sqlite_control_store.CONTROL_FILE_NAME: sqlite_control_store.FORMAT.version,
+    catalog_file.CATALOG_FILE_NAME: catalog_file.FORMAT.version,
+}
+"""The newest format of each file that can be read."""
+CACHE_KIB: Final = 64
+
+
+class _Formatted(msgspec.Struct):
+    """What every JSON file of a directory says first, in whatever format it is."""
+
+    format_version: int
+
+
+def newer_file(directory: Path) -> str:
+    """Return the name of a file that a newer version wrote; empty for none. What cannot be read is not for this to tell."""
+    for name in (IDENTITY_NAME, MARK_NAME, NODE_NAME):
+        with suppress(OSError, msgspec.DecodeError):
+            record = msgspec.json.decode((directory / name).read_bytes(), type=_Formatted)
+            if record.format_version > _JSON_FORMAT:
+                return name
+    for name, newest in _SQLITE.items():
+        with suppress(OSError, apsw.Error):
+            if _format_of(directory / name) > newest:
+                return name
+    return ""
+
+
+def _format_of(path: Path) -> int:
+    if not path.exists():
+        return 0
+    forget_cached(path)
+    with closing(open_reader(path, cache_kib=CACHE_KIB)) as connection:
+        return int(connection.pragma("user_version"))

@@ -1,0 +1,500 @@
+"""What a start makes of the directories it is given: decided here, from facts alone, before anything is changed.
+
+The store says how it is kept and who belongs to it; the command only says where to look. Either everything that was ever
+acknowledged is there, or the start is refused, with the cause and the next step.
+
+    a drive of the store, in whatever place            opened
+    nothing, where a drive of the store was            away: far more often a missing mount than a new drive
+    nothing, but the very directory that was served    emptied: a new drive in the place of the old one, filled from the others
+    nothing, but a filesystem made for it              the same: this is how a dead drive is replaced where it was mounted
+    nothing, in a place that the store does not know   a new drive: instead of one that is missing and not named, else one more
+    an older copy of a drive, or one that was replaced its shards are looked through, its catalogue is never believed
+
+A catalogue in one directory needs that directory. A replicated one needs a majority of each group of drives that hold a part of
+it together; so of three directories any two go on, and one does not.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from enum import Enum
+from itertools import combinations
+from typing import Final
+
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from objstore.model.names import DriveId, NodeId
+from objstore.model.startup import StartupError
+
+__all__ = [
+    "Action",
+    "Age",
+    "DirectoryProbe",
+    "Known",
+    "Place",
+    "StartupPlan",
+    "decide",
+    "most_named",
+]
+
+NO_DRIVE: Final = DriveId("")
+NO_NODE: Final = NodeId("")
+REPLICATED_MIN: Final = 3
+"""From so many directories on a catalogue is replicated."""
+
+
+class Age(Enum):
+    """What a drive's mark says, compared with the others and with what the store remembers of it."""
+
+    CURRENT = "as it was served last"
+    UNCLEAR = "a copy that was made while the store was running"
+    OLDER = "an older copy of what was served last"
+
+
+class DirectoryProbe(Struct, frozen=True, kw_only=True):
+    """One directory of the command, as it was found."""
+
+    path: str
+    real: str
+    """The same, without links."""
+    cause: str = ""
+    """Why nothing can be done with it; empty otherwise."""
+    newer: str = ""
+    """A file in it that a newer version of the program wrote; empty for none."""
+    store: str = ""
+    """The store that it belongs to; empty where there is nothing in it."""
+    drive: DriveId = NO_DRIVE
+    node: NodeId = NO_NODE
+    """The node that served it last."""
+    run: int = 0
+    """The last start that it took part in; 0 where it has no mark."""
+    is_closed: bool = True
+    """It was there when that run ended in order: nothing came after."""
+    is_copied: bool = False
+    """Its files are not those that were served."""
+    has_control: bool = False
+    """It holds a copy of the control store that can be read."""
+    has_catalogue: bool = False
+    is_founding: bool = False
+    """It was made by a first start that has not come to its end."""
+    is_prepared: bool = False
+    """There is nothing in it, and that is no accident: it is the very directory that was served, or a filesystem of its own."""
+    doubt: str = ""
+    """Why there should be something in it, although there is nothing."""
+    company: tuple[str, ...] = ()
+    """Other directories of its store, as far as it, or its surroundings, can tell."""
+    cluster: str = ""
+    """The cluster that is followed in it; empty for none."""
+
+
+class Known(Struct, frozen=True, kw_only=True):
+    """What the newest copy of the control store says."""
+
+    node: NodeId = NO_NODE
+    """The one that the directories belong to."""
+    is_replicated: bool
+    members: Mapping[DriveId, str]
+    """The path at which each drive of this node was served last."""
+    control: frozenset[DriveId] = frozenset()
+    """Drives whose copies of the control store count."""
+    groups: frozenset[frozenset[DriveId]] = frozenset()
+    """Drives that hold a part of the catalogue together."""
+    is_complete: bool = True
+    """Its first start came to its end: there is a catalogue."""
+    run: int = 0
+    """The last start that it knows of."""
+    runs: Mapping[DriveId, int] = field(default_factory=dict)
+    """The last start that each drive took part in."""
+    cluster: str = ""
+    """The cluster that the store has become a part of; empty while it is alone."""
+
+
+class Action(Enum):
+    """What becomes of a directory."""
+
+    OPEN = "open"
+    FORMAT = "format"
+    RENEW = "renew"
+    """Open it as a new drive with the old shards: its catalogue is not believed."""
+    AWAY = "away"
+
+
+class Place(Struct, frozen=True, kw_only=True):
+    """One directory, and what becomes of it."""
+
+    path: str
+    action: Action
+    drive: DriveId = NO_DRIVE
+    """The drive that is in it, or should be."""
+    replaces: DriveId = NO_DRIVE
+    """The drive whose shards this one is to hold from now on."""
+    cause: str = ""
+    """Why it is away."""
+
+
+class StartupPlan(Struct, frozen=True, kw_only=True):
+    """How a store is opened."""
+
+    store: str = ""
+    """Its id; empty where it has none yet."""
+    node: NodeId = NO_NODE
+    """The name of this machine's part of it; empty where it has none yet."""
+    run: int = 1
+    """The number of this start, at least."""
+    is_founding: bool = False
+    """Nothing was ever stored in it."""
+    is_replicated: bool
+    places: tuple[Place, ...]
+    """The directories of the command; a catalogue that lies in one of them is in the first."""
+    unnamed: Mapping[DriveId, str] = field(default_factory=dict)
+    """Drives of the store that no directory of the command holds, and where they were."""
+    is_live_copy: bool = False
+    """All that is left are copies that were made while the store was running: they may lack objects."""
+
+
+def decide(seen: Sequence[DirectoryProbe], known: Known | None, *, wanted: str = "") -> StartupPlan:
+    """Return how to open directories; `known` is None where none has a control store, `wanted` the only store to accept.
+
+    Raises `StartupError`.
+    """
+    _refuse_newer(seen)
+    _refuse_overlaps(seen)
+    store = _one_store(seen, wanted)
+    if known is not None and known.cluster:
+        raise _shared(seen)
+    node = most_named(s.node for s in seen) or (NO_NODE if known is None else known.node)
+    if known is None or not known.is_complete:
+        return replace(_found(seen, store, known), node=node)
+    places, unnamed = _assign(seen, known)
+    opening = StartupPlan(
+        store=store,
+        node=node,
+        run=1 + max(known.run, *(s.run for s in seen)),
+        is_replicated=known.is_replicated,
+        places=places,
+        unnamed=unnamed,
+        is_live_copy=all(_is_unclear(s) for s in seen if s.drive in known.members),
+    )
+    if known.is_replicated:
+        _require_majorities(seen, known, places)
+        return opening
+    return _with_home(seen, known, opening)
+
+
+def most_named(nodes: Iterable[NodeId]) -> NodeId:
+    """Return the node that most directories name, of equals the first: a drive that came from another node is this one's now."""
+    counts = Counter(node for node in nodes if node)
+    return max(counts, key=counts.__getitem__, default=NO_NODE)
+
+
+# --- which store
+
+
+def _refuse_newer(seen: Iterable[DirectoryProbe]) -> None:
+    """Refuse to open what a newer version has changed: it says more than this one understands."""
+    for s in seen:
+        if s.newer:
+            raise StartupError(
+                f"{s.path}/{s.newer} was written by a newer version of objstore",
+                next_step="start that version again, or put back a copy of the store that this one can read",
+            )
+
+
+def _refuse_overlaps(seen: Sequence[DirectoryProbe]) -> None:
+    """Refuse directories that are one and the same, or new ones that lie within each other."""
+    for one, other in combinations(seen, 2):
+        if one.real == other.real:
+            raise StartupError(
+                f"{one.path} and {other.path} are the same directory",
+                next_step="name each directory once",
+            )
+        inner, outer = sorted((one, other), key=lambda s: s.real, reverse=True)
+        if inner.real.startswith(f"{outer.real.rstrip('/')}/") and not (one.drive and other.drive):
+            raise StartupError(
+                f"{inner.path} lies within {outer.path}",
+                next_step="give each drive a directory beside the others",
+            )
+
+
+def _one_store(seen: Sequence[DirectoryProbe], wanted: str) -> str:
+    """Return the store that the directories belong to, empty for none."""
+    for drive, count in Counter(s.drive for s in seen if s.drive).items():
+        if count > 1:
+            raise StartupError(
+                f"{_list(s.path for s in seen if s.drive == drive)} hold the same drive: "
+                "one is a copy of the other",
+                next_step="name only the one that was served last",
+            )
+    stores = sorted({s.store for s in seen if s.store})
+    if len(stores) > 1:
+        parts = (_list(s.path for s in seen if s.store == store) for store in stores)
+        raise StartupError(
+            f"the directories belong to different stores: {' | '.join(parts)}",
+            next_step="name the directories of one store",
+        )
+    store = stores[0] if stores else ""
+    if wanted and store != wanted:
+        found = f"belong to store {store}" if store else "are empty"
+        raise StartupError(
+            f"store {wanted} is wanted, but the directories {found}",
+            next_step="mount its drives, or name the directories that hold it",
+        )
+    return store
+
+
+def _found(seen: Sequence[DirectoryProbe], store: str, known: Known | None) -> StartupPlan:
+    """Found a store, or go on where a first start was cut off before anything could be stored."""
+    _refuse_unusable(seen)
+    if known is None:
+        _refuse_remains(seen)
+    _refuse_doubtful(seen)
+    places = [
+        Place(path=s.path, action=Action.OPEN if s.drive else Action.FORMAT, drive=s.drive)
+        for s in sorted(seen, key=lambda s: not s.has_control)
+    ]
+    is_replicated = len(seen) >= REPLICATED_MIN or (known is not None and known.is_replicated)
+    return StartupPlan(
+        store=store, is_founding=True, is_replicated=is_replicated, places=tuple(places)
+    )
+
+
+def _refuse_remains(seen: Sequence[DirectoryProbe]) -> None:
+    """Refuse drives of a store whose catalogue is not there."""
+    lost = [s for s in seen if s.drive and not s.is_founding]
+    if not lost:
+        return
+    if any(s.cluster for s in lost):
+        raise _shared(lost)
+    company = {path for s in lost for path in s.company}
+    empty = [s.path for s in seen if s.path in company and not s.drive]
+    others = sorted(company - {s.path for s in seen})
+    home = next((s for s in lost if s.has_catalogue), None)
+    if home and not (others or empty):
+        raise StartupError(
+            f"{home.path}/control.sqlite is gone or damaged, and without it the store cannot be opened",
+            next_step="put the store back from a backup",
+        )
+    step = "name all directories of the store; if the one with the catalogue is lost, put it back from a backup"
+    if others:
+        step = f"name {_list(others)}, too"
+    elif empty:
+        step = f"mount the drive of {_list(empty)}; if it is lost, put it back from a backup"
+    raise StartupError(
+        f"{_list(s.path for s in lost)}: part of a store whose catalogue is in another directory",
+        *(f"{path}: another part was there, and it is empty: is it mounted?" for path in empty),
+        next_step=step,
+    )
+
+
+def _shared(seen: Iterable[DirectoryProbe]) -> StartupError:
+    """Return what to say where a node of a cluster is started as if it were alone."""
+    return StartupError(
+        f"{_list(s.path for s in seen)}: part of a store that several machines have together",
+        next_step="start it as the other ones, with --join",
+    )
+
+
+def _refuse_unusable(seen: Iterable[DirectoryProbe]) -> None:
+    for s in seen:
+        if s.cause:
+            raise StartupError(
+                f"{s.path} cannot be used: {s.cause}",
+                next_step="make it usable again: it is a part of a store"
+                if s.drive
+                else "name an empty directory, or one that an earlier start of this user made",
+            )
+
+
+def _refuse_doubtful(seen: Iterable[DirectoryProbe]) -> None:
+    """Refuse to make a drive where one should be."""
+    for s in seen:
+        if s.doubt and not s.drive:
+            raise StartupError(
+                f"{s.path} is empty, but {s.doubt}",
+                next_step="mount its drive, and name all directories of its store; to use the place as it is, "
+                "make a new directory in it and name that",
+            )
+
+
+# --- who is where
+
+
+def _assign(
+    seen: Sequence[DirectoryProbe], known: Known
+) -> tuple[tuple[Place, ...], dict[DriveId, str]]:
+    """Find the place of each directory; return with them the drives that are in none."""
+    present = {s.drive for s in seen}
+    missing = {drive: path for drive, path in known.members.items() if drive not in present}
+    places: dict[str, Place] = {}
+    newcomers = []
+    for s in seen:
+        was_here = _missing_at(s.path, seen, known, missing)
+        if s.drive in known.members:
+            places[s.path] = _of_member(s, seen, known)
+        elif was_here is None:
+            newcomers.append(s)
+        else:
+            places[s.path] = _in_its_place(s, was_here)
+            del missing[was_here]
+    _refuse_unusable(newcomers)
+    _refuse_doubtful(s for s in newcomers if not s.is_prepared)
+    for s in newcomers:
+        heir_of = next(iter(missing), NO_DRIVE)
+        missing.pop(heir_of, None)
+        places[s.path] = _taken_in(s, heir_of)
+    return tuple(places[s.path] for s in seen), missing
+
+
+def _missing_at(
+    path: str, seen: Sequence[DirectoryProbe], known: Known, missing: Mapping[DriveId, str]
+) -> DriveId | None:
+    """Return the drive that should be at a path; where another one of the store was, drives have changed places."""
+    for drive, was_at in missing.items():
+        if was_at == path:
+            return drive
+    if path not in known.members.values():
+        return None
+    others = {s.path for s in seen if s.drive not in known.members}
+    return next((drive for drive, was_at in missing.items() if was_at not in others), None)
+
+
+def _of_member(s: DirectoryProbe, seen: Sequence[DirectoryProbe], known: Known) -> Place:
+    action = Action.OPEN if _age(s, seen, known) is Age.CURRENT else Action.RENEW
+    if s.cause:
+        action = Action.AWAY
+    return Place(path=s.path, action=action, drive=s.drive, replaces=s.drive, cause=s.cause)
+
+
+def _age(s: DirectoryProbe, seen: Sequence[DirectoryProbe], known: Known) -> Age:
+    """Tell whether a drive has all that it ever confirmed.
+
+    A copy that was made while the store was running may lack the end of that run, unless all the others are such copies, too:
+    then the store as a whole is what is left of a crash.
+    """
+    if s.run < known.runs.get(s.drive, 0):
+        return Age.OLDER
+    others = (other for other in seen if other.drive in known.members and other is not s)
+    if _is_unclear(s) and not all(_is_unclear(other) for other in others):
+        return Age.UNCLEAR
+    return Age.CURRENT
+
+
+def _is_unclear(s: DirectoryProbe) -> bool:
+    return s.is_copied and not s.is_closed
+
+
+def _in_its_place(s: DirectoryProbe, was_here: DriveId) -> Place:
+    """Decide about a directory in which a drive of the store was, and is not."""
+    if s.drive or s.is_prepared:
+        return _taken_in(s, was_here)
+    cause = s.cause or "its drive is not there: is it mounted?"
+    return Place(path=s.path, action=Action.AWAY, drive=was_here, replaces=was_here, cause=cause)
+
+
+def _taken_in(s: DirectoryProbe, heir_of: DriveId) -> Place:
+    """Make a directory a new drive; one that was replaced, or was cut off on its way in, keeps its shards."""
+    action = Action.FORMAT
+    if s.drive:
+        action = Action.RENEW if s.has_catalogue else Action.OPEN
+    return Place(path=s.path, action=action, drive=s.drive, replaces=heir_of)
+
+
+# --- is everything there
+
+
+def _with_home(seen: Sequence[DirectoryProbe], known: Known, opening: StartupPlan) -> StartupPlan:
+    """Open a store whose catalogue lies in one directory; from three on it is replicated from now on."""
+    homes = [s for s in seen if s.has_control]
+    if len(homes) > 1:
+        raise StartupError(
+            f"{_list(s.path for s in homes)} hold a catalogue each",
+            next_step="name only the one that was served last; the other can be emptied and named again",
+        )
+    home = homes[0]
+    if home.cause or not home.has_catalogue:
+        raise StartupError(
+            f"{home.path} holds the catalogue of the store, and cannot be used: "
+            f"{home.cause or 'its file is gone or empty'}",
+            next_step=f"make {home.path} usable again, or put its catalogue back from a backup",
+        )
+    newest = max((s.run, s.is_closed) for s in seen)
+    is_older = newest > (max(home.run, known.run), home.is_closed)
+    if not is_older and 0 < home.run < known.runs.get(
+        home.drive, 0
+    ):  # without a mark its control store is believed
+        raise _mixed([home])
+    if is_older:
+        raise StartupError(
+            f"{home.path} holds an older copy of the catalogue than the one that was served last",
+            next_step="name the directory with the newest one; if that is lost, start once with "
+            f"{home.path} alone: what was written since the copy is gone then",
+        )
+    first = Place(path=home.path, action=Action.OPEN, drive=home.drive, replaces=home.drive)
+    places = (first, *(place for place in opening.places if place.path != home.path))
+    away = [place for place in places if place.action is Action.AWAY]
+    is_replicated = len(places) >= REPLICATED_MIN
+    if is_replicated and away:
+        raise StartupError(
+            f"{away[0].path} cannot be used: {away[0].cause}",
+            next_step="a third directory is taken in when those of before are there, or are not named",
+        )
+    return replace(opening, is_replicated=is_replicated, places=places)
+
+
+def _require_majorities(
+    seen: Sequence[DirectoryProbe], known: Known, places: Sequence[Place]
+) -> None:
+    """Refuse where something that was acknowledged may be on missing drives only."""
+    believed = {place.drive for place in places if place.action is Action.OPEN}
+    controls = {s.drive for s in seen if s.has_control} & believed
+    catalogues = {s.drive for s in seen if s.has_catalogue} & believed
+    short = {group for group in known.groups if not _is_majority(catalogues, group)}
+    if not _is_majority(controls, known.control):
+        short.add(known.control)
+    if not short:
+        return
+    members = [s for s in seen if s.drive in known.members]
+    if len(members) == len(known.members) and all(
+        _age(s, seen, known) is Age.OLDER for s in members
+    ):
+        raise _mixed(members)
+    needed = frozenset[DriveId]().union(*short) - (controls & catalogues)
+    causes = sorted(_why_missing(drive, seen, known, places) for drive in needed)
+    raise StartupError(
+        "too few directories of the store are there: what was written last could be missing",
+        *causes,
+        next_step="mount and name those that are missing; two of three that keep a part of the catalogue "
+        "together are enough",
+    )
+
+
+def _mixed(seen: Iterable[DirectoryProbe]) -> StartupError:
+    """Return what to say of files that no run left like this: a copy was put over a newer state."""
+    return StartupError(
+        f"{_list(s.path for s in seen)}: files of different ages, as when a backup is copied over a store",
+        next_step="empty the directories before the backup is put back, or move away what is left in them of the "
+        "newer state, the files that end in -wal and -shm",
+    )
+
+
+def _is_majority(there: Iterable[DriveId], group: frozenset[DriveId]) -> bool:
+    return not group or 2 * len(group.intersection(there)) > len(group)
+
+
+def _why_missing(
+    drive: DriveId, seen: Sequence[DirectoryProbe], known: Known, places: Sequence[Place]
+) -> str:
+    path = known.members.get(drive, f"drive {drive}")
+    if found := next((s for s in seen if s.drive == drive), None):
+        age = _age(found, seen, known)
+        lack = found.cause or "a part of its catalogue is gone"
+        return f"{found.path}: {lack if age is Age.CURRENT else age.value}"
+    place = next((p for p in places if p.path == path), None)
+    return f"{path}: {'not named' if place is None else place.cause or 'empty'}"
+
+
+def _list(paths: Iterable[str]) -> str:
+    *first, last = paths
+    return f"{', '.join(first)} and {last}" if first else last

@@ -1,0 +1,297 @@
+"""The store key, which seals the secrets of access keys: finds the right copy, and repairs the others from it.
+
+Each data directory has a copy in the file `store-key`. The control store holds the key's fingerprint. Where no copy matches it,
+as in a store of an earlier version, a copy is recognized by the secrets that it opens. A new key is made only if nothing is
+sealed, or if the operator has declared the old one lost. A copy that is replaced goes to the directory's quarantine.
+
+See `docs/formats/store-key.md`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hmac
+import os
+import secrets
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+import apsw
+import structlog
+from msgspec.structs import replace
+
+from objstore.cluster.control.reader import ControlReader
+from objstore.cluster.control.store import ControlStore, Item
+from objstore.config.root_keys import STORE_KEY_FILE
+from objstore.config.settings import Secret
+from objstore.config.text import decode, plain
+from objstore.model.errors import Corrupt, CorruptRecord, DriveUnavailable, StorageFull, Unavailable
+from objstore.model.startup import StartupError
+from objstore.model.versioned import RecordCodec
+from objstore.service.iam.records import (
+    ACCOUNTS,
+    ENTITIES,
+    PREFIX,
+    SHARES,
+    AccessKey,
+    Kind,
+    kind_of,
+)
+from objstore.service.iam.sealing import KEY_BYTES, Sealer
+from objstore.storage.layout import set_aside
+from objstore.storage.publish import create_file
+
+__all__ = [
+    "FINGERPRINT_KEY",
+    "RESET_FILE",
+    "KeyReport",
+    "adopt_store_key",
+    "find_store_key",
+    "inspect_store_key",
+    "is_reset_requested",
+    "open_store_key",
+]
+
+FINGERPRINT_KEY: Final = "keys/store-fingerprint"
+RESET_FILE: Final = f"{STORE_KEY_FILE}.reset"
+"""An operator creates this file in a data directory to let the next start replace a key that is lost."""
+
+_MISSING: Final = "is missing"
+_CODECS: Final[dict[Kind | None, RecordCodec[Any]]] = {
+    Kind.USER: ENTITIES,
+    Kind.ACCOUNT: ACCOUNTS,
+    Kind.SHARE: SHARES,
+}
+"""The records that have access keys."""
+
+_log = structlog.get_logger("objstore.keys")
+
+
+class _Copy(NamedTuple):
+    """The key file of one directory."""
+
+    path: Path
+    key: bytes | None
+    problem: str = "does not hold the key of this store"
+    """What to report unless it holds the store key."""
+    is_unreadable: bool = False
+
+    def __repr__(self) -> str:
+        return f"{self.path} {self.problem}"
+
+
+class KeyReport(NamedTuple):
+    """The state of a store's key files."""
+
+    problems: list[str]
+    is_lost: bool = False
+
+
+async def open_store_key(control: ControlStore, directories: Sequence[Path]) -> Secret:
+    """Return the key of a standalone store, with its copies repaired and its fingerprint recorded. Raises `StartupError`."""
+    key = await find_store_key(control, directories)
+    if not await adopt_store_key(control, directories, key):
+        raise StartupError(
+            f"the store key cannot be written to {directories[0] / STORE_KEY_FILE}",
+            next_step="make room on its drive, or fix the error that is logged as `store_key_not_written`",
+        )
+    fingerprint = _fingerprint(bytes.fromhex(key.reveal()))
+    recorded = await control.get(FINGERPRINT_KEY)
+    if recorded is None or recorded.value != fingerprint:
+        with suppress(StorageFull):  # a full store has to start, so that objects can be deleted
+            await control.put(FINGERPRINT_KEY, fingerprint)
+    return key
+
+
+async def find_store_key(control: ControlStore, directories: Sequence[Path]) -> Secret:
+    """Return the key that the directories hold for a control store, or a new one where that is safe; writes no file.
+
+    Raises `StartupError` if the key is lost and no reset is requested.
+    """
+    copies = await asyncio.to_thread(_read_copies, directories)
+    recorded = await control.get(FINGERPRINT_KEY)
+    key = _by_fingerprint(copies, recorded)
+    if key is not None:
+        return Secret(key.hex())
+    sealed = _access_keys(await control.list(PREFIX))
+    if sealed or recorded is None:
+        key = _by_secrets(copies, sealed)
+    if key is not None:
+        if sealed and (lost := [one.access_key for one in sealed if _open(one, copies) is None]):
+            _log.error("access_keys_unusable", access_keys=lost, next_step="replace these keys")
+        return Secret(key.hex())
+    if sealed or any(copy.is_unreadable for copy in copies):
+        if not is_reset_requested(directories):
+            raise _lost(copies, len(sealed))
+        await _change_access_keys(control, lambda one: replace(one, is_active=False))
+        _log.warning("store_key_reset", deactivated=[one.access_key for one in sealed])
+    elif recorded is not None:
+        _log.warning("store_key_replaced", cause="no intact copy is left, and nothing is sealed")
+    return Secret(secrets.token_hex(KEY_BYTES))
+
+
+async def adopt_store_key(control: ControlStore, directories: Sequence[Path], key: Secret) -> bool:
+    """Write the key to each directory that lacks it; return whether any directory has it now.
+
+    Earlier versions sealed with whichever copy came first. Secrets that only a differing copy opens are sealed again with the
+    key before that copy is replaced. Raises `StartupError`.
+    """
+    wanted = bytes.fromhex(key.reveal())
+    copies = await asyncio.to_thread(_read_copies, directories)
+    bad = [copy for copy in copies if copy.key != wanted]
+    if others := [copy for copy in bad if copy.key is not None]:
+        sealer = Sealer(wanted, os.urandom)
+
+        def reseal(one: AccessKey) -> AccessKey:
+            secret = _open(one, others)
+            return (
+                one if secret is None else replace(one, secret=sealer.seal(secret, one.access_key))
+            )
+
+        await _change_access_keys(control, reseal)
+    repaired = [await asyncio.to_thread(_repair, copy, wanted) for copy in bad]
+    for directory in directories:
+        with suppress(OSError):
+            (directory / RESET_FILE).unlink()
+    return len(bad) < len(copies) or any(repaired)
+
+
+def is_reset_requested(directories: Iterable[Path]) -> bool:
+    """Return whether the operator has declared the key lost."""
+    return any(os.path.lexists(directory / RESET_FILE) for directory in directories)
+
+
+def inspect_store_key(control_file: Path, directories: Sequence[Path]) -> KeyReport:
+    """Report what the next start would find, and change nothing; blocks."""
+    try:
+        with closing(ControlReader(control_file)) as reader:
+            recorded = reader.get(FINGERPRINT_KEY)
+            sealed = _access_keys(reader.list(PREFIX, after="", limit=0))
+    except (Corrupt, apsw.Error) as error:
+        return KeyReport([f"the store key cannot be verified: {control_file}: {error}"])
+    copies = _read_copies(directories)
+    key = _by_fingerprint(copies, recorded)
+    if key is None and (sealed or recorded is None):
+        key = _by_secrets(copies, sealed)
+    if key is None and sealed:
+        return KeyReport(list(_lost(copies, len(sealed)).causes), is_lost=True)
+    # Earlier versions kept no copy in some directories.
+    bad = [
+        c for c in copies if (key is None or c.key != key) and (recorded or c.problem != _MISSING)
+    ]
+    return KeyReport([f"{copy!r}; the next start replaces it" for copy in bad])
+
+
+# --- choosing a copy
+
+
+def _read_copies(directories: Iterable[Path]) -> list[_Copy]:
+    return [_read_copy(directory / STORE_KEY_FILE) for directory in directories]
+
+
+def _read_copy(path: Path) -> _Copy:
+    try:
+        return _Copy(path, bytes.fromhex(plain(decode(path.read_bytes()))))
+    except FileNotFoundError:
+        return _Copy(path, None, _MISSING)
+    except OSError as error:
+        return _Copy(path, None, f"cannot be read: {error.strerror}", is_unreadable=True)
+    except ValueError:
+        return _Copy(path, None, f"is damaged: it must hold {2 * KEY_BYTES} hexadecimal digits")
+
+
+def _fingerprint(key: bytes) -> bytes:
+    return hmac.digest(key, b"objstore secrets: fingerprint", "sha256").hex().encode("ascii")
+
+
+def _by_fingerprint(copies: Iterable[_Copy], recorded: Item | None) -> bytes | None:
+    keys = (copy.key for copy in copies if copy.key is not None)
+    return next((key for key in keys if recorded and _fingerprint(key) == recorded.value), None)
+
+
+def _by_secrets(copies: Sequence[_Copy], sealed: Sequence[AccessKey]) -> bytes | None:
+    """Choose a copy of full length, then the one that opens most secrets, then the most frequent, then the first.
+
+    Return None if there are secrets and no copy opens any. A shorter key is taken only if secrets depend on it: earlier
+    versions accepted a truncated file.
+    """
+    counts = Counter(copy.key for copy in copies if copy.key is not None)
+    opened = {key: sum(_open_with(key, one) is not None for one in sealed) for key in counts}
+    if sealed and not any(opened.values()):
+        return None
+    usable = [key for key in counts if len(key) == KEY_BYTES or opened[key]]
+    return max(usable, key=lambda k: (len(k) == KEY_BYTES, opened[k], counts[k]), default=None)
+
+
+def _lost(copies: Sequence[_Copy], sealed_count: int) -> StartupError:
+    folder = copies[0].path.parent if copies else Path("DIR")
+    return StartupError(
+        f"no intact copy of the store key was found (access keys and share links sealed with it: {sealed_count})",
+        *map(repr, copies),
+        next_step=f"copy the file {STORE_KEY_FILE} from a backup, or another directory or node of this store, into {folder}. "
+        f"If it is permanently lost, create the empty file {folder / RESET_FILE} and start again: objects, users and policies "
+        "stay, but these access keys are deactivated and must be replaced, and share links and sessions end",
+    )
+
+
+def _repair(copy: _Copy, key: bytes) -> bool:
+    try:
+        if copy.problem != _MISSING:
+            set_aside(copy.path.parent, [STORE_KEY_FILE], mark=secrets.token_hex(4))
+        create_file(copy.path, f"{key.hex()}\n".encode("ascii"))
+    except (DriveUnavailable, OSError) as error:
+        _log.error("store_key_not_written", file=str(copy.path), cause=str(error))
+        return False
+    if copy.problem != _MISSING:
+        _log.warning("store_key_repaired", file=str(copy.path), cause=f"it {copy.problem}")
+    return True
+
+
+# --- sealed secrets
+
+
+def _records(items: Iterable[Item]) -> Iterator[tuple[Item, RecordCodec[Any], Any]]:
+    for item in items:
+        if codec := _CODECS.get(kind_of(item.key)[1]):
+            with suppress(Corrupt):  # no key opens it
+                yield item, codec, codec.decode(item.value)
+
+
+def _access_keys(items: Iterable[Item]) -> list[AccessKey]:
+    return [one for _, _, record in _records(items) for one in record.keys]
+
+
+def _open(one: AccessKey, copies: Iterable[_Copy]) -> str | None:
+    keys = {copy.key for copy in copies if copy.key is not None}
+    return next(filter(None, (_open_with(key, one) for key in keys)), None)
+
+
+def _open_with(key: bytes, one: AccessKey) -> str | None:
+    try:
+        return Sealer(key, os.urandom).open(one.secret, one.access_key)
+    except CorruptRecord:
+        return None
+
+
+async def _change_access_keys(
+    control: ControlStore, change: Callable[[AccessKey], AccessKey]
+) -> None:
+    """Apply an idempotent change to every access key; other nodes may change the same records meanwhile."""
+    try:
+        pending = list(await control.list(PREFIX))
+        while pending:
+            for item, codec, record in _records([pending.pop()]):
+                keys = tuple(map(change, record.keys))
+                if keys == record.keys:
+                    continue
+                value = codec.encode(replace(record, keys=keys))
+                if await control.put(item.key, value, expected_revision=item.revision) is None:
+                    pending += filter(None, [await control.get(item.key)])
+    except Unavailable as error:
+        raise StartupError(
+            f"access keys cannot be brought in line with the file {STORE_KEY_FILE}: {error}",
+            next_step="make room on the drives, or bring back those that are missing, and start again",
+        ) from error

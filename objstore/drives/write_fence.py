@@ -1,0 +1,35 @@
+"""The time below which a store takes no new data: what sweeps have fenced, and what names of new data must not be older than.
+
+A sweep fences by the clock. One that ran ahead for hours, and was set right since, would have every upload refused until
+the fenced time has come.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Final
+
+import apsw
+
+from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
+from objstore.model.instant import Instant
+from objstore.sqlite.file import open_reader
+
+__all__ = ["write_fence"]
+
+_CACHE_KIB: Final = 64
+
+
+def write_fence(directories: Iterable[Path], now: Instant) -> Instant:
+    """Return the newest fence of the catalogues in these directories, at least the present time. Blocks."""
+    found = [now]
+    for directory in directories:
+        path = directory / CATALOG_FILE_NAME
+        with suppress(OSError, apsw.Error):
+            if path.exists():
+                with closing(open_reader(path, cache_kib=_CACHE_KIB)) as connection:
+                    fence = connection.execute("SELECT max(fence) FROM partitions").get
+                    found.append(Instant(fence or 0))
+    return max(found)

@@ -1,0 +1,1 @@
+"""Consistency checks, backup and restore."""

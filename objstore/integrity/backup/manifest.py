@@ -1,0 +1,109 @@
+"""The file that makes a folder a backup: written last, it says what the folder holds.
+
+    FOLDER/2027-01-05T02-00-00Z/objstore-backup.json
+                                1/, 2/, ...           what each directory of the store had: databases, root keys, shards
+
+A directory of a backup has no identity of a drive, so that no server can be started on it by mistake; its identity is here.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from objstore.integrity.backup.file_errors import writing
+from objstore.model.instant import Instant
+from objstore.model.names import DriveId
+from objstore.model.startup import StartupError
+from objstore.storage.drive import DriveIdentity
+from objstore.storage.publish import create_file
+
+__all__ = ["BackupManifest", "SavedDrive", "backups_in", "read_manifest", "write_manifest"]
+
+MANIFEST_NAME: Final = "objstore-backup.json"
+FORMAT_VERSION: Final = 1
+
+
+class SavedDrive(msgspec.Struct, frozen=True):
+    """One directory of the store."""
+
+    folder: str
+    path: str
+    """Where it was."""
+    drive_id: DriveId
+    created: Instant
+    slot: DriveId
+    """Its name in the data rings."""
+
+
+class BackupManifest(msgspec.Struct, frozen=True, kw_only=True):
+    """What a backup holds."""
+
+    format_version: int = FORMAT_VERSION
+    store: str
+    made: Instant
+    run: int
+    """The last start of the store before it."""
+    drives: tuple[SavedDrive, ...]
+    shards: int
+    unreadable: tuple[str, ...] = ()
+    """Objects that the store could not read itself."""
+    problems: tuple[str, ...] | None = None
+    """Other faults, such as a missing directory. None if an earlier version made the backup without verifying its databases."""
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether the backup was verified and had no fault of any kind."""
+        return self.problems == () and not self.unreadable
+
+    def identity(self, drive: SavedDrive, store: str) -> DriveIdentity:
+        """Return what a directory is when it belongs to a store again."""
+        return DriveIdentity(store, drive.drive_id, drive.created)
+
+
+def write_manifest(folder: Path, manifest: BackupManifest) -> None:
+    """Make a folder a backup, durably. Raises `OSError`."""
+    data = msgspec.json.format(msgspec.json.encode(manifest), indent=2) + b"\n"
+    with writing(folder / MANIFEST_NAME):
+        create_file(folder / MANIFEST_NAME, data)
+
+
+def read_manifest(folder: Path) -> BackupManifest:
+    """Return what a backup holds; raises `StartupError` where there is none."""
+    try:
+        data = (folder / MANIFEST_NAME).read_bytes()
+    except OSError as error:
+        newest = max((path for path, _ in backups_in(folder)), default=None)
+        raise StartupError(
+            f"{folder} is no backup: {error.strerror}",
+            next_step=f"name one of the backups in it, the newest is {newest}"
+            if newest
+            else "name a folder that `objstore-node backup` has made",
+        ) from error
+    try:
+        version = msgspec.json.decode(data, type=_Formatted).format_version
+        if version > FORMAT_VERSION:
+            raise StartupError(
+                f"{folder} was written by a newer version of objstore",
+                next_step="install that version, or a later one",
+            )
+        return msgspec.json.decode(data, type=BackupManifest)
+    except msgspec.DecodeError as error:
+        raise StartupError(
+            f"{folder / MANIFEST_NAME} is damaged: {error}", next_step="restore another backup"
+        ) from error
+
+
+def backups_in(folder: Path) -> Iterator[tuple[Path, BackupManifest]]:
+    """Yield the backups of a folder in order of their time, except those whose manifest cannot be used."""
+    for path in sorted(folder.glob(f"*/{MANIFEST_NAME}")):
+        with suppress(StartupError):
+            yield path.parent, read_manifest(path.parent)
+
+
+class _Formatted(msgspec.Struct):
+    format_version: int

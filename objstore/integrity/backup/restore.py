@@ -1,0 +1,219 @@
+"""Makes a store out of a backup, in directories that are empty.
+
+A directory gets its identity when everything else is there: what was cut off is no store, and no server starts on it.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+
+from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
+from objstore.config.root_keys import STORE_KEY_FILE
+from objstore.config.text import printable
+from objstore.drives.store_key import RESET_FILE, inspect_store_key
+from objstore.integrity.backup.file_errors import writing
+from objstore.integrity.backup.manifest import BackupManifest, SavedDrive, read_manifest
+from objstore.integrity.backup.shards import copy_shard, is_full
+from objstore.integrity.copy_check import missing_objects
+from objstore.integrity.database_check import check_databases
+from objstore.integrity.store_reader import StoreLayout, read_layout
+from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
+from objstore.metadata.sqlite.row_scan import READ_ERRORS
+from objstore.model.errors import Corrupt, DriveUnavailable, ObjstoreError
+from objstore.model.startup import StartupError
+from objstore.storage.format import parse_name
+from objstore.storage.layout import SHARDS_NAME, complete_drive, read_identity, renew_identity
+from objstore.storage.store_mark import StoreMark, write_mark
+
+__all__ = ["Restored", "restore_backup"]
+
+
+class Restored(NamedTuple):
+    """What was made of a backup."""
+
+    manifest: BackupManifest
+    shards: int
+    damaged: list[str]
+    """Files of the backup that are not what was saved."""
+    unreadable: list[str]
+    """Objects whose data the backup lacks, apart from those that its manifest lists."""
+    warnings: list[str]
+    replica_warnings: list[str]
+    """Damaged database files whose content the backup also holds in an intact replica."""
+
+
+def restore_backup(
+    folder: Path,
+    directories: Sequence[Path],
+    *,
+    as_new: bool = False,
+    progress: Callable[[int, int], None] = lambda *_: None,
+) -> Restored:
+    """Fill empty directories from a backup; blocks. `as_new` gives the store another id. Raises `StartupError`."""
+    manifest = read_manifest(folder)
+    _require_catalog(folder, manifest)
+    places = _places(folder, manifest, directories)
+    _require_empty(directories)
+    shards, damaged = 0, list[str]()
+    try:
+        for directory in directories:
+            directory.mkdir(mode=0o750, exist_ok=True)
+        for drive, directory in places.items():
+            for _ in _fill(folder / drive.folder, directory, damaged):
+                shards += 1
+                progress(shards, manifest.shards)
+        restored = _verified(Restored(manifest, shards, damaged, [], [], []), folder, places)
+        os.sync()
+        _found(restored.manifest, places, os.urandom(16).hex() if as_new else manifest.store)
+    except (DriveUnavailable, OSError) as error:
+        if is_full(error):
+            raise StartupError(
+                "there is no room for what the backup holds",
+                next_step="empty the directories again, and name some with more room",
+            ) from error
+        raise StartupError(
+            f"the backup cannot be restored: {error}",
+            next_step="fix that, empty the directories, and restore again",
+        ) from error
+    return restored
+
+
+def _places(
+    folder: Path, manifest: BackupManifest, directories: Sequence[Path]
+) -> dict[SavedDrive, Path]:
+    """Assign a directory to each saved drive. Directories for drives that the backup lacks are optional and stay empty."""
+    layout = read_layout([folder / drive.folder for drive in manifest.drives])
+    saved = len(manifest.drives)
+    total = saved + (0 if layout is None else len(_absent(layout, manifest)))
+    if len({os.path.realpath(directory) for directory in directories}) != len(directories):
+        raise StartupError("a directory is named twice", next_step="name each directory once")
+    if not saved <= len(directories) <= total:
+        held = "" if saved == total else f" and holds {saved} of them"
+        needed = str(saved) if saved == total else f"at least {saved} and at most {total}"
+        raise StartupError(
+            f"the backup is of a store of {total} {'directory' if total == 1 else 'directories'}{held}; "
+            f"--to names {len(directories)}",
+            next_step=f"name {needed}, each empty and with its own --to; more can be added when the server starts",
+        )
+    # Folders are numbered by their position in the backup command, so the same list puts each drive back in its place.
+    by_number = {str(number): directory for number, directory in enumerate(directories, 1)}
+    if all(drive.folder in by_number for drive in manifest.drives):
+        return {drive: by_number[drive.folder] for drive in manifest.drives}
+    return dict(zip(manifest.drives, directories, strict=False))
+
+
+def _absent(layout: StoreLayout, manifest: BackupManifest) -> list[str]:
+    return layout.other_directories({drive.slot for drive in manifest.drives})
+
+
+def _require_catalog(folder: Path, manifest: BackupManifest) -> None:
+    for name in (CATALOG_FILE_NAME, CONTROL_FILE_NAME):
+        if not any(os.access(folder / drive.folder / name, os.R_OK) for drive in manifest.drives):
+            raise StartupError(
+                f"{folder} has no {name} that can be read",
+                next_step="check its permissions, copy the whole backup again, or restore another one",
+            )
+
+
+def _require_empty(directories: Sequence[Path]) -> None:
+    for directory in directories:
+        try:
+            identity = read_identity(directory)
+        except DriveUnavailable as error:
+            raise StartupError(
+                f"the backup cannot be restored: {error}",
+                next_step="name an empty directory; what an interrupted restore left can be removed",
+            ) from error
+        if identity is not None:
+            raise StartupError(
+                f"{directory} holds a drive of a store",
+                next_step="name a directory that is empty",
+            )
+
+
+def _verified(restored: Restored, folder: Path, places: Mapping[SavedDrive, Path]) -> Restored:
+    """Verify the restored databases, compare the restored shards with them, and add the faults to the result."""
+    manifest, directories = restored.manifest, list(places.values())
+    layout = read_layout(directories)
+    if layout is None:
+        raise StartupError(
+            f"every {CONTROL_FILE_NAME} in the backup is damaged",
+            next_step="empty the directories, and restore another backup",
+        )
+    warnings = [
+        f"the backup lacks the store's directory {path}: the server rebuilds its data from the others, where they have it"
+        for path in _absent(layout, manifest)
+    ]
+    if restored.shards < manifest.shards:
+        warnings.append(
+            f"{manifest.shards - restored.shards:,} of {manifest.shards:,} shard files are missing from the backup: "
+            "if it was copied, the copy is incomplete"
+        )
+    if inspect_store_key(layout.control_file, directories).is_lost:
+        warnings.append(
+            f"the backup has no intact {STORE_KEY_FILE}: copy that file from another backup into {directories[0]}, "
+            f"or create {directories[0] / RESET_FILE} to start without the existing access keys"
+        )
+    drives = {drive.drive_id: directory for drive, directory in places.items()}
+    databases = check_databases(layout, drives)
+    folders = {drive.drive_id: folder / drive.folder for drive in places}
+    damaged = [
+        f"{folders[drive] / name} in the backup is damaged ({cause})"
+        for (drive, name), cause in databases.damaged.items()
+    ]
+    if databases.has_loss:
+        warnings, damaged = warnings + damaged, []
+    if databases.has_unknown_loss:
+        warnings.append(
+            "the damage has no intact replica and may affect more objects than are listed: restore another backup"
+        )
+    lost = list(databases.unreadable)
+    try:
+        slots = {drive.slot: directory for drive, directory in places.items()}
+        lost += missing_objects(layout, drives, slots, databases.applied)
+    except (ObjstoreError, *READ_ERRORS) as error:
+        warnings.append(f"the shards cannot be compared with the catalog ({error})")
+    known = set(map(printable, manifest.unreadable))
+    return restored._replace(
+        # Earlier versions recorded too low a run number when the server restarted during the backup.
+        manifest=msgspec.structs.replace(manifest, run=max(manifest.run, layout.run)),
+        unreadable=[name for name in dict.fromkeys(lost) if name not in known],
+        warnings=warnings,
+        replica_warnings=damaged,
+    )
+
+
+def _fill(source: Path, directory: Path, damaged: list[str]) -> Iterator[None]:
+    """Copy databases, keys and shards; yields after each shard."""
+    for path in source.iterdir():
+        if path.is_file():
+            # The backup's own mode may be read-only, or open to everyone on a filesystem without modes.
+            (directory / path.name).touch(mode=0o600)
+            with writing(directory / path.name):
+                shutil.copyfile(path, directory / path.name)
+    complete_drive(directory)
+    for path in source.glob(f"{SHARDS_NAME}/*/*"):
+        shard_id = parse_name(path.name)
+        if shard_id is None:
+            continue
+        try:
+            copy_shard(path, directory / path.relative_to(source), shard_id)
+        except Corrupt as error:
+            damaged.append(f"{path}: {error}")
+        yield
+
+
+def _found(manifest: BackupManifest, places: Mapping[SavedDrive, Path], store: str) -> None:
+    """Make the directories drives of one store that was stopped in order."""
+    paths = tuple(str(directory.absolute()) for directory in places.values())
+    for drive, directory in places.items():
+        renew_identity(directory, manifest.identity(drive, store))
+        write_mark(
+            directory, StoreMark(drive.drive_id, manifest.run, is_closed=True, directories=paths)
+        )

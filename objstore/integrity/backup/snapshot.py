@@ -1,0 +1,198 @@
+"""Copies the databases of a running store as they were at one moment.
+
+SQLite gives each file a snapshot of its own, and the snapshots are taken one after the other. They are taken again when a
+commit in between has made them inconsistent:
+
+- a replica relies on a log entry that a majority of the voters lack, so the restored store could overrule it;
+- a bucket was created or deleted, so the control store and the catalog could disagree about it.
+
+The snapshots of the control store come last. It hands out the epochs of the log, so the copy never hands out one that a replica
+has seen.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import stat
+import time
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack, closing
+from functools import partial
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+import apsw
+
+from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
+from objstore.consensus import decode_membership
+from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_reader
+from objstore.metadata.sqlite.row_scan import READ_ERRORS
+from objstore.model.names import DriveId
+from objstore.model.startup import StartupError
+from objstore.service.registry import BUCKETS
+from objstore.sqlite.file import open_reader
+
+__all__ = ["Replica", "copy_databases", "is_one_moment"]
+
+_TRIES: Final = 2_000
+_AGAIN_S: Final = 0.005
+_PAGES: Final = 4_096
+_CACHE_KIB: Final = 2_048
+_HOLD: Final = "SELECT 1 FROM partitions LIMIT 1"
+_REPLICAS: Final = """
+SELECT partition, membership, relies_on,
+    coalesce((SELECT epoch FROM replica_log l WHERE l.partition=c.partition AND entry=relies_on), compacted_epoch),
+    max(relies_on, coalesce(last, 0)),
+    coalesce((SELECT epoch FROM replica_log l WHERE l.partition=c.partition AND entry=last), compacted_epoch)
+FROM (
+    SELECT r.partition, membership, compacted_epoch,
+        max(committed, compacted_index, coalesce(applied, 0)) AS relies_on,
+        (SELECT max(entry) FROM replica_log l WHERE l.partition=r.partition) AS last
+    FROM replicas r LEFT JOIN partitions USING (partition) WHERE r.partition>=0
+) c
+"""
+_REVISION: Final = "SELECT coalesce(max(revision), 0) FROM changes"
+_BUCKET_CHANGE: Final = "SELECT 1 FROM changes WHERE revision>? AND key GLOB ? LIMIT 1"
+
+
+class Replica(NamedTuple):
+    """A replica of a partition, as a snapshot shows it."""
+
+    voters: frozenset[str]
+    relies_on: int
+    """The last entry of the log that it takes for committed."""
+    has: int
+    """The last entry that it has."""
+    relies_on_epoch: int = 0
+    has_epoch: int = 0
+
+
+def copy_databases(drives: Mapping[DriveId, tuple[Path, Path]]) -> list[str]:
+    """Copy catalog and control store of each drive from its directory into another one; blocks.
+
+    A file that cannot be opened is left out if other drives have replicas; returns a warning for each such file.
+    Raises `apsw.Error`, `OSError`, and `StartupError` where a copy fails or the snapshots never agree.
+    """
+    skipped: list[str] = []
+    with ExitStack() as stack:
+
+        def opened(
+            name: str,
+            reader: Callable[[Path], apsw.Connection],
+            probe: Callable[[apsw.Connection], object],
+        ) -> dict[DriveId, apsw.Connection]:
+            sources = {}
+            for drive, (directory, _) in drives.items():
+                try:
+                    if (directory / name).exists():
+                        source = stack.enter_context(closing(reader(directory / name)))
+                        probe(source)
+                        sources[drive] = source
+                except (OSError, *READ_ERRORS) as error:
+                    skipped.append(f"{directory / name} cannot be read ({error})")
+            if not sources:
+                raise StartupError(
+                    *skipped,
+                    f"no directory has a readable {name}",
+                    next_step="name all directories of the store; if the file is lost, restore an earlier backup",
+                )
+            return sources
+
+        catalogs = opened(CATALOG_FILE_NAME, open_catalog_reader, _replicas)
+        controls = opened(
+            CONTROL_FILE_NAME,
+            partial(open_reader, cache_kib=_CACHE_KIB),
+            lambda control: control.execute(_REVISION).get,
+        )
+        _hold_together(catalogs, list(controls.values()))
+        for name, sources in ((CONTROL_FILE_NAME, controls), (CATALOG_FILE_NAME, catalogs)):
+            for drive, source in sources.items():
+                _copy(source, drives[drive][1] / name)
+                source.execute("COMMIT")  # an open snapshot keeps the server's WAL growing
+    return skipped
+
+
+def _hold_together(
+    catalogs: Mapping[DriveId, apsw.Connection], controls: Sequence[apsw.Connection]
+) -> None:
+    """Leave a read transaction open on each database, all of one moment."""
+    for _ in range(_TRIES):
+        revisions = [control.execute(_REVISION).get for control in controls]
+        for catalog in catalogs.values():
+            catalog.execute("BEGIN")
+            catalog.execute(_HOLD).fetchall()
+        bucket_changes = []
+        for control, revision in zip(controls, revisions, strict=True):
+            control.execute("BEGIN")
+            bucket_changes += control.execute(_BUCKET_CHANGE, (revision, f"{BUCKETS}*")).fetchall()
+        if not bucket_changes and is_one_moment({d: _replicas(c) for d, c in catalogs.items()}):
+            return
+        for source in (*catalogs.values(), *controls):
+            source.execute("COMMIT")
+        time.sleep(_AGAIN_S)
+    raise StartupError(
+        "no majority of the catalog's replicas is up to date: too many directories are missing, or one is being rebuilt",
+        next_step="mount and name all directories of the store; during a rebuild, try again when the server logs `rebuild_ended`",
+    )
+
+
+def _replicas(source: apsw.Connection) -> dict[int, Replica]:
+    """Return the replicas of a file by partition; a catalogue in one directory has none."""
+    if not source.execute("SELECT 1 FROM sqlite_schema WHERE name='replicas'").fetchall():
+        return {}
+    rows: Any = source.execute(_REPLICAS).fetchall()
+    return {
+        partition: Replica(
+            frozenset(decode_membership(membership).voters),
+            relies_on,
+            has,
+            relies_on_epoch,
+            has_epoch,
+        )
+        for partition, membership, relies_on, relies_on_epoch, has, has_epoch in rows
+    }
+
+
+def is_one_moment(found: Mapping[DriveId, Mapping[int, Replica]]) -> bool:
+    """Tell whether each partition can elect a leader from these snapshots, and only one that has all committed entries.
+
+    A drive without a snapshot, such as a failed disk, does not vote in the restored store.
+    """
+    for partition in {number for replicas in found.values() for number in replicas}:
+        replicas = {drive: r[partition] for drive, r in found.items() if partition in r}
+        last = max(replicas.values(), key=lambda replica: replica.relies_on)
+        # A log that ends in an earlier epoch holds another entry at that index.
+        having = [
+            drive
+            for drive, r in replicas.items()
+            if r.has >= last.relies_on and r.has_epoch >= last.relies_on_epoch
+        ]
+        present = last.voters.intersection(found)
+        lacking = present.difference(having)
+        if 2 * len(present) <= len(last.voters) or 2 * len(lacking) >= len(last.voters):
+            return False
+    return True
+
+
+def _copy(source: apsw.Connection, path: Path) -> None:
+    os.close(os.open(path, os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, stat.S_IRUSR | stat.S_IWUSR))
+    with closing(apsw.Connection(str(path))) as target:
+        try:
+            with target.backup("main", source, "main") as backup:
+                while not backup.done:
+                    backup.step(_PAGES)
+            # One file, without a log that could be left behind.
+            target.pragma("journal_mode", "DELETE")
+        except apsw.FullError:
+            raise
+        except apsw.Error as error:
+            raise _copy_error(error, source, target) from error
+
+
+def _copy_error(error: apsw.Error, source: apsw.Connection, target: apsw.Connection) -> OSError:
+    """Return the failure of a copy with its cause and both files. SQLite's own message for it can be "not an error"."""
+    number = target.system_errno or source.system_errno
+    code = apsw.mapping_extended_result_codes.get(getattr(error, "extendedresult", 0), error)
+    cause = os.strerror(number) if number else str(code)
+    return OSError(number or errno.EIO, cause, source.filename, None, target.filename)

@@ -1,0 +1,256 @@
+"""Is everything there, whole, and the same in all its copies? What a node answers to `objstore-node cluster check`.
+
+Whoever asks goes through the catalogue in slices and says each time how far that is: nodes remember nothing, and the check ends
+with the command.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import apsw
+import msgspec
+
+from objstore.cluster.peers.peers import Peers
+from objstore.config.text import printable
+from objstore.drives.cluster_drives import ClusterDrives
+from objstore.drives.directories import DataDirectories
+from objstore.metadata.nodes.node import CatalogNode
+from objstore.metadata.nodes.requests import position_bytes, position_of
+from objstore.metadata.replicas.comparison import ReplicaReading, judge, read_replicas
+from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
+from objstore.metadata.sqlite.reference_walk import Reference
+from objstore.model.errors import DriveUnavailable, ObjstoreError, ShardMissing
+from objstore.model.names import BucketId, DriveId, PartitionId
+from objstore.replication.data_rings import DataRings
+from objstore.replication.locations import located, shard_ids
+from objstore.storage import ShardId
+
+__all__ = ["SLICE", "CheckRequest", "ClusterCheck", "SeenDrive", "SeenSlice"]
+
+SLICE: Final = "cluster.check"
+"""Looks at a slice of the catalogue, and at all that it names: `CheckRequest` -> `SeenSlice`."""
+_REPLICA: Final = "cluster.check_replica"
+"""Reads what a node has of a partition: its number -> readings by drive."""
+_READ_S: Final = 600.0
+"""What the rows of a partition may take."""
+_REFERENCES: Final = 8
+"""In a slice: few, so that people see it go on."""
+
+_READINGS: Final = msgspec.msgpack.Decoder(dict[DriveId, ReplicaReading])
+
+BucketNames = Callable[[], Awaitable[Mapping[BucketId, str]]]
+
+
+class CheckRequest(msgspec.Struct, frozen=True):
+    """Where to look."""
+
+    partition: PartitionId = PartitionId(0)
+    after: bytes = b""
+    """What the last answer ended with; empty at the beginning of a partition."""
+
+
+class SeenDrive(msgspec.Struct):
+    """What a drive has of what it should."""
+
+    shards: int = 0
+    """Found and verified, byte by byte."""
+    problem: str = ""
+    """Why it cannot be looked at."""
+    missing: list[str] = msgspec.field(default_factory=list)
+    damaged: list[str] = msgspec.field(default_factory=list)
+
+
+class SeenSlice(msgspec.Struct, kw_only=True):
+    """What was found."""
+
+    partitions: int
+    """How many there are."""
+    after: bytes = b""
+    """Where to go on; empty at the end of the partition."""
+    drives: dict[str, SeenDrive] = msgspec.field(default_factory=dict)
+    """By their places, as people know them."""
+    unreadable: list[str] = msgspec.field(default_factory=list)
+    """Objects of which too little is left."""
+    agreement: str = ""
+    """What the replicas are to each other; only at the beginning of a partition."""
+    finding: str = ""
+
+
+class ClusterCheck:
+    """A node's part."""
+
+    def __init__(
+        self,
+        catalogue: CatalogNode,
+        drives: ClusterDrives,
+        rings: DataRings,
+        sites: DataDirectories,
+        peers: Peers,
+        bucket_names: BucketNames,
+    ) -> None:
+        self._catalog = catalogue.catalog
+        self._partitions = catalogue.map
+        self._drives = drives
+        self._rings = rings
+        self._sites = sites
+        self._peers = peers
+        self._bucket_names = bucket_names
+        self.methods = {SLICE: self._answer, _REPLICA: self._answer_replica}
+
+    async def _answer(self, body: bytes) -> bytes:
+        look = msgspec.msgpack.decode(body, type=CheckRequest)
+        return msgspec.msgpack.encode(await self.look(look))
+
+    async def look(self, look: CheckRequest) -> SeenSlice:
+        """Look at a slice. Raises what the catalogue raises."""
+        ring = self._partitions.ring
+        seen = SeenSlice(partitions=0 if ring is None else ring.partitions_count)
+        if not look.after:
+            seen.agreement, seen.finding = await self._compare(look.partition)
+        after = position_of(look.after)
+        found, further = await self._catalog.readable(look.partition, after, limit=_REFERENCES)
+        faults = await asyncio.gather(*(self._verify(one, seen) for one in found))
+        if any(faults):
+            # What was deleted or moved meanwhile is no fault.
+            now, _ = await self._catalog.readable(look.partition, after, limit=_REFERENCES)
+            names = await self._bucket_names()
+            for reference, fault in zip(found, faults, strict=True):
+                if reference in now:
+                    fault.tell()
+                    if fault.is_fatal:
+                        seen.unreadable.append(_name(reference, names))
+        seen.after = position_bytes(further)
+        return seen
+
+    async def _verify(self, reference: Reference, seen: SeenSlice) -> _Fault:
+        """Verify all shards of an extent; what is right is counted, and what is not returned."""
+        extent, fault = reference.extent, _Fault()
+        await self._rings.catch_up(extent.ring_version)
+        places = self._places()
+        for block in range(extent.blocks_count):
+            shards = list(
+                zip(shard_ids(extent, block), located(self._rings, extent, block), strict=True)
+            )
+            states = await asyncio.gather(*(self._state(shard, slot) for shard, slot in shards))
+            for (shard, slot), state in zip(shards, states, strict=True):
+                place = places.get(slot, f"drive {slot}") if slot else "no drive"
+                drive = seen.drives.setdefault(place, SeenDrive())
+                if state is None:
+                    drive.shards += 1
+                elif isinstance(state, DriveUnavailable):
+                    drive.problem = str(state)
+                else:
+                    fault.shards.append((drive, shard.name, state))
+            fault.is_fatal = fault.is_fatal or states.count(None) < extent.scheme.k
+        return fault
+
+    async def _state(self, shard: ShardId, slot: DriveId | None) -> ObjstoreError | None:
+        """Return what is wrong with a shard."""
+        if slot is None:
+            return ShardMissing()
+        if slot not in self._drives:
+            return DriveUnavailable("no node has it")
+        try:
+            await self._drives[slot].verify(shard)
+        except ObjstoreError as error:
+            return error
+        return None
+
+    def _places(self) -> Mapping[DriveId, str]:
+        """Return what people call drives, by the names of their slots and their own."""
+        own = next(view.address for view in self._peers.views() if view.state == "self")
+        sites = [
+            *((site.slot, site.drive_id, site.directory) for site in self._drives.others()),
+            *((site.slot, site.drive_id, f"{own} {site.path}") for site in self._sites.sites),
+        ]
+        return {name: place for slot, drive, place in sites for name in (slot, drive)}
+
+    # --- replicas of the catalogue
+
+    async def _compare(self, partition: PartitionId) -> tuple[str, str]:
+        """Return what the replicas of a partition are to each other, and who or why."""
+        ring = self._partitions.ring
+        if ring is None:
+            return "", ""
+        body = msgspec.msgpack.encode(partition)
+        own = _READINGS.decode(await self._answer_replica(body))
+        far = await asyncio.gather(
+            *(self._far_readings(peer.call, body) for peer in self._peers.others)
+        )
+        readings = {
+            drive: {partition: reading} for told in (own, *far) for drive, reading in told.items()
+        }
+        homes = {partition: frozenset(ring.homes(partition))}
+        for _, agreement, text in judge(homes, readings):
+            return agreement.value, self._as_people_say(text)
+        return "", ""
+
+    def _as_people_say(self, text: str) -> str:
+        for drive, place in self._places().items():
+            text = text.replace(drive, place)
+        return text
+
+    @staticmethod
+    async def _far_readings(
+        call: Callable[..., Awaitable[bytes]], body: bytes
+    ) -> Mapping[DriveId, ReplicaReading]:
+        with suppress(ObjstoreError, OSError, TimeoutError):  # its replicas are missing then
+            return _READINGS.decode(await call(_REPLICA, body, deadline_s=_READ_S))
+        return {}
+
+    async def _answer_replica(self, body: bytes) -> bytes:
+        partition = msgspec.msgpack.decode(body, type=PartitionId)
+        files = {
+            site.drive_id: site.directory / CATALOG_FILE_NAME
+            for site in self._sites.sites
+            if site.drive is not None
+        }
+        readings = await asyncio.to_thread(lambda: dict(_read(files, partition)))
+        return msgspec.msgpack.encode(readings)
+
+
+class _Fault:
+    """What is wrong with the shards of an extent."""
+
+    def __init__(self) -> None:
+        self.shards: list[tuple[SeenDrive, str, ObjstoreError]] = []
+        self.is_fatal = False
+        """Whether too little is left of a block."""
+
+    def __bool__(self) -> bool:
+        return self.is_fatal or bool(self.shards)
+
+    def tell(self) -> None:
+        """Write it down where it was found."""
+        for drive, name, error in self.shards:
+            if isinstance(error, ShardMissing):
+                drive.missing.append(name)
+            else:
+                drive.damaged.append(f"{name}: {error}")
+
+
+def _read(
+    files: Mapping[DriveId, Path], partition: PartitionId
+) -> Iterator[tuple[DriveId, ReplicaReading]]:
+    """Read the replicas of a partition; blocks."""
+    for drive, path in files.items():
+        try:
+            found = read_replicas(path, [partition])
+        except (ObjstoreError, apsw.Error) as error:
+            yield drive, ReplicaReading(0, b"", b"", str(error))
+        else:
+            yield from ((drive, reading) for reading in found.values())
+
+
+def _name(reference: Reference, buckets: Mapping[BucketId, str]) -> str:
+    """Return what a person calls it."""
+    bucket = "" if reference.bucket_id is None else buckets.get(reference.bucket_id, "?")
+    if reference.upload_id:
+        return f"{bucket}: part of upload {reference.upload_id}"
+    version = "" if reference.version_id == "null" else f" (version {reference.version_id})"
+    return printable(f"{bucket}/{reference.key.decode(errors='backslashreplace')}{version}")

@@ -1,0 +1,173 @@
+"""Verification of a store's databases: SQLite's integrity check, record checksums and inline data.
+
+`backup`, `restore` and `check` share it. Memory grows with the number of damaged objects, not with the size of the store.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import closing
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Final
+
+import apsw
+
+from objstore.cluster.control.reader import CACHE_KIB, ControlReader
+from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
+from objstore.config.text import printable
+from objstore.consensus import EntryKind
+from objstore.integrity.store_reader import StoreLayout, object_name
+from objstore.metadata.replicas.log import log_ends
+from objstore.metadata.sqlite.extent_owners import Owner
+from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_reader
+from objstore.metadata.sqlite.row_scan import READ_ERRORS, DamagedRow, scan_partition
+from objstore.model.names import DriveId, PartitionId
+from objstore.model.versioned import verified_payload
+from objstore.sqlite.file import open_reader
+
+__all__ = ["DatabaseCheck", "check_databases"]
+
+_BATCH: Final = 1_000
+_CURSORS: Final = "SELECT partition, applied FROM partitions WHERE partition>=0"
+_UNAPPLIED: Final = "SELECT payload FROM replica_log WHERE partition=? AND entry>? AND kind=?"
+
+
+@dataclass(slots=True)
+class DatabaseCheck:
+    """The result for all directories of a store."""
+
+    damaged: dict[tuple[DriveId, str], str] = field(default_factory=dict)
+    """The first fault of each damaged file, by drive and file name."""
+    unreadable: list[str] = field(default_factory=list)
+    """Printable names of the damaged objects in partitions without an intact replica."""
+    has_unknown_loss: bool = False
+    """There is damage without an intact replica that `unreadable` does not account for."""
+    applied: dict[DriveId, dict[PartitionId, int]] = field(default_factory=dict)
+    """The replicas to read, for `catalog_walks`: a damaged one only if its partition has no intact one."""
+
+    @property
+    def has_loss(self) -> bool:
+        """Whether any damage has no intact replica."""
+        return self.has_unknown_loss or bool(self.unreadable)
+
+
+@dataclass(slots=True)
+class _Replica:
+    applied: int = 0
+    logged: int = 0
+    cause: str = ""
+    owners: dict[Owner | None, None] = field(default_factory=dict)
+    """An ordered set of the damaged objects; None stands for damage that belongs to no known object."""
+
+    def add(self, damage: DamagedRow) -> None:
+        self.cause = self.cause or damage.cause
+        self.owners[damage.owner] = None
+
+
+def check_databases(layout: StoreLayout, directories: Mapping[DriveId, Path]) -> DatabaseCheck:
+    """Verify the catalog and the control store in each directory that has them. Blocks, and changes nothing."""
+    result = DatabaseCheck()
+    partitions: dict[PartitionId, dict[DriveId, _Replica]] = {}
+    for drive, path in _files(directories, CATALOG_FILE_NAME).items():
+        try:
+            replicas, cause = _read_catalog(path)
+        except READ_ERRORS as error:
+            cause = str(error)
+        else:
+            result.applied[drive] = {}
+            for partition, replica in replicas.items():
+                partitions.setdefault(partition, {})[drive] = replica
+        if cause:
+            result.damaged[drive, CATALOG_FILE_NAME] = printable(cause)
+    for partition in sorted(partitions):
+        _choose_replicas(result, layout, partition, partitions[partition])
+    # A replicated catalog opens only with a majority of each partition, so it tolerates one file that cannot be read.
+    unopened = sum(drive not in result.applied for drive, _ in result.damaged)
+    result.has_unknown_loss |= unopened > 1 or not result.applied
+    controls = _files(directories, CONTROL_FILE_NAME)
+    faults = {drive: cause for drive, path in controls.items() if (cause := _control_fault(path))}
+    result.damaged |= {(drive, CONTROL_FILE_NAME): cause for drive, cause in faults.items()}
+    result.has_unknown_loss |= 2 * len(faults) >= len(controls)
+    return result
+
+
+def _files(directories: Mapping[DriveId, Path], name: str) -> dict[DriveId, Path]:
+    return {drive: path / name for drive, path in directories.items() if (path / name).exists()}
+
+
+def _choose_replicas(
+    result: DatabaseCheck,
+    layout: StoreLayout,
+    partition: PartitionId,
+    replicas: Mapping[DriveId, _Replica],
+) -> None:
+    """Record which replicas of a partition to read, and what is lost if no intact one has all committed entries."""
+    committed = max(replica.applied for replica in replicas.values())
+    intact = {
+        drive: replica
+        for drive, replica in replicas.items()
+        if not replica.cause and max(replica.applied, replica.logged) >= committed
+    }
+    for drive, replica in (intact or replicas).items():
+        result.applied[drive][partition] = replica.applied
+    if not intact:
+        owners = {owner: None for replica in replicas.values() for owner in replica.owners}
+        result.unreadable += [object_name(owner, layout) for owner in owners if owner is not None]
+        result.has_unknown_loss |= None in owners
+
+
+def _read_catalog(path: Path) -> tuple[dict[PartitionId, _Replica], str]:
+    """Return the replicas in a catalog file, and the first fault of the file."""
+    with closing(open_catalog_reader(path)) as connection:
+        cursors: list[Any] = connection.execute(_CURSORS).fetchall()
+        replicas = {PartitionId(int(number)): _Replica(int(index)) for number, index in cursors}
+        has_log = connection.table_exists("main", "replicas")
+        for partition, end in (log_ends(connection) if has_log else {}).items():
+            replicas.setdefault(partition, _Replica()).logged = end.entry
+        structure = _integrity_fault(connection)
+        for partition, replica in replicas.items():
+            if structure:
+                replica.add(DamagedRow(structure))
+            connection.execute("BEGIN")
+            for finding in scan_partition(connection, partition):
+                if isinstance(finding, DamagedRow):
+                    replica.add(finding)
+            for damage in _log_faults(connection, partition, replica.applied) if has_log else ():
+                replica.add(damage)
+            if connection.in_transaction:
+                connection.execute("ROLLBACK")
+    return replicas, structure or next((r.cause for r in replicas.values() if r.cause), "")
+
+
+def _log_faults(
+    connection: apsw.Connection, partition: PartitionId, applied: int
+) -> Iterator[DamagedRow]:
+    row: Any
+    try:
+        for row in connection.execute(_UNAPPLIED, (partition, applied, EntryKind.COMMAND)):
+            verified_payload(row[0])
+    except READ_ERRORS as error:
+        yield DamagedRow(f"log entry: {error}")
+
+
+def _integrity_fault(connection: apsw.Connection) -> str:
+    try:
+        verdict = str(connection.execute("PRAGMA integrity_check(1)").get)
+    except READ_ERRORS as error:
+        return str(error)
+    return "" if verdict == "ok" else f"integrity check: {verdict.splitlines()[-1]}"
+
+
+def _control_fault(path: Path) -> str:
+    try:
+        with closing(open_reader(path, cache_kib=CACHE_KIB)) as connection:
+            if fault := _integrity_fault(connection):
+                return printable(fault)
+        with closing(ControlReader(path)) as reader:
+            after = ""
+            while items := reader.list("", after=after, limit=_BATCH):
+                after = items[-1].key
+    except READ_ERRORS as error:
+        return printable(str(error))
+    return ""

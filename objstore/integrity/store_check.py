@@ -1,0 +1,225 @@
+"""`objstore-node check`: is everything there, whole, and the same in all its copies?
+
+It reads files and changes nothing, so that it runs beside a server as well as without one. Beside a server that is written
+to, replicas are a moment behind, and a shard may be named that was deleted in the meantime: look again.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Set as AbstractSet
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from objstore.cluster.drive_records import DriveRecord, slot_of
+from objstore.drives.store_key import inspect_store_key
+from objstore.integrity.database_check import check_databases
+from objstore.integrity.store_reader import StoreLayout, catalog_walks, read_layout, why_no_layout
+from objstore.metadata.replicas.comparison import Agreement, ReplicaReading, judge, read_replicas
+from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
+from objstore.metadata.sqlite.row_scan import READ_ERRORS
+from objstore.model.errors import Corrupt, DriveUnavailable, ObjstoreError, ShardMissing
+from objstore.model.names import DriveId, PartitionId
+from objstore.model.objects import Extent
+from objstore.model.startup import StartupError
+from objstore.placement import Ring
+from objstore.replication.data_rings import DataRings
+from objstore.replication.locations import located, shard_ids
+from objstore.storage.layout import read_identity
+from objstore.storage.shard_directory import ShardDirectory
+from objstore.storage.system import SYSTEM
+
+__all__ = ["CheckedDirectory", "StoreCheck", "check_store"]
+
+_BATCH: Final = 1_000
+_FINDINGS_SHOWN: Final = 20
+
+
+@dataclass(slots=True)
+class CheckedDirectory:
+    """What a directory holds, of what it should."""
+
+    directory: Path
+    problem: str = ""
+    """Why it cannot be checked."""
+    shards: int = 0
+    """Found and verified, byte by byte."""
+    missing: list[str] = field(default_factory=list)
+    damaged: list[str] = field(default_factory=list)
+
+
+@dataclass(slots=True)
+class StoreCheck:
+    """The outcome."""
+
+    directories: list[CheckedDirectory]
+    partitions: Counter[Agreement] = field(default_factory=Counter)
+    findings: list[str] = field(default_factory=list)
+    """Replicas that are not the same."""
+    unreadable: list[str] = field(default_factory=list)
+    """Objects of which too little is left."""
+    key_problems: list[str] = field(default_factory=list)
+    """Copies of the store key that are damaged or missing."""
+    database_problems: list[str] = field(default_factory=list)
+    """Damaged catalog and control store files, each with its first fault."""
+
+    @property
+    def is_whole(self) -> bool:
+        """Tell whether nothing is wrong; replicas that are behind are not wrong."""
+        faults = (Agreement.JOINING, Agreement.DIFFERENT, Agreement.MISSING, Agreement.DAMAGED)
+        problems = self.unreadable or self.key_problems or self.database_problems
+        return not (problems or any(self.partitions[kind] for kind in faults)) and not any(
+            d.problem or d.missing or d.damaged for d in self.directories
+        )
+
+    def lines(self) -> Iterator[str]:
+        """Yield the outcome as text."""
+        for checked in self.directories:
+            text = checked.problem or (
+                f"{checked.shards} shards verified, {len(checked.missing)} missing, "
+                f"{len(checked.damaged)} damaged"
+            )
+            yield f"{checked.directory}: {text}"
+            yield from (f"  missing {name}" for name in checked.missing[:_FINDINGS_SHOWN])
+            yield from (f"  damaged {name}" for name in checked.damaged[:_FINDINGS_SHOWN])
+        counts = ", ".join(f"{self.partitions[kind]} {kind.value}" for kind in Agreement)
+        yield f"partitions of the catalogue by their replicas: {counts}"
+        yield from (f"  {finding}" for finding in self.findings[:_FINDINGS_SHOWN])
+        yield from self.database_problems
+        yield from self.key_problems
+        if self.unreadable:
+            yield f"objects that cannot be read: {len(self.unreadable)}"
+            yield from (f"  {name}" for name in self.unreadable[:_FINDINGS_SHOWN])
+
+
+def check_store(directories: Sequence[Path]) -> StoreCheck:
+    """Check all directories of a store; blocks. Raises `StartupError` where nothing can be said."""
+    directories = list(dict.fromkeys(directories))
+    layout = read_layout(directories)
+    if layout is None:
+        raise StartupError(
+            *(f"{d}: {why_no_layout(d)}" for d in directories),
+            next_step="name all directories of the store; one of several machines is checked with `objstore-node cluster check`",
+        )
+    result = StoreCheck([CheckedDirectory(directory) for directory in directories])
+    readings: dict[DriveId, dict[PartitionId, ReplicaReading]] = {}
+    files: dict[DriveId, CheckedDirectory] = {}
+    by_slot: dict[DriveId, tuple[CheckedDirectory, ShardDirectory]] = {}
+    for checked in result.directories:
+        try:
+            record = _record(layout, checked.directory)
+            shards = ShardDirectory(
+                checked.directory, record.drive_id, reserve_bytes=None, system=SYSTEM
+            )
+            by_slot[slot_of(record)] = checked, shards
+            path = checked.directory / CATALOG_FILE_NAME
+            if layout.metadata is not None or path.exists():
+                files[record.drive_id] = checked
+                readings[record.drive_id] = read_replicas(path)
+        except (ObjstoreError, OSError, *READ_ERRORS) as error:
+            checked.problem = str(error)
+    present = [checked.directory for checked, _ in by_slot.values()]
+    result.key_problems = inspect_store_key(layout.control_file, present).problems
+    result.directories += _not_named(layout, directories, by_slot.keys())
+    for partition, agreement, text in judge(_homes(layout.metadata, readings), readings):
+        result.partitions[agreement] += 1
+        if agreement is not Agreement.SAME:
+            result.findings.append(f"partition {partition}: {agreement.value} ({text})")
+    _check_objects(result, layout, files, partial(_check_extent, layout.data, by_slot))
+    return result
+
+
+def _check_objects(
+    result: StoreCheck,
+    layout: StoreLayout,
+    files: Mapping[DriveId, CheckedDirectory],
+    is_readable: Callable[[Extent], bool],
+) -> None:
+    """Verify the databases and the data that they refer to, and add the faults to the result."""
+    directories = {drive: checked.directory for drive, checked in files.items()}
+    databases = check_databases(layout, directories)
+    result.database_problems = [
+        f"{directories[drive] / name} is damaged ({cause})"
+        for (drive, name), cause in databases.damaged.items()
+    ]
+    unreadable = list(databases.unreadable)
+    for drive, checked in files.items():
+        if drive not in databases.applied:
+            checked.problem = checked.problem or f"its {CATALOG_FILE_NAME} cannot be read"
+    for walk in catalog_walks(directories, databases.applied):
+        try:
+            unreadable += walk.unreadable(layout, is_readable)
+        except (ObjstoreError, OSError, *READ_ERRORS) as error:
+            files[walk.drive].problem = str(error)  # a server may give up its catalog at any moment
+    result.unreadable = list(dict.fromkeys(unreadable))
+
+
+def _absence(directory: Path) -> str:
+    if directory.is_dir():
+        return ""
+    return "it is not a directory" if directory.exists() else "there is no such directory"
+
+
+def _record(layout: StoreLayout, directory: Path) -> DriveRecord:
+    if problem := _absence(directory):
+        raise DriveUnavailable(problem)
+    identity = read_identity(directory)
+    if identity is None:
+        raise DriveUnavailable("no drive: it is empty, or not mounted")
+    record = layout.records.get(identity.drive_id)
+    if record is None:
+        raise DriveUnavailable("its drive does not belong to the store", drive=identity.drive_id)
+    return record
+
+
+def _not_named(
+    layout: StoreLayout, directories: Sequence[Path], found: AbstractSet[DriveId]
+) -> Iterator[CheckedDirectory]:
+    """Yield directories of the store that nobody asked for: without them copies seem to be missing."""
+    named = {directory.absolute() for directory in directories}
+    members = {member.drive for member in layout.data.current.members}
+    for record in layout.records.values():
+        path, slot = Path(record.path), slot_of(record)
+        if slot in members - found and path.absolute() not in named:
+            yield CheckedDirectory(path, "belongs to the store and was not named")
+
+
+def _homes(
+    ring: Ring | None, readings: Mapping[DriveId, Mapping[PartitionId, ReplicaReading]]
+) -> dict[PartitionId, frozenset[DriveId]]:
+    """Return where each partition should be; without a ring the catalogue has no copies."""
+    if ring is None:
+        return {p: frozenset([drive]) for drive, replicas in readings.items() for p in replicas}
+    numbers = map(PartitionId, range(ring.partitions_count))
+    return {partition: frozenset(ring.homes(partition)) for partition in numbers}
+
+
+def _check_extent(
+    rings: DataRings,
+    by_slot: Mapping[DriveId, tuple[CheckedDirectory, ShardDirectory]],
+    extent: Extent,
+) -> bool:
+    """Verify all shards of an extent; tell whether enough of each block is there."""
+    is_readable = True
+    for block in range(extent.blocks_count):
+        intact = 0
+        for shard_id, slot in zip(
+            shard_ids(extent, block), located(rings, extent, block), strict=True
+        ):
+            if slot is None or slot not in by_slot:
+                continue
+            checked, shards = by_slot[slot]
+            try:
+                shards.verify(shard_id)
+            except ShardMissing:
+                checked.missing.append(shard_id.name)
+            except (Corrupt, DriveUnavailable) as error:
+                checked.damaged.append(f"{shard_id.name}: {error}")
+            else:
+                intact += 1
+                checked.shards += 1
+        is_readable = is_readable and intact >= extent.scheme.k
+    return is_readable

@@ -1,0 +1,208 @@
+"""What the files of a store say, whether a server runs or not: who belongs to it, where data lies, which data there is.
+
+For programs beside the server; they read the files and change nothing.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import closing, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+import apsw
+import msgspec
+
+from objstore.cluster.control.reader import ControlReader
+from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
+from objstore.cluster.control.store import CLUSTER_KEY
+from objstore.cluster.drive_records import DRIVES, RUNS, DriveRecord, Runs, slot_of
+from objstore.cluster.rings import DATA_RINGS, METADATA_RINGS
+from objstore.config.text import printable
+from objstore.drives.control_mirror import cluster_known_in
+from objstore.drives.file_owners import require_readable
+from objstore.metadata.partitioning import PARTITIONS_COUNT
+from objstore.metadata.replicas.unapplied import read_unapplied
+from objstore.metadata.sqlite.extent_owners import Owner, owners_of
+from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_reader
+from objstore.metadata.sqlite.reader import CatalogReader
+from objstore.metadata.sqlite.reference_walk import ReferencePosition
+from objstore.metadata.sqlite.row_scan import scan_partition
+from objstore.model.errors import Corrupt, ObjstoreError
+from objstore.model.names import BucketId, DriveId, PartitionId
+from objstore.model.objects import Extent
+from objstore.placement import Ring
+from objstore.replication.data_rings import DataRings
+from objstore.service.registry import read_buckets
+
+__all__ = [
+    "CatalogWalk",
+    "StoreLayout",
+    "catalog_walks",
+    "object_name",
+    "read_layout",
+    "why_no_layout",
+]
+
+_BATCH: Final = 1_000
+
+
+@dataclass(frozen=True, slots=True)
+class StoreLayout:
+    """What the control store says."""
+
+    metadata: Ring | None
+    """None where one directory has the whole catalogue."""
+    data: DataRings
+    records: Mapping[DriveId, DriveRecord]
+    buckets: Mapping[BucketId, str]
+    """Names by id."""
+    run: int
+    """The last start."""
+    control_file: Path
+    """The copy that this was read from."""
+    cluster: str = ""
+    """The cluster that the store has joined; empty for a standalone store."""
+
+    def other_directories(self, slots: Collection[DriveId]) -> list[str]:
+        """Return the last known paths of the store's directories, except those with these ring slots."""
+        paths = {slot_of(record): record.path for record in self.records.values()}
+        members = (member.drive for member in self.data.current.members)
+        return [paths.get(slot, f"drive {slot}") for slot in members if slot not in slots]
+
+
+def read_layout(directories: Sequence[Path]) -> StoreLayout | None:
+    """Return what the newest copy of the control store says; None where there is none that can be read.
+
+    Raises `StartupError` where it belongs to somebody else.
+    """
+    newest: tuple[int, int] = (-1, 0)
+    found: StoreLayout | None = None
+    for directory in directories:
+        with suppress(OSError):  # a failed disk
+            require_readable([directory])
+        path = directory / CONTROL_FILE_NAME
+        with (
+            suppress(ObjstoreError, apsw.Error, OSError, ValueError, KeyError),
+            closing(ControlReader(path)) as reader,
+        ):
+            term = reader.get("control/term")
+            age = (0 if term is None else int(term.value), reader.revision())
+            if age > newest:
+                newest, found = age, _decode(reader, path)
+    return found
+
+
+def why_no_layout(directory: Path) -> str:
+    """Explain why `read_layout` found nothing in a directory."""
+    if not os.path.exists(directory):  # noqa: PTH110 - does not raise on a failed disk
+        return "there is no such directory"
+    if not directory.is_dir():
+        return "it is not a directory"
+    if cluster_known_in(directory):
+        return "it belongs to a cluster node"
+    if os.access(directory / CATALOG_FILE_NAME, os.F_OK):
+        return f"it has a {CATALOG_FILE_NAME} but no readable {CONTROL_FILE_NAME}"
+    return "there is no catalog in it"
+
+
+def _decode(reader: ControlReader, path: Path) -> StoreLayout:
+    metadata = [Ring.decode(i.value) for i in reader.list(METADATA_RINGS, after="", limit=0)]
+    data = [Ring.decode(i.value) for i in reader.list(DATA_RINGS, after="", limit=0)]
+    records = [
+        msgspec.json.decode(item.value, type=DriveRecord)
+        for item in reader.list(DRIVES, after="", limit=0)
+    ]
+    runs, cluster = reader.get(RUNS), reader.get(CLUSTER_KEY)
+    return StoreLayout(
+        max(metadata, key=lambda ring: ring.version, default=None),
+        DataRings({ring.version: ring for ring in data}),
+        {record.drive_id: record for record in records},
+        read_buckets(reader),
+        0 if runs is None else msgspec.json.decode(runs.value, type=Runs).last,
+        path,
+        "" if cluster is None else cluster.value.decode(),
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class CatalogWalk:
+    """The extents of some partitions: those in one catalog file, and those that any replica has logged beyond it."""
+
+    drive: DriveId
+    path: Path
+    partitions: Sequence[PartitionId]
+    logs: Sequence[Path]
+
+    def extents(self) -> Iterator[Extent]:
+        """Yield every extent that an object or a part can refer to once the store has started from these files."""
+        return read_unapplied(self.path, self.partitions, self.logs).with_applied(self._applied())
+
+    def unreadable(self, layout: StoreLayout, is_readable: Callable[[Extent], bool]) -> list[str]:
+        """Call `is_readable` for each of the `extents`; return printable names of the objects and uploads that fail."""
+        unapplied = read_unapplied(self.path, self.partitions, self.logs)
+        extents = unapplied.with_applied(self._applied())
+        lost = {extent.data_id for extent in extents if not is_readable(extent)}
+        if not lost:
+            return []
+        owners, data_ids = unapplied.resolve(lost)
+        owners += owners_of(self.path, self.partitions, data_ids)
+        return [object_name(owner, layout) for owner in dict.fromkeys(owners)]
+
+    def _applied(self) -> Iterator[Extent]:
+        with closing(CatalogReader(self.path)) as reader:
+            for partition in self.partitions:
+                try:
+                    yield from _extents_in(reader, partition)
+                except (Corrupt, apsw.CorruptError, ValueError, TypeError):
+                    yield from self._salvaged(partition)
+
+    def _salvaged(self, partition: PartitionId) -> Iterator[Extent]:
+        """Yield the extents of the intact rows of a damaged partition; `check_databases` reports the other rows."""
+        with closing(open_catalog_reader(self.path)) as connection:
+            connection.execute("BEGIN")
+            yield from (f for f in scan_partition(connection, partition) if isinstance(f, Extent))
+
+
+def _extents_in(reader: CatalogReader, partition: PartitionId) -> Iterator[Extent]:
+    position: ReferencePosition | None = None
+    while True:
+        found, position = reader.extents(partition, position, _BATCH)
+        yield from found
+        if position is None:
+            return
+
+
+def catalog_walks(
+    directories: Mapping[DriveId, Path],
+    applied: Mapping[DriveId, Mapping[PartitionId, int]] | None = None,
+) -> list[CatalogWalk]:
+    """Return walks that cover each partition once, at the replica that has applied most.
+
+    `applied` limits the choice to these replicas; by default it is read from the files.
+    """
+    files = {drive: directory / CATALOG_FILE_NAME for drive, directory in directories.items()}
+    if applied is None:
+        applied = {drive: _applied_in(path) for drive, path in files.items() if path.exists()}
+    walks = {drive: list[PartitionId]() for drive in applied}
+    # A partition that has applied nothing yet has no cursor, but it may have log entries.
+    for partition in map(PartitionId, range(PARTITIONS_COUNT if walks else 0)):
+        cursors = {drive: applied[drive].get(partition, -1) for drive in walks}
+        walks[max(cursors, key=cursors.__getitem__)].append(partition)
+    logs = [files[drive] for drive in walks]
+    return [CatalogWalk(drive, files[drive], own, logs) for drive, own in walks.items()]
+
+
+def _applied_in(path: Path) -> dict[PartitionId, int]:
+    with closing(CatalogReader(path)) as reader:
+        return reader.applied()
+
+
+def object_name(owner: Owner, layout: StoreLayout) -> str:
+    """Return the printable name under which reports list an object version or an open upload."""
+    bucket = layout.buckets.get(owner.bucket_id, owner.bucket_id.hex())
+    version = f" (version {owner.version_id})" if owner.version_id != "null" else ""
+    what = version if owner.version_id else " (an open upload)"
+    return printable(f"{bucket}/{owner.key.decode(errors='backslashreplace')}{what}")

@@ -1,0 +1,1 @@
+"""Background jobs and the runner that schedules them."""

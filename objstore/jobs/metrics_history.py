@@ -1,0 +1,142 @@
+"""What the node did: a day of minutes and a month of hours, for charts that need no other service.
+
+It is kept in the control store once an hour, so that a restart leaves a gap and not an end.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final
+
+import msgspec
+import structlog
+
+from objstore.cluster.control.store import ControlStore
+from objstore.model.errors import ObjstoreError
+from objstore.model.instant import Clock, Instant
+from objstore.model.versioned import RecordCodec
+from objstore.observability.metrics import Metrics, Totals
+
+__all__ = ["HOUR_S", "MINUTE_S", "History", "Past", "Point"]
+
+MINUTE_S: Final = 60
+HOUR_S: Final = 3600
+_MINUTES: Final = 24 * 60
+_HOURS: Final = 31 * 24
+_PREFIX: Final = "console/history/"
+_log = structlog.get_logger("objstore.history")
+
+
+class Point(msgspec.Struct, frozen=True, array_like=True):
+    """What happened in a stretch of time, and the room at its end."""
+
+    at: Instant
+    """Its end."""
+    done: Totals
+    used_bytes: int
+    free_bytes: int
+
+
+class Past(msgspec.Struct, frozen=True, array_like=True):
+    """What is kept."""
+
+    minutes: list[Point]
+    hours: list[Point]
+
+
+_CODEC: Final = RecordCodec(Past, version=1)
+
+
+class History:
+    """Remembers what one node did."""
+
+    def __init__(
+        self,
+        metrics: Metrics,
+        clock: Clock,
+        control: ControlStore,
+        node_id: str,
+        *,
+        gather: Callable[[], Awaitable[None]] | None = None,
+    ) -> None:
+        """Take who brings the counts of other processes into the metrics, where there are some."""
+        self._metrics = metrics
+        self._clock = clock
+        self._control = control
+        self._key = _PREFIX + node_id
+        self._gather = gather
+        self._before = metrics.totals()
+        self._began = clock.now()
+        self._is_loaded = False
+        self._of_hour: list[Point] = []
+        self.minutes: deque[Point] = deque(maxlen=_MINUTES)
+        self.hours: deque[Point] = deque(maxlen=_HOURS)
+
+    @property
+    def since(self) -> Instant:
+        """Before that nothing is known."""
+        first = [points[0].at for points in (self.hours, self.minutes) if points]
+        return min([self._began, *first])
+
+    async def run(self) -> None:
+        """Take note of each minute until cancelled."""
+        while True:
+            await asyncio.sleep(MINUTE_S)
+            if self._gather is not None:
+                await self._gather()
+            await self.note()
+
+    async def load(self) -> None:
+        """Read what was kept by an earlier run, once; a store that is away is asked again."""
+        if self._is_loaded:
+            return
+        try:
+            item = await self._control.get(self._key)
+            past = Past([], []) if item is None else _CODEC.decode(item.value)
+        except ObjstoreError as error:
+            _log.warning("history_not_read", cause=str(error))
+            return
+        if not self._is_loaded:
+            self._is_loaded = True
+            self.minutes.extendleft(reversed(past.minutes[: _MINUTES - len(self.minutes)]))
+            self.hours.extendleft(reversed(past.hours[: _HOURS - len(self.hours)]))
+
+    async def note(self) -> None:
+        """Take note of what happened since the last time; keep everything when an hour is full."""
+        point = self._point()
+        self.minutes.append(point)
+        self._of_hour.append(point)
+        if len(self._of_hour) * MINUTE_S < HOUR_S:
+            return
+        self.hours.append(_joined(self._of_hour))
+        self._of_hour = []
+        await self.load()
+        past = Past(list(self.minutes), list(self.hours))
+        try:
+            await self._control.put(self._key, _CODEC.encode(past))
+        except ObjstoreError as error:
+            _log.warning("history_not_kept", cause=str(error))
+
+    def _point(self) -> Point:
+        totals, before = self._metrics.totals(), self._before
+        self._before = totals
+        sizes, free = (
+            sum(self._metrics.value(f"objstore_drive_{name}_bytes").values())
+            for name in ("size", "free")
+        )
+        done = Totals(
+            requests=totals.requests - before.requests,
+            errors=totals.errors - before.errors,
+            seconds=totals.seconds - before.seconds,
+            bytes_in=totals.bytes_in - before.bytes_in,
+            bytes_out=totals.bytes_out - before.bytes_out,
+        )
+        return Point(self._clock.now(), done, int(sizes - free), int(free))
+
+
+def _joined(points: Sequence[Point]) -> Point:
+    """Return several points in a row as one."""
+    columns = zip(*(point.done for point in points), strict=True)
+    return msgspec.structs.replace(points[-1], done=Totals(*map(sum, columns)))

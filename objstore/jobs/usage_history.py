@@ -1,0 +1,160 @@
+"""How much buckets grow: what each held a day and 30 days ago, or when that was noted first.
+
+Samples of all buckets lie in the control store, in a ring for each span: a new one takes the place of the oldest, so that what is
+kept is bounded, and a crash leaves nothing behind. In a cluster one node takes them, and any can read them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from heapq import nlargest
+from typing import Final
+
+import anyio
+import anyio.lowlevel
+import msgspec
+
+from objstore.cluster.control.store import ControlStore
+from objstore.jobs.maintenance import WorkerState
+from objstore.metadata.catalog import Catalog
+from objstore.model.errors import CorruptRecord, NoSuchBucket, UnknownFormat
+from objstore.model.instant import Clock, Instant
+from objstore.model.names import BucketId
+from objstore.model.versioned import RecordCodec
+from objstore.service.registry import BucketRegistry
+
+__all__ = ["SPANS", "BucketUsage", "Sample", "Span", "UsageSampler", "read_samples"]
+
+BUCKETS_MAX: Final = 20_000
+"""In a sample, those that hold most: 760 KB."""
+_HOUR_MS: Final = 3_600_000
+_FIRST_S: Final = 60
+"""After a start there is more to do."""
+_PAGE: Final = 500
+
+
+class BucketUsage(msgspec.Struct, frozen=True, array_like=True):
+    """What was in a bucket."""
+
+    bytes: int
+    objects: int
+
+
+_NOTHING: Final = BucketUsage(0, 0)
+
+
+class Sample(msgspec.Struct, frozen=True, array_like=True):
+    """What was in all buckets at a moment; empty ones are left out."""
+
+    at: Instant
+    buckets: dict[BucketId, BucketUsage]
+
+    def held(self, bucket: BucketId) -> BucketUsage | None:
+        """Return what was in a bucket, nothing before it was made; None where that is not known."""
+        is_whole = len(self.buckets) < BUCKETS_MAX
+        return self.buckets.get(bucket, _NOTHING if is_whole else None)
+
+
+class Span(msgspec.Struct, frozen=True):
+    """How far back people look, and how often that takes a sample."""
+
+    name: str
+    length_ms: int
+    step_ms: int
+
+    def number(self, at: Instant) -> int:
+        """Return the number of the step that a moment is in."""
+        return at // self.step_ms
+
+    def key(self, number: int) -> str:
+        """Return where the sample of a step lies: where the oldest lay, which nobody needs any more."""
+        return f"console/growth/{self.name}/{number % (self.length_ms // self.step_ms + 1)}"
+
+    def numbers(self, now: Instant) -> range:
+        """Return the steps to look at, from the one that began closest to the span's length ago."""
+        return range(round((now - self.length_ms) / self.step_ms), self.number(now) + 1)
+
+
+SPANS: Final = (
+    Span("day", 24 * _HOUR_MS, 6 * _HOUR_MS),
+    Span("month", 30 * 24 * _HOUR_MS, 3 * 24 * _HOUR_MS),
+)
+_CODEC: Final = RecordCodec(Sample, version=1)
+
+
+async def read_samples(control: ControlStore, now: Instant) -> Sequence[Sample]:
+    """Return the sample that growth is counted from, for each span; one where both would begin with the same."""
+    samples: dict[Instant, Sample] = {}
+    for span in SPANS:
+        for number in span.numbers(now):
+            sample = await _read(control, span, number)
+            if sample is not None:
+                samples[sample.at] = sample
+                break
+    return list(samples.values())
+
+
+async def _read(control: ControlStore, span: Span, number: int) -> Sample | None:
+    """Return the sample of a step; None where there is none, or an older one in its place, or one that cannot be read."""
+    key = span.key(number)
+    # Not `get`: of what a node does not know that asks etcd, which may be away, and most steps have no sample at first.
+    found = await control.list(key, limit=1)
+    if not found or found[0].key != key:
+        return None
+    try:
+        sample = _CODEC.decode(found[0].value)
+    except (CorruptRecord, UnknownFormat):
+        return None
+    return sample if span.number(sample.at) == number else None
+
+
+class UsageSampler:
+    """A background job (`objstore.jobs.maintenance`): takes the samples."""
+
+    name = "growth-sampler"
+
+    def __init__(
+        self, control: ControlStore, registry: BucketRegistry, catalog: Catalog, clock: Clock
+    ) -> None:
+        self._control = control
+        self._registry = registry
+        self._catalog = catalog
+        self._clock = clock
+        self._due_s = clock.monotonic_s() + _FIRST_S
+
+    async def work(self) -> WorkerState:
+        """Take the sample of the present steps, unless it is there."""
+        if self._clock.monotonic_s() < self._due_s:
+            return WorkerState.IDLE
+        now = self._clock.now()
+        due = [span for span in SPANS if not await _read(self._control, span, span.number(now))]
+        if due:
+            value = _CODEC.encode(Sample(now, _largest(await self._look())))
+            for span in due:
+                await self._control.put(span.key(span.number(now)), value)
+        left_ms = min(span.step_ms - now % span.step_ms for span in SPANS)
+        self._due_s = self._clock.monotonic_s() + left_ms / 1000
+        return WorkerState.IDLE
+
+    async def wait_for_work(self) -> None:
+        """Return when a step begins."""
+        await anyio.sleep(max(0.0, self._due_s - self._clock.monotonic_s()))
+
+    async def _look(self) -> dict[BucketId, BucketUsage]:
+        """Ask what is in each bucket, and let others pass in between."""
+        held: dict[BucketId, BucketUsage] = {}
+        after = ""
+        while page := await self._registry.list(prefix="", after=after, limit=_PAGE):
+            for record in page:
+                with suppress(NoSuchBucket):  # it has just gone
+                    usage = await self._catalog.usage(record)
+                    held[record.bucket_id] = BucketUsage(usage.size_bytes, usage.objects)
+                await anyio.lowlevel.checkpoint()
+            after = page[-1].name
+        return held
+
+
+def _largest(held: Mapping[BucketId, BucketUsage]) -> dict[BucketId, BucketUsage]:
+    filled = ((bucket, one) for bucket, one in held.items() if one != _NOTHING)
+    return dict(nlargest(BUCKETS_MAX, filled, key=lambda pair: pair[1].bytes))

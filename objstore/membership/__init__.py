@@ -1,0 +1,1 @@
+"""Cluster membership: bootstrap, join, ring changes, removal and recovery."""

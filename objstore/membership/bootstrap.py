@@ -1,0 +1,207 @@
+"""How a cluster begins: the first node of the list founds it, with nothing or with the store that it has had alone.
+
+    what that store has said so far                 into etcd, which is brought to just that
+    a note in the store, that it is a part of this  from now on nobody opens it alone
+    `cluster/id`                                    the cluster is there, and all others join it
+
+What is cut off begins anew with the next start: before the last step nobody but the founder writes anything.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import random
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+import structlog
+
+from objstore.cluster.control.cluster_id import BEGUN_KEY, RECOVERIES_KEY, join_cluster
+from objstore.cluster.control.etcd_mirror import EtcdMirror
+from objstore.cluster.control.retrying_store import RetryingControlStore
+from objstore.cluster.control.store import CLUSTER_KEY, ControlStore
+from objstore.cluster.etcd.initial_members import NodeAddress, first_members
+from objstore.cluster.etcd.store import EtcdControlStore
+from objstore.cluster.peers.peer import Peer
+from objstore.cluster.peers.peers import Peers
+from objstore.cluster.peers.secret import ClusterSecret
+from objstore.config.addresses import parse_address
+from objstore.config.control_address import OWN_ETCD, parse_control
+from objstore.config.nodes import listed_nodes, own_node
+from objstore.config.settings import ClusterSettings
+from objstore.membership.local_drives import name_without_disks
+from objstore.membership.root_keys import KEY as ROOT_KEYS
+from objstore.membership.root_keys import seal_keys_of
+from objstore.membership.standalone_migration import StandaloneStore
+from objstore.model.errors import Unavailable
+from objstore.model.startup import StartupError
+
+__all__ = [
+    "KNOWN",
+    "Bootstrapper",
+    "awaited",
+    "begin_cluster",
+    "bootstrap_cluster",
+    "require_first",
+    "require_no_other",
+]
+
+KNOWN: Final = "cluster.known"
+"""Asks a node which cluster it knows: its id, or nothing."""
+_AT_ONCE: Final = 64
+_ANSWER_S: Final = 2.0
+_LOOK_S: Final = 0.1
+_RETRY_TIMEOUT_S: Final = 10.0
+"""So long all nodes may take to start at the same time, before somebody is told what is missing."""
+
+_log = structlog.get_logger("objstore.cluster")
+
+
+def require_first(cluster: ClusterSettings, before: StandaloneStore) -> None:
+    """Refuse a store on any other node than the first one. Raises `StartupError`."""
+    first, own = listed_nodes(cluster)[0], own_node(cluster)
+    if own != first:
+        raise StartupError(
+            f"{before.directories[0]} has a store of its own, and a cluster goes on with that of its first node, {first}",
+            next_step=f"to go on with this one, put {own} first in --join on all nodes; else name empty directories here: "
+            "two stores do not become one",
+        )
+
+
+async def require_no_other(cluster: ClusterSettings, peers: Peers, own: str) -> None:
+    """Wait until it is known whether the nodes have a cluster, before anything is changed here; `own` is the id of the store.
+
+    Raises `StartupError` where they have another one.
+    """
+    found = await (
+        _known_to_nodes(cluster, peers) if cluster.control == OWN_ETCD else _in_etcd(cluster)
+    )
+    if found not in {"", own}:
+        raise StartupError(
+            f"these directories have a store of their own, {own}, and the nodes of the list serve {found} already",
+            next_step="name empty directories here, start this store alone beside them, and copy its objects with any S3 client",
+        )
+
+
+async def _known_to_nodes(cluster: ClusterSettings, peers: Peers) -> str:
+    """Ask those without whom no etcd is founded; the first one that knows a cluster is enough."""
+    nodes = [NodeAddress(*parse_address(text)) for text in listed_nodes(cluster)]
+    asked = peers.others[: max(1, len(first_members(nodes)) - 1)]
+    while True:
+        answers = await asyncio.gather(*map(_known_to, asked))
+        if found := next(filter(None, answers), ""):
+            return found
+        if None not in answers:
+            return ""
+        await asyncio.sleep(_LOOK_S)
+
+
+async def _known_to(peer: Peer) -> str | None:
+    try:
+        return (await peer.call(KNOWN, deadline_s=_ANSWER_S)).decode()
+    except Unavailable:
+        return None
+
+
+async def _in_etcd(cluster: ClusterSettings) -> str:
+    named = parse_control(cluster.control)
+    if named is None:
+        return ""
+    async with EtcdControlStore(named, jitter=random.Random()) as etcd:  # noqa: S311 - spreads retries
+        item = await RetryingControlStore(etcd).get(CLUSTER_KEY)
+    return "" if item is None else item.value.decode()
+
+
+class Bootstrapper(NamedTuple):
+    """What a node founds a cluster with, where that falls to it."""
+
+    before: StandaloneStore | None
+    secret: ClusterSecret
+
+
+async def begin_cluster(
+    control: EtcdMirror,
+    peers: Peers,
+    cluster: ClusterSettings,
+    founder: Bootstrapper | None,
+) -> None:
+    """Return when there is a cluster and this node knows it; `founder` is None for a node that founds none.
+
+    Raises `StartupError`.
+    """
+
+    async def tell(_body: bytes) -> bytes:
+        return control.cluster.encode()
+
+    peers.methods[KNOWN] = tell
+    while not control.cluster:
+        if founder is not None and control.loaded.is_set() and await _is_first(cluster, peers):
+            with suppress(Unavailable):  # etcd is about to get a cluster back that it had lost
+                await bootstrap_cluster(RetryingControlStore(control), founder)
+        await asyncio.sleep(_LOOK_S)
+    try:
+        async with asyncio.timeout(_RETRY_TIMEOUT_S):
+            await control.loaded.wait()
+    except TimeoutError:
+        _log.warning("cluster_not_joined", cause=awaited(control.cluster, cluster))
+        await control.loaded.wait()
+    _log.info("cluster_joined", cluster=control.cluster)
+
+
+def awaited(known: str, cluster: ClusterSettings) -> str:
+    """Return what a start waits for, and what can be done about it; `known` is the cluster that the node belongs to, if any."""
+    if not known:
+        return "waiting for a majority of etcd, and for the first node of the list"
+    if cluster.control != OWN_ETCD:
+        return "waiting for the etcd that --control names"
+    return (
+        "waiting for a majority of etcd: start the other nodes; where it is lost for good, and where most machines have "
+        "new addresses, `objstore-node cluster recover` begins it anew"
+    )
+
+
+async def _is_first(cluster: ClusterSettings, peers: Peers) -> bool:
+    """Tell whether it falls to this node to found a cluster: those before it in the list hold nothing, and nobody knows one."""
+    place = listed_nodes(cluster).index(own_node(cluster))
+    if any(peer.node_id != name_without_disks(peer.address) for peer in peers.others[:place]):
+        return False
+    return not any(await asyncio.gather(*map(_known_to, peers.others)))
+
+
+async def bootstrap_cluster(control: ControlStore, founder: Bootstrapper) -> None:
+    """Take the steps of the module's text. Raises `Unavailable` where a cluster is about to begin anew."""
+    before, content, fresh = founder.before, {}, os.urandom(16).hex()
+    if await control.get(RECOVERIES_KEY) is not None:
+        raise Unavailable("the cluster is about to begin anew with what its nodes know")
+    if before is not None:
+        fresh = before.store_id
+        keys = await seal_keys_of(before.control, before.directories, founder.secret)
+        content = await before.content() | {ROOT_KEYS: keys}
+    await _bring(control, content)
+    if before is not None:
+        await before.end()
+    await join_cluster(control, held="", fresh=fresh)
+
+
+async def _bring(control: ControlStore, content: Mapping[str, bytes]) -> None:
+    """Let a control store without a cluster hold just this, whatever an earlier founding has left there.
+
+    Raises `StartupError` where there are things of somebody else.
+    """
+    there = {item.key: item.value for item in await control.list("")}
+    if there and BEGUN_KEY not in there:
+        raise StartupError(
+            f"etcd has {len(there)} other items where the cluster is to be, as {next(iter(there))}",
+            next_step="give the cluster a place of its own: --control etcd://HOST:2379/?prefix=NAME/",
+        )
+    await control.put(BEGUN_KEY, b"")
+    wanted = [key for key, value in content.items() if there.get(key) != value]
+    surplus = [key for key in there if key not in content and key != BEGUN_KEY]
+    for keys, change in (
+        (wanted, lambda key: control.put(key, content[key])),
+        (surplus, control.delete),
+    ):
+        for start in range(0, len(keys), _AT_ONCE):
+            await asyncio.gather(*map(change, keys[start : start + _AT_ONCE]))

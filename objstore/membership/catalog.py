@@ -1,0 +1,159 @@
+"""The catalogue of a cluster on the drives of one node: a store on each, and what this node does where it is the steward."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Collection, Coroutine
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import replace
+from typing import Final
+
+import msgspec
+import structlog
+
+from objstore.cluster.control.etcd_mirror import EtcdMirror
+from objstore.cluster.control.store import ControlStore
+from objstore.cluster.drive_records import DRIVES, records_in
+from objstore.cluster.failure_detector import Health
+from objstore.cluster.nodes import list_nodes
+from objstore.cluster.peers.peers import Peers
+from objstore.cluster.rings import METADATA_RINGS, publish_ring
+from objstore.drives.directories import DataDirectories
+from objstore.membership.local_replicas import LocalReplicas
+from objstore.metadata.nodes.bootstrap import FOUNDED
+from objstore.metadata.nodes.node import CatalogNode
+from objstore.metadata.version_cache import VERSION_CACHE_BYTES
+from objstore.model.names import DriveId, NodeId
+from objstore.observability.health import Readiness
+from objstore.placement import METADATA_PARTITIONS, ONE_ZONE, Member, Ring, assign, sort_members
+
+__all__ = ["next_ring", "open_catalog", "publisher", "reach_problem", "standalone_ring"]
+
+WIDTH: Final = 3
+_LOOK_S: Final = 0.1
+
+_log = structlog.get_logger("objstore.replicas")
+
+
+async def open_catalog(
+    stack: AsyncExitStack,
+    control: EtcdMirror,
+    patient: ControlStore,
+    sites: DataDirectories,
+    peers: Peers,
+    readiness: Readiness,
+) -> LocalReplicas:
+    """Open the stores of this node and take part, until the stack is taken down; returns when everything is led."""
+    node = CatalogNode(
+        control,
+        sites.node_id,
+        peers.others,
+        lambda name: peers.watch.health(name) >= Health.DOWN,
+        kept_bytes=VERSION_CACHE_BYTES,
+    )
+    stack.callback(node.local.close)
+    replicas = LocalReplicas(node, patient, sites)
+    stack.push_async_callback(replicas.close)
+    stores = await replicas.open()
+    peers.methods |= node.methods
+    peers.bulk_methods |= node.bulk_methods
+    await stack.enter_async_context(_running(lambda: node.run([publisher(len(peers.others))])))
+    readiness.step = "waiting for the other nodes, which have a part of the catalogue"
+    await node.map.loaded()
+    for store in stores:
+        node.host.add(store)
+    await node.found(patient)
+    while not node.map.are_led:
+        await node.map.wait_for_change(_LOOK_S)
+
+    def is_reached(name: NodeId) -> bool:
+        return name == sites.node_id or peers.watch.health(name) < Health.DOWN
+
+    readiness.add_check("catalogue", lambda: reach_problem(node.map.ring, is_reached))
+    return replicas
+
+
+def reach_problem(ring: Ring | None, is_reached: Callable[[NodeId], bool]) -> str:
+    """Say that no partition has a majority in reach: a load balancer then sends requests to nodes that are not cut off. Pure."""
+    if ring is None:
+        return ""
+    reached = [is_reached(member.node) for member in ring.members]
+    if any(2 * sum(reached[index] for index in row) > ring.width for row in ring.rows()):
+        return ""
+    return "too few of the machines that have the catalogue can be reached from here: nothing can be read or written"
+
+
+def publisher(
+    others_count: int,
+) -> Callable[[ControlStore], Coroutine[None, None, None]]:
+    """Return the duty of a steward to say which drives hold the catalogue."""
+
+    async def publish(control: ControlStore) -> None:
+        if await control.list(METADATA_RINGS, limit=1) and await control.get(FOUNDED) is None:
+            return  # replicas are made by the first ring, on all its nodes
+        nodes = await list_nodes(control)
+        # Who has not come yet may have a drive; who is there and has none is not waited for.
+        without = sum(not record.has_drives for record in nodes.values())
+        nodes_min = max(1, min(WIDTH, 1 + others_count - without))
+        members = sort_members(
+            Member(drive, record.node, nodes[record.node].zone)
+            for drive, record in records_in(await control.list(DRIVES)).items()
+            if record.node in nodes
+        )
+        out = {node for node, record in nodes.items() if record.out}
+
+        async def decide(newest: Ring | None) -> Ring | None:
+            return next_ring(newest, members, nodes_min=nodes_min, out=out)
+
+        await publish_ring(control, METADATA_RINGS, decide)
+
+    return publish
+
+
+def next_ring(
+    newest: Ring | None,
+    members: tuple[Member, ...],
+    *,
+    nodes_min: int,
+    out: Collection[NodeId] = (),
+) -> Ring | None:
+    """Return the ring that follows, None where the newest is right, or too few nodes have come to begin with.
+
+    Nodes that are to hold nothing are left `out` as soon as enough others are there.
+    """
+    staying = tuple(member for member in members if member.node not in out)
+    if len({member.node for member in staying}) >= nodes_min:
+        members = staying
+    nodes = {member.node for member in members}
+    if len(nodes) < nodes_min or (newest is not None and newest.members == members):
+        return None
+    return assign(
+        members,
+        newest,
+        partitions_count=METADATA_PARTITIONS,
+        width=min(WIDTH, len(nodes)),
+        version=1 if newest is None else newest.version + 1,
+    )
+
+
+def standalone_ring(newest: Ring | None, home: DriveId, node: NodeId) -> Ring:
+    """Return the first ring of a cluster that goes on with the store of a node: every replica is where it was.
+
+    `newest` is the last ring of that store; where it had none its `home` has the whole catalogue.
+    """
+    if newest is None:
+        whole = Member(home, node, ONE_ZONE)
+        return assign([whole], None, partitions_count=METADATA_PARTITIONS, width=1, version=1)
+    members = tuple(msgspec.structs.replace(member, node=node) for member in newest.members)
+    return replace(newest, members=members)
+
+
+@asynccontextmanager
+async def _running(work: Callable[[], Coroutine[None, None, None]]) -> AsyncIterator[None]:
+    """Run something beside the block."""
+    task = asyncio.get_running_loop().create_task(work())
+    try:
+        yield
+    finally:
+        task.cancel()
+        await asyncio.wait([task])

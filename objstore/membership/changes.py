@@ -1,0 +1,251 @@
+"""Which nodes hold data, and how fast it moves there: what somebody may ask of any node, and what comes of it.
+
+A change is written down in the records of the nodes, and the next ring follows from those. So it makes no difference which node
+is asked, and a change that is looked at (`is_trial`) is worked out by the same code as one that is made.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from functools import partial
+from typing import Final
+
+import msgspec
+
+from objstore.cluster.control.store import ControlStore
+from objstore.cluster.drive_records import nodes_of, slot_of
+from objstore.cluster.nodes import DRAINED, REMOVED, STORAGE, NodeRecord, list_nodes, record_node
+from objstore.cluster.peers.peer import NodeView
+from objstore.cluster.rings import DATA_RINGS, read_rings
+from objstore.jobs.rebalance import is_in_place
+from objstore.jobs.rebalance_progress import (
+    RebalanceProgress,
+    read_progress,
+    read_throttle,
+    set_throttle,
+)
+from objstore.model.errors import InvalidArgument
+from objstore.model.names import DriveId, NodeId
+from objstore.model.objects import Scheme
+from objstore.model.startup import StartupError
+from objstore.placement import Ring, plan
+from objstore.replication.data_rings import open_rings, wanted_ring
+from objstore.replication.durability import describe
+from objstore.replication.scheme import scheme_for, scheme_of_class
+
+__all__ = ["CHANGE", "ChangeRequest", "HoldingNode", "Outlook", "RingChanges"]
+
+CHANGE: Final = "cluster.change"
+"""Asks any node for a change: `ChangeRequest` -> `Outlook`."""
+_BYTES_A_SECOND: Final = 50_000_000
+"""What a move copies when it may take all of the time: reading, sending and syncing on common machines."""
+
+
+class ChangeRequest(msgspec.Struct, frozen=True, kw_only=True):
+    """What somebody wants."""
+
+    add: str = ""
+    """A node that is to hold data, by its address or id; `all` for those that wait."""
+    drain: str = ""
+    """A node that is to give its data away."""
+    is_gone: bool = False
+    """The node to drain will not come back; one that answers is refused."""
+    pace: int = -1
+    """How many hundredths of the time moves may take; below zero it stays."""
+    is_trial: bool = False
+    """Only say what would come of it."""
+
+
+class HoldingNode(msgspec.Struct, frozen=True, kw_only=True):
+    """A node and its part of the data."""
+
+    address: str
+    node_id: str
+    out: str
+    """Why it gets no data; empty where it does."""
+    share: float
+    """Of all shards, as the ring has it."""
+
+
+class Outlook(msgspec.Struct, frozen=True, kw_only=True):
+    """How data is kept then, and what has to move for that."""
+
+    scheme: str
+    nodes: tuple[HoldingNode, ...]
+    """Those of the list, and who else has data."""
+    ring_version: int
+    """The newest one."""
+    is_in_place: bool
+    """All data is where that ring has it."""
+    moves_bytes: int
+    """Bytes to be copied because of this change."""
+    takes_s: int
+    """How long that takes, by a rule of thumb."""
+    pace: int
+    move: RebalanceProgress | None
+    """The move that is under way, or the last one."""
+    etcd: tuple[str, ...] = ()
+    """Whose etcd counts, where a removal has changed that."""
+    shards: str = ""
+    """How data is kept then, as `k+m`: any k shards of a block are enough."""
+    losses_max: int = 0
+    """So many nodes can be lost at present, and all data is still there."""
+
+
+class RingChanges:
+    """Carries out wishes at one node."""
+
+    def __init__(
+        self,
+        control: ControlStore,
+        views: Callable[[], Sequence[NodeView]],
+        stored_bytes: Callable[[], Awaitable[int]],
+        forget_etcd: Callable[[str], Awaitable[tuple[str, ...]]] | None = None,
+        *,
+        is_reduced: bool = False,
+    ) -> None:
+        """Make it; `views` is how this node sees all, `stored_bytes` counts what all buckets hold.
+
+        `forget_etcd` ends the counting of the etcd at an address, where nodes run their own, and returns the others.
+        Where new data `is_reduced` that is what is told, of all data.
+        """
+        self._control = control
+        self._views = views
+        self._stored_bytes = stored_bytes
+        self._forget_etcd = forget_etcd
+        self._is_reduced = is_reduced
+        self.methods = {CHANGE: self._answer}
+        """For the talk connections of other nodes, and of people."""
+
+    async def _answer(self, body: bytes) -> bytes:
+        return msgspec.msgpack.encode(
+            await self.carry_out(msgspec.msgpack.decode(body, type=ChangeRequest))
+        )
+
+    async def carry_out(self, wish: ChangeRequest) -> Outlook:
+        """Do it, or say what it would be. Raises `InvalidArgument` for what cannot be done."""
+        records = tuple((await list_nodes(self._control)).values())
+        drained = _named(wish.drain, records)
+        if wish.is_gone:
+            self._refuse_alive(drained)
+        out = REMOVED if wish.is_gone else DRAINED
+        change = partial(_changed, added=_named(wish.add, records), drained=drained, out=out)
+        holding = [record for record in records if STORAGE in record.roles]
+        if all(change(record).out for record in holding):
+            raise InvalidArgument("no node would be left that holds data")
+        rings = await read_rings(self._control, DATA_RINGS)
+        before = rings[max(rings)]
+        try:
+            after = await wanted_ring(self._control, before, change=change) or before
+        except StartupError as refusal:
+            raise InvalidArgument(str(refusal)) from refusal
+        moves_bytes = (
+            0 if after is before else self._moved_bytes(before, after, await self._stored_bytes())
+        )
+        version = before.version if wish.is_trial else after.version
+        etcd: tuple[str, ...] = ()
+        if wish.is_gone and not wish.is_trial and self._forget_etcd is not None:
+            for record in records:
+                if record.node_id in drained:
+                    etcd = await self._forget_etcd(record.address)
+        if not wish.is_trial:
+            if wish.pace >= 0:
+                await set_throttle(self._control, min(wish.pace, 100))
+            for record in records:
+                await record_node(self._control, record.node_id, change)
+            await open_rings(self._control, ())
+        nodes = await nodes_of(self._control, slot_of)
+        shares = _shares(after, nodes)
+        listed = {view.address for view in self._views()}
+        pace = await read_throttle(self._control)
+        scheme = self._scheme(after)
+        return Outlook(
+            scheme=describe(scheme, "nodes"),
+            nodes=tuple(
+                HoldingNode(
+                    address=record.address,
+                    node_id=record.node_id,
+                    out=change(record).out,
+                    share=shares[record.node_id] / sum(after.loads()),
+                )
+                for record in holding
+                if record.address in listed or shares[record.node_id]
+            ),
+            ring_version=version,
+            is_in_place=await is_in_place(self._control, version),
+            moves_bytes=moves_bytes,
+            takes_s=round(moves_bytes / _BYTES_A_SECOND * 100 / max(pace, 1)),
+            pace=pace,
+            move=await read_progress(self._control),
+            etcd=etcd,
+            shards=f"{scheme.k}+{scheme.m}",
+            losses_max=await self._losses_max(rings, nodes),
+        )
+
+    def _refuse_alive(self, nodes: Collection[NodeId]) -> None:
+        for view in self._views():
+            if view.node_id in nodes and view.state in {"self", "alive"}:
+                raise InvalidArgument(
+                    f"{view.address} answers: drain it, so that nothing is read from fewer places meanwhile"
+                )
+
+    async def _losses_max(self, rings: Mapping[int, Ring], nodes: Mapping[DriveId, NodeId]) -> int:
+        """Return what all rings promise by which some data is still kept."""
+        losses_max = []
+        for version in sorted(rings, reverse=True):
+            ring = rings[version]
+            has_several = len({nodes.get(one.drive, one.node) for one in ring.members}) > 1
+            losses_max.append(self._scheme(ring).m if has_several else 0)
+            if await is_in_place(self._control, version):
+                break
+        return min(losses_max)
+
+    def _scheme(self, ring: Ring) -> Scheme:
+        """Return how new data is kept, where nobody says otherwise."""
+        return scheme_of_class(scheme_for(ring.width), is_reduced=self._is_reduced)
+
+    def _moved_bytes(self, before: Ring, after: Ring, stored_bytes: int) -> int:
+        """Return how much is copied: whole objects where they are kept another way, else the shards that get another home."""
+        scheme = self._scheme(after)
+        kept_bytes = stored_bytes * scheme.width // scheme.k
+        if before.width != after.width:
+            return kept_bytes
+        slots = after.partitions_count * after.width
+        steps = plan(before, after, [1] * after.partitions_count).size_bytes
+        return kept_bytes * steps // slots
+
+
+def _shares(ring: Ring, nodes: Mapping[DriveId, NodeId]) -> Counter[NodeId]:
+    """Return which part of all shards each node has."""
+    shares: Counter[NodeId] = Counter()
+    for member, load in zip(ring.members, ring.loads(), strict=True):
+        shares[nodes.get(member.drive, member.node)] += load
+    return shares
+
+
+def _named(name: str, records: Sequence[NodeRecord]) -> frozenset[NodeId]:
+    """Return the nodes that somebody means. Raises `InvalidArgument`."""
+    if not name:
+        return frozenset()
+    if name == "all":
+        return frozenset(record.node_id for record in records if record.out not in {"", REMOVED})
+    found = frozenset(
+        record.node_id
+        for record in records
+        if name in {record.node_id, record.address, record.address.rpartition(":")[0]}
+    )
+    if len(found) != 1:
+        known = ", ".join(record.address or record.node_id for record in records)
+        raise InvalidArgument(
+            f"{name} is {'no node' if not found else 'several nodes'}; there are {known}"
+        )
+    return found
+
+
+def _changed(
+    record: NodeRecord, *, added: Collection[NodeId], drained: Collection[NodeId], out: str
+) -> NodeRecord:
+    if record.node_id in drained:
+        return msgspec.structs.replace(record, out=out)
+    return msgspec.structs.replace(record, out="") if record.node_id in added else record

@@ -1,0 +1,187 @@
+"""The root keys of a cluster: whoever is first makes them, all others take them over.
+
+They are in the control store, sealed with the cluster secret: whoever has that is a node, and finds them on any drive anyway.
+That item is authenticated, so it decides which store key is right, and the copies in a node's directories are repaired from it.
+If the item is lost, it is made again from those copies.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import tempfile
+from collections.abc import Collection, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from objstore.cluster.control.store import ControlStore, Item
+from objstore.cluster.nodes import REMOVED, list_nodes, record_node
+from objstore.cluster.peers.credentials import secret_id
+from objstore.cluster.peers.secret import ClusterSecret
+from objstore.config.root_keys import (
+    ROOT_KEYS_FILE,
+    KeyOrigin,
+    RootKeys,
+    copy_root_keys,
+    find_root_keys,
+    find_root_keys_on,
+    stored_root_keys,
+)
+from objstore.config.settings import AccessSettings, Secret
+from objstore.drives.store_key import (
+    RESET_FILE,
+    adopt_store_key,
+    find_store_key,
+    is_reset_requested,
+    open_store_key,
+)
+from objstore.model.errors import CorruptRecord
+from objstore.model.names import NodeId
+from objstore.model.startup import StartupError
+from objstore.service.iam.sealing import Sealer
+
+__all__ = ["KEY", "other_root_key", "seal_keys_of", "shared_root_keys"]
+
+KEY: Final = "keys/root"
+
+
+class _Keys(msgspec.Struct, frozen=True):
+    access_key: str
+    secret_key: str
+    store_key: str
+
+
+async def shared_root_keys(
+    control: ControlStore,
+    secrets: Sequence[ClusterSecret],
+    access: AccessSettings,
+    directories: Sequence[Path],
+) -> RootKeys:
+    """Return the keys that this node works with; the settings win, where they name some. Raises `StartupError`."""
+    item = await control.get(KEY)
+    if item is None or (
+        is_reset_requested(directories) and not _opening(await _sealed(control, secrets), secrets)
+    ):
+        store_key = await find_store_key(control, directories)
+        sealed = await asyncio.to_thread(_make, directories, store_key, secrets[0])
+        await control.put(KEY, sealed, expected_revision=0 if item is None else item.revision)
+    keys = await _opened(control, secrets)
+    shared = RootKeys(
+        keys.access_key,
+        Secret(keys.secret_key),
+        KeyOrigin.STORED,
+        directories[0] / ROOT_KEYS_FILE if directories else None,
+        Secret(keys.store_key),
+    )
+    await adopt_store_key(control, directories, shared.store_key)
+    await asyncio.to_thread(copy_root_keys, shared, directories)
+    if access.root_access_key:
+        return replace(
+            shared,
+            access_key=access.root_access_key,
+            secret_key=access.root_secret_key,
+            origin=KeyOrigin.GIVEN,
+            file=None,
+        )
+    return shared
+
+
+async def other_root_key(control: ControlStore, node: NodeId, access_key: str) -> str:
+    """Note which root key a node takes; say so where another one takes another: its clients would be refused here."""
+    await record_node(
+        control, node, lambda record: msgspec.structs.replace(record, root_key=access_key)
+    )
+    for other in (await list_nodes(control)).values():
+        if other.root_key not in {"", access_key} and other.out != REMOVED:
+            return (
+                f"root is {access_key} here and {other.root_key} at {other.address}, and each refuses the other: "
+                "name root_access_key and root_secret_key in the settings of all machines, or of none"
+            )
+    return ""
+
+
+async def seal_keys_of(
+    control: ControlStore, directories: Sequence[Path], secret: ClusterSecret
+) -> bytes:
+    """Return the item for the keys of a standalone store that becomes a cluster. Raises `StartupError`."""
+    store_key = await open_store_key(control, directories)
+    root = await asyncio.to_thread(find_root_keys_on, AccessSettings(), directories, is_dev=False)
+    return _seal_keys(root, store_key, secret)
+
+
+def _make(directories: Sequence[Path], store_key: Secret, secret: ClusterSecret) -> bytes:
+    """Return the item for the stored root keys, or for new ones. These are not stored yet: another node may be first."""
+    root = stored_root_keys(AccessSettings(), directories)
+    if root is None:
+        with tempfile.TemporaryDirectory(prefix="objstore-keys-") as folder:
+            root = find_root_keys(AccessSettings(), Path(folder), is_dev=False)
+    return _seal_keys(root, store_key, secret)
+
+
+def _seal_keys(root: RootKeys, store_key: Secret, secret: ClusterSecret) -> bytes:
+    keys = _Keys(root.access_key, root.secret_key.reveal(), store_key.reveal())
+    return _seal(msgspec.json.encode(keys).decode(), secret)
+
+
+async def _opened(control: ControlStore, secrets: Sequence[ClusterSecret]) -> _Keys:
+    """Return the keys, and see to it that each of the secrets opens them from now on, and none that is out of use."""
+    items = await _sealed(control, secrets)
+    opening = _opening(items, secrets)
+    if not opening:
+        raise StartupError(
+            "the root keys of the cluster were sealed with another cluster secret",
+            next_step="put the secret of before beside the new one in the file, on all nodes, and start them so once. "
+            f"If that secret is lost, create the empty file {RESET_FILE} in a data directory of every node and start them "
+            "all: they restore the keys from the copies in their directories",
+        )
+    text = next(iter(opening.values()))[1]
+    for secret in secrets:
+        if secret not in opening:
+            await control.put(_name_for(secret), _seal(text, secret))
+    if len(secrets) == 1:
+        if opening[secrets[0]][0] != KEY:
+            await control.put(KEY, _seal(text, secrets[0]))
+        for item in items:
+            if item.key != KEY:
+                await control.delete(item.key)
+    return msgspec.json.decode(text, type=_Keys)
+
+
+def _opening(
+    items: Collection[Item], secrets: Sequence[ClusterSecret]
+) -> dict[ClusterSecret, tuple[str, str]]:
+    """Return name and content of an item for each secret that opens one."""
+    return {
+        secret: (item.key, text)
+        for item in items
+        for secret in secrets
+        if (text := _open(item.value, secret))
+    }
+
+
+async def _sealed(control: ControlStore, secrets: Sequence[ClusterSecret]) -> Collection[Item]:
+    """Return what has the keys in it. Another node may have made that just now: by name etcd is asked, too."""
+    found = {item.key: item for item in await control.list(KEY)}
+    for name in (KEY, *(_name_for(secret) for secret in secrets)):
+        if name not in found and (item := await control.get(name)) is not None:
+            found[name] = item
+    return found.values()
+
+
+def _name_for(secret: ClusterSecret) -> str:
+    return f"{KEY}.{secret_id(secret).hex()}"
+
+
+def _seal(text: str, secret: ClusterSecret) -> bytes:
+    return Sealer(secret.value, os.urandom).seal(text, KEY)
+
+
+def _open(sealed: bytes, secret: ClusterSecret) -> str:
+    """Return what is in a sealed item; nothing where another secret has sealed it."""
+    try:
+        return Sealer(secret.value, os.urandom).open(sealed, KEY)
+    except CorruptRecord:
+        return ""

@@ -1,0 +1,170 @@
+"""Who is the steward: the node that the item `steward` names.
+
+There is no lease and no clock in it. Whoever takes the office writes the item anew, and everything that a steward writes happens
+only while the item still has his revision. So one that was paused or cut off changes nothing more, whether he knows it or not.
+It is taken where nobody has it, by a node that had it in an earlier life, and where at least half of all nodes say that its
+holder is down: one that alone does not hear him leaves him there.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
+from typing import Final, Protocol
+
+import msgspec
+
+from objstore.cluster.control.store import Change, Item, Precondition
+from objstore.model.errors import OperationAborted
+from objstore.model.names import NodeId
+from objstore.model.versioned import RecordCodec
+
+__all__ = [
+    "COORDINATOR_KEY",
+    "CoordinatorRecord",
+    "Election",
+    "ElectionControl",
+    "TermStore",
+    "coordinator_in",
+]
+
+COORDINATOR_KEY: Final = "steward"
+
+AskDown = Callable[[NodeId], Awaitable[Collection[NodeId]]]
+"""Asks all others who of them takes a node for down; silence is no answer."""
+
+
+class CoordinatorRecord(msgspec.Struct, frozen=True, array_like=True):
+    """Who holds the office."""
+
+    node_id: NodeId
+
+
+_CODEC: Final = RecordCodec(CoordinatorRecord, version=1)
+
+
+def coordinator_in(value: bytes) -> NodeId:
+    """Return who holds the office by its item."""
+    return _CODEC.decode(value).node_id
+
+
+class ElectionControl(Protocol):
+    """The control store of a cluster's node: `EtcdMirror`."""
+
+    async def revision(self) -> int:
+        """See `ControlStore`."""
+        ...
+
+    async def get(self, key: str) -> Item | None:
+        """See `ControlStore`."""
+        ...
+
+    async def list(self, prefix: str, *, after: str = "", limit: int = 0) -> Sequence[Item]:
+        """See `ControlStore`."""
+        ...
+
+    async def put(
+        self,
+        key: str,
+        value: bytes,
+        *,
+        expected_revision: int | None = None,
+        while_held: Precondition | None = None,
+    ) -> int | None:
+        """Write, if both items have the revisions that are expected."""
+        ...
+
+    async def delete(
+        self,
+        key: str,
+        *,
+        expected_revision: int | None = None,
+        while_held: Precondition | None = None,
+    ) -> bool:
+        """Remove, if both items have the revisions that are expected."""
+        ...
+
+    def watch(self, prefix: str, *, after_revision: int) -> AsyncIterator[Change]:
+        """See `ControlStore`."""
+        ...
+
+
+class TermStore:
+    """`ControlStore` for one term of office: whatever is written through it is void when the term is over.
+
+    Raises `OperationAborted` then.
+    """
+
+    def __init__(self, control: ElectionControl, held: Precondition) -> None:
+        self._control = control
+        self._held = held
+        self.revision = control.revision
+        self.get = control.get
+        self.list = control.list
+        self.watch = control.watch
+
+    async def put(
+        self, key: str, value: bytes, *, expected_revision: int | None = None
+    ) -> int | None:
+        """See `ControlStore`."""
+        revision = await self._control.put(
+            key, value, expected_revision=expected_revision, while_held=self._held
+        )
+        if revision is None:
+            await self._check_term()
+        return revision
+
+    async def delete(self, key: str, *, expected_revision: int | None = None) -> bool:
+        """See `ControlStore`."""
+        is_gone = await self._control.delete(
+            key, expected_revision=expected_revision, while_held=self._held
+        )
+        if not is_gone:
+            await self._check_term()
+        return is_gone
+
+    async def _check_term(self) -> None:
+        item = await self._control.get(self._held.key)
+        if item is None or item.revision != self._held.revision:
+            raise OperationAborted("another node is the steward now")
+
+
+class Election:
+    """The office as one node sees it."""
+
+    def __init__(self, control: ElectionControl, own: NodeId) -> None:
+        self._control = control
+        self._own = own
+        self._held: Precondition | None = None
+        """Of a term that began in this process."""
+
+    async def term(
+        self, nodes: Collection[NodeId], is_down: Callable[[NodeId], bool], ask: AskDown
+    ) -> Precondition | None:
+        """Return the own term, which may begin now; None where another node has the office. Raise `Unavailable`."""
+        item = await self._control.get(COORDINATOR_KEY)
+        holder = None if item is None else coordinator_in(item.value)
+        revision = 0 if item is None else item.revision
+        if self._held is not None and self._held.revision == revision:
+            return self._held
+        self._held = None
+        if holder not in {None, self._own} and not await self._is_given_up(
+            holder, nodes, is_down, ask
+        ):
+            return None
+        data = _CODEC.encode(CoordinatorRecord(self._own))
+        taken = await self._control.put(COORDINATOR_KEY, data, expected_revision=revision)
+        if taken is not None:
+            self._held = Precondition(COORDINATOR_KEY, taken)
+        return self._held
+
+    async def _is_given_up(
+        self,
+        holder: NodeId | None,
+        nodes: Collection[NodeId],
+        is_down: Callable[[NodeId], bool],
+        ask: AskDown,
+    ) -> bool:
+        if holder is None or not is_down(holder):
+            return holder is None
+        against = {self._own, *await ask(holder)}
+        return 2 * len(against) >= len(nodes)

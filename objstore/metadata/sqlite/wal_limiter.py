@@ -1,0 +1,168 @@
+"""Keeps the WAL of a catalogue file bounded: its writer's thread asks between transactions.
+
+PASSIVE above 16 MiB, all of it when the writer is idle or above 256 MiB. A reader in the way and a full drive are no errors; a
+failing drive is, and is raised.
+
+What the WAL keeps of its blocks when all of it is in the file (`bring_in`) is room in which deletes can be written when
+somebody else has filled the drive; `truncate` gives it back. Where the file has no blocks for what the WAL holds, `make_room`
+gives up what is kept beside it (`BallastFile`).
+
+What was deleted goes back to the filesystem in quiet moments, and under load when all of the WAL is in the file (`FreePages`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from time import perf_counter
+from typing import Final
+
+import apsw
+
+from objstore.model.limits import MIB
+from objstore.observability.catalog_stats import CatalogStats
+from objstore.sqlite.ballast import BallastFile
+from objstore.sqlite.file import FullAsSuch
+from objstore.sqlite.free_pages import FreePages
+
+__all__ = ["WalLimiter"]
+
+CHECKPOINT_BYTES: Final = 16 * MIB
+CHECKPOINT_STEP_BYTES: Final = 4 * MIB
+"""Growth after a checkpoint that readers held up, before the next attempt."""
+TRUNCATE_BYTES: Final = 256 * MIB
+IDLE_S: Final = 0.5
+"""The WAL is brought in when nothing was written for so long."""
+
+
+class WalLimiter:
+    """Checkpoints on the writer's connection."""
+
+    def __init__(
+        self,
+        connection: apsw.Connection,
+        stats: CatalogStats,
+        kept_room: BallastFile,
+        free_pages: FreePages,
+    ) -> None:
+        self._connection = connection
+        self._full_as_such = FullAsSuch(connection)
+        self._stats = stats
+        self._ballast = kept_room
+        self._free_pages = free_pages
+        self._pages = 0
+        self._page_bytes: int = connection.pragma("page_size")
+        self._due_bytes = CHECKPOINT_BYTES
+        self.begins_anew = True
+        """Whether the next commit writes over the WAL from its start; SQLite syncs the first page then, whoever else does."""
+        connection.set_wal_hook(self._on_wal)
+
+    @property
+    def is_empty(self) -> bool:
+        """Tell whether the WAL has nothing that the file has not."""
+        return self._pages == 0
+
+    @property
+    def pages_count(self) -> int:
+        """How long the WAL is since it began anew."""
+        return self._pages
+
+    def note_brought_in(self, pages_count: int) -> None:
+        """Hear how many pages of the WAL somebody else has brought into the file."""
+        if pages_count == self._pages:
+            self.begins_anew = True
+
+    @property
+    def is_flooded(self) -> bool:
+        """Tell whether it has to be truncated, though everybody waits for that."""
+        return self._pages * self._page_bytes > TRUNCATE_BYTES
+
+    @property
+    def is_due(self) -> bool:
+        """Tell whether `checkpoint_if_due` has anything to do."""
+        wal_bytes = self._pages * self._page_bytes
+        if wal_bytes < CHECKPOINT_BYTES:
+            self._due_bytes = CHECKPOINT_BYTES
+        return wal_bytes >= min(self._due_bytes, TRUNCATE_BYTES)
+
+    @property
+    def wait_s(self) -> float | None:
+        """Seconds after which an idle writer has something to do here; None for nothing."""
+        if self._free_pages.is_due or not self.is_empty:
+            return IDLE_S
+        return self._ballast.wait_s
+
+    @property
+    def growth_bytes(self) -> int:
+        """What the file takes of its drive when the WAL is brought in, at most; below zero where it has room of its own."""
+        return self._pages * self._page_bytes - self._free_pages.room_bytes
+
+    def tidy(self, is_wanted: Callable[[], bool]) -> None:
+        """Do what a quiet moment is good for, until somebody wants to write; raises `apsw.Error`."""
+        self.bring_in()
+        self.give_back(is_wanted)
+        self._ballast.take_if_due()
+
+    def give_back(self, is_wanted: Callable[[], bool]) -> None:
+        """Give the filesystem what was deleted, if all of the WAL is in the file; raises `apsw.Error`."""
+        is_in = self.is_empty or self.begins_anew
+        if is_in and self._bring_in(apsw.SQLITE_CHECKPOINT_RESTART) and self.begins_anew:
+            self._free_pages.give_back(is_wanted)
+
+    def checkpoint_if_due(self, is_wanted: Callable[[], bool]) -> None:
+        """Checkpoint where the WAL has grown, and use the moment after that; raises `apsw.Error`."""
+        wal_bytes = self._pages * self._page_bytes
+        if not self.is_due:
+            return
+        if self.is_flooded:
+            self.truncate()
+        else:
+            self._checkpoint(apsw.SQLITE_CHECKPOINT_PASSIVE)
+            self._due_bytes = wal_bytes + CHECKPOINT_STEP_BYTES
+        self.give_back(is_wanted)
+
+    def truncate(self) -> None:
+        """Bring all of the WAL into the file, if no reader is in the way; raises `apsw.Error`."""
+        self._bring_in(apsw.SQLITE_CHECKPOINT_TRUNCATE)
+
+    def bring_in(self) -> bool:
+        """Bring all of the WAL into the file and keep its blocks: the next frame is written over the first one.
+
+        Tell whether that made room. Raises `apsw.Error`.
+        """
+        return not self.is_empty and self._bring_in(apsw.SQLITE_CHECKPOINT_RESTART)
+
+    def make_room(self) -> bool:
+        """Find room on a drive that has none; tell whether it is worth trying again. Raises `apsw.Error`."""
+        if self.bring_in():
+            return True
+        if not self._ballast.give_up():
+            return False
+        self.bring_in()
+        return True
+
+    def _bring_in(self, mode: int) -> bool:
+        if not self._checkpoint(mode):
+            return False
+        self._pages = 0
+        self._stats.wal_bytes = 0
+        self._due_bytes = CHECKPOINT_BYTES
+        return True
+
+    def _checkpoint(self, mode: int) -> bool:
+        started = perf_counter()
+        try:
+            with self._full_as_such:
+                pages_count, pages_done = self._connection.wal_checkpoint(mode=mode)
+            self.begins_anew = pages_count == pages_done
+        except (apsw.BusyError, apsw.FullError):
+            return False
+        finally:
+            self._stats.checkpoints += 1
+            self._stats.checkpoint_s += perf_counter() - started
+        return True
+
+    def _on_wal(self, _connection: apsw.Connection, _database: str, pages_count: int) -> int:
+        self._pages = pages_count
+        self.begins_anew = False
+        self._stats.wal_bytes = pages_count * self._page_bytes
+        return apsw.SQLITE_OK

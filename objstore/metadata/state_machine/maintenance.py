@@ -1,0 +1,159 @@
+"""Commands of the background work: moved shards, collected garbage, the fence of the sweep. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import msgspec
+
+from objstore.metadata.state_machine.commands import (
+    Done,
+    ForgetGarbage,
+    MoveShards,
+    RaiseFence,
+    ReplaceExtent,
+)
+from objstore.metadata.state_machine.objects import check_fence, has_lost_shards
+from objstore.metadata.state_machine.records import (
+    PART_CODEC,
+    RepairItem,
+    part_row,
+    version_of,
+    version_row,
+)
+from objstore.metadata.state_machine.state import BucketPartition, CatalogState
+from objstore.model.errors import OperationAborted
+from objstore.model.objects import Body, Extent, ExtentBody
+
+__all__ = ["forget_garbage", "move_shards", "raise_fence", "replace_extent"]
+
+DONE = Done()
+replace = msgspec.structs.replace
+
+
+def forget_garbage(state: CatalogState, command: ForgetGarbage) -> Done:
+    """Take entries out of the GC queue; those that are gone are no error."""
+    state.remove_garbage(command.sequences)
+    return DONE
+
+
+def raise_fence(state: CatalogState, command: RaiseFence) -> Done:
+    """Refuse older data from now on (trap T9)."""
+    if command.stamp > state.fence:
+        state.raise_fence(command.stamp)
+    return DONE
+
+
+def move_shards(state: CatalogState, shard: BucketPartition, command: MoveShards) -> Done:
+    """Write down where the shards of an extent are, and end its repair when none is lost."""
+
+    def moved(extent: Extent) -> Extent:
+        if command.placed_by not in {0, extent.ring_version}:
+            raise OperationAborted("another ring has placed it since", version=extent.ring_version)
+        version = command.ring_version or extent.ring_version
+        return replace(extent, misplaced=command.misplaced, ring_version=version)
+
+    _change(state, shard, command, moved)
+    return DONE
+
+
+def replace_extent(state: CatalogState, shard: BucketPartition, command: ReplaceExtent) -> Done:
+    """Refer to the new extent, and let go of the old one; the other way round where nothing refers to the old one."""
+    check_fence(state, command.extent)
+    old = _change(state, shard, command, lambda _extent: command.extent)
+    if old is not None:
+        state.remove_repair(command.data_id, command.part)
+    state.add_garbage(command.extent if old is None else old, command.at)
+    return DONE
+
+
+def _change(
+    state: CatalogState,
+    shard: BucketPartition,
+    command: MoveShards | ReplaceExtent,
+    change: Callable[[Extent], Extent],
+) -> Extent | None:
+    """Change the extent that a command names where it is referred to, and its place in the repair queue.
+
+    Return what was there, None if the body is another one by now.
+    """
+    found = (
+        _change_in_version(state, shard, command, change)
+        if command.upload_id is None
+        else _change_in_part(state, shard, command, change)
+    )
+    if found is None:
+        return None
+    old, extent = found
+    if has_lost_shards(extent):
+        state.put_repair(
+            shard,
+            RepairItem(
+                command.at,
+                shard.bucket_id,
+                command.key,
+                command.version_id,
+                command.upload_id,
+                extent,
+            ),
+        )
+    else:
+        state.remove_repair(extent.data_id, extent.part)
+    return old
+
+
+def _change_in_version(
+    state: CatalogState,
+    shard: BucketPartition,
+    command: MoveShards | ReplaceExtent,
+    change: Callable[[Extent], Extent],
+) -> tuple[Extent, Extent] | None:
+    current = state.current(shard, command.key)
+    is_current = current is not None and command.version_id in {None, current.version_id}
+    row = current
+    if not is_current:
+        if command.version_id is None:
+            return None
+        row = state.noncurrent(shard, command.key, command.version_id)
+    if row is None or row.is_delete_marker:
+        return None
+    version = version_of(row)
+    old = _named(version.body, command)
+    if old is None:
+        return None
+    extent = change(old)
+    changed = version_row(replace(version, body=ExtentBody(extent)), row.inline_id)
+    if is_current:
+        state.put_current(shard, changed)
+    else:
+        state.put_noncurrent(shard, changed)
+    return old, extent
+
+
+def _change_in_part(
+    state: CatalogState,
+    shard: BucketPartition,
+    command: MoveShards | ReplaceExtent,
+    change: Callable[[Extent], Extent],
+) -> tuple[Extent, Extent] | None:
+    if command.upload_id is None:
+        return None
+    row = state.part(shard, command.upload_id, command.part)
+    if row is None:
+        return None
+    part = PART_CODEC.decode(row.record)
+    old = _named(part.body, command)
+    if old is None:
+        return None
+    extent = change(old)
+    body = ExtentBody(extent)
+    state.put_part(shard, command.upload_id, part_row(replace(part, body=body), row.inline_id))
+    return old, extent
+
+
+def _named(body: Body, command: MoveShards | ReplaceExtent) -> Extent | None:
+    """Return the extent that a command names, None if the body is another one by now."""
+    if type(body) is not ExtentBody:
+        return None
+    extent = body.extent
+    return extent if (extent.data_id, extent.part) == (command.data_id, command.part) else None

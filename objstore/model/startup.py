@@ -1,0 +1,25 @@
+"""The error that stops a start or a command, with its causes and the next step.
+
+It is not an S3 error and never leaves the machine. The command line prints it and exits with code 2.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+__all__ = ["EXIT_STARTUP_ERROR", "StartupError"]
+
+EXIT_STARTUP_ERROR: Final = 2
+
+
+class StartupError(Exception):
+    """The server cannot start; `causes` says why, `next_step` says what to do about it."""
+
+    def __init__(self, *causes: str, next_step: str = "") -> None:
+        super().__init__("; ".join(causes))
+        self.causes = causes
+        self.next_step = next_step
+
+    def __str__(self) -> str:
+        lines = [*self.causes, *([self.next_step] if self.next_step else [])]
+        return "\n".join(lines)

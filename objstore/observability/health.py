@@ -1,0 +1,122 @@
+"""Health of a node over HTTP: `/_/health/live`, `ready`, `cluster` and `/_/metrics`, on the S3 port.
+
+`_` can never be a bucket, so these paths shadow nothing. Live answers as long as the event loop turns. Ready says 200 only
+when everything that was promised at start is true, and 503 while a start is on its way and from the first moment of draining,
+so that a load balancer looks elsewhere while requests in flight still finish. None of them needs a signature and none tells a
+name or a key.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping
+from enum import Enum
+from typing import Any
+
+from objstore.lazy_imports import importing
+from objstore.model.instant import Clock
+from objstore.observability.metrics import Metrics
+
+__all__ = ["NodeState", "Readiness", "health_app"]
+
+ClusterView = Callable[[], Mapping[str, object]]
+"""Returns what `/_/health/cluster` shows, as plain JSON values; must not block."""
+
+
+class NodeState(Enum):
+    """Where a node is in its life; only `READY` takes new work."""
+
+    STARTING = "starting"
+    READY = "ready"
+    DRAINING = "draining"
+
+
+class Readiness:
+    """The answer to "may I send requests here?", kept by the node and changed only forwards."""
+
+    __slots__ = ("_checks", "_notices", "_on_drain", "state", "step")
+
+    def __init__(self) -> None:
+        self.state = NodeState.STARTING
+        self.step = ""
+        """What a start is busy with."""
+        self._checks: dict[str, Callable[[], str]] = {}
+        self._notices: dict[str, Callable[[], str]] = {}
+        self._on_drain: list[Callable[[], None]] = []
+
+    def on_drain(self, callback: Callable[[], None]) -> None:
+        """Call back, once, when draining begins."""
+        self._on_drain.append(callback)
+
+    def add_check(self, name: str, problem: Callable[[], str]) -> None:
+        """Add a quick check that returns what is wrong, or an empty text; called for each question."""
+        self._checks[name] = problem
+
+    def add_notice(self, name: str, notice: Callable[[], str]) -> None:
+        """Add a quick call that returns what somebody should do although requests can be sent, or an empty text."""
+        self._notices[name] = notice
+
+    def notices(self) -> dict[str, str]:
+        """Return what somebody should do, by name."""
+        return {name: text for name, notice in self._notices.items() if (text := notice())}
+
+    def become_ready(self) -> None:
+        """Say that all promises of the start are kept; ignored once draining has begun."""
+        if self.state is NodeState.STARTING:
+            self.state = NodeState.READY
+
+    def announce_drain(self) -> None:
+        """Say that draining is about to begin: whoever asks shall send new work elsewhere, which is still done here."""
+        self.state = NodeState.DRAINING
+
+    def begin_drain(self) -> None:
+        """Say that no new work is taken any more; later calls change nothing."""
+        self.announce_drain()
+        while self._on_drain:
+            self._on_drain.pop(0)()
+
+    def problems(self) -> dict[str, str]:
+        """Return what stands against being ready, by name of check."""
+        found = {} if self.state is NodeState.READY else {"state": self.state.value}
+        if self.state is NodeState.STARTING and self.step:
+            found["step"] = self.step
+        for name, problem in self._checks.items():
+            if text := problem():
+                found[name] = text
+        return found
+
+
+async def _nothing_to_gather() -> None:
+    """Stand in where one process has all counters."""
+
+
+def health_app(
+    *,
+    readiness: Readiness,
+    metrics: Metrics,
+    clock: Clock,
+    cluster: ClusterView,
+    gather: Callable[[], Awaitable[None]] = _nothing_to_gather,
+) -> Callable[[Any, Any, Any], Awaitable[None]]:
+    """Return the ASGI application for every path that starts with `/_/`.
+
+    `gather` brings `metrics` up to date before they are shown.
+    """
+    started_s = clock.monotonic_s()
+    router = None
+
+    async def answer(scope: Any, receive: Any, send: Any) -> None:
+        nonlocal router
+        if router is None:
+            with importing("starlette"):
+                from objstore.observability.endpoints import Pages  # noqa: PLC0415 - no start waits for it
+            router = Pages(
+                problems=readiness.problems,
+                notices=readiness.notices,
+                metrics=metrics,
+                uptime_s=lambda: clock.monotonic_s() - started_s,
+                cluster=lambda: {"status": readiness.state.value, **cluster()},
+                gather=gather,
+            ).router()
+        await router(scope, receive, send)
+
+    return answer

@@ -1,0 +1,339 @@
+"""Counters of a node, and their exposition for Prometheus.
+
+Observing happens on the hot path, so it is a few additions on plain Python numbers (well under 3 microseconds). The
+families that Prometheus reads are built only when somebody asks, through a collector of `prometheus_client`.
+
+Where several processes serve, the owner takes the counts of its workers and shows the sum over the node; what belongs to
+one process carries a `worker` label (0 is the owner). The counts of a worker that ended stay in the sum.
+
+Names, labels and units are a contract with dashboards: docs/metrics.md lists them all.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from time import monotonic
+from typing import TYPE_CHECKING, NamedTuple
+
+import msgspec
+import structlog
+
+from objstore import machine
+from objstore.lazy_imports import importing
+from objstore.model.histogram import (
+    BATCH_BOUNDS,
+    REQUEST_BOUNDS_S,
+    SYNC_BOUNDS_S,
+    Histogram,
+    HistogramCounts,
+)
+from objstore.observability.catalog_stats import CatalogStats
+from objstore.observability.gauges import GAUGES
+from objstore.observability.versions import versions
+
+if TYPE_CHECKING:
+    from prometheus_client.core import Metric
+
+__all__ = ["Metrics", "ProcessCounts", "Totals"]
+
+_LAG_SAMPLE_S = 0.5
+_FAULT = 500
+_NOT_BUILT = 501
+_log = structlog.get_logger("objstore.metrics")
+
+
+class OperationCounts(msgspec.Struct, frozen=True, array_like=True):
+    """What a process counted of one operation."""
+
+    statuses: dict[int, int]
+    seconds: HistogramCounts
+    bytes_in: int
+    bytes_out: int
+
+
+class ProcessCounts(msgspec.Struct, frozen=True, array_like=True):
+    """Everything that one process counted since its start, and its present values."""
+
+    operations: dict[str, OperationCounts]
+    histograms: list[HistogramCounts]
+    open_files: float
+    resident_bytes: float
+
+
+class _Operation:
+    """What is counted for one operation."""
+
+    __slots__ = ("bytes_in", "bytes_out", "seconds", "statuses")
+
+    def __init__(self) -> None:
+        self.statuses: dict[int, int] = {}
+        self.seconds = Histogram(REQUEST_BOUNDS_S)
+        self.bytes_in = 0
+        self.bytes_out = 0
+
+
+class Totals(NamedTuple):
+    """What all processes of the node did since its start."""
+
+    requests: int
+    errors: int
+    """Answers that tell of a fault of the server."""
+    seconds: float
+    bytes_in: int
+    bytes_out: int
+
+
+class Metrics:
+    """Everything that is counted in this process."""
+
+    def __init__(self) -> None:
+        self._operations: dict[str, _Operation] = {}
+        self._values: dict[str, Callable[[], float | Mapping[str, float]]] = {}
+        self._stores: Callable[[], Iterable[CatalogStats]] = tuple
+        self._writers: dict[int, CatalogStats] = {}
+        self._workers: dict[str, ProcessCounts] = {}
+        self.commit_batch = Histogram(BATCH_BOUNDS)
+        """Commands that shared one commit of a metadata store."""
+        self.commit_seconds = Histogram(SYNC_BOUNDS_S)
+        """Time from handing a batch to SQLite until it was durable."""
+        self.flush_seconds = Histogram(SYNC_BOUNDS_S)
+        """Time of one fsync of a data file or directory."""
+        self.loop_lag = Histogram(SYNC_BOUNDS_S)
+        """How late the event loop was, sampled twice a second."""
+
+    def request_done(
+        self, operation: str, status: int, *, seconds: float, bytes_in: int, bytes_out: int
+    ) -> None:
+        """Count one answered request."""
+        counts = self._operations.get(operation) or self._operation(operation)
+        statuses = counts.statuses
+        statuses[status] = statuses.get(status, 0) + 1
+        counts.seconds.observe(seconds)
+        counts.bytes_in += bytes_in
+        counts.bytes_out += bytes_out
+
+    def _operation(self, name: str) -> _Operation:
+        return self._operations.setdefault(name, _Operation())
+
+    # --- several processes
+
+    def counts(self) -> ProcessCounts:
+        """Return what this process counted, to be sent to the owner."""
+        operations = {
+            name: OperationCounts(
+                dict(counts.statuses), counts.seconds.frozen(), counts.bytes_in, counts.bytes_out
+            )
+            for name, counts in self._operations.items()
+        }
+        return ProcessCounts(operations, self._counted(), _open_files(), machine.resident_bytes())
+
+    def _counted(self) -> list[HistogramCounts]:
+        """Return the histograms, with what all writers of the catalogue have counted, also those that were closed since."""
+        self._writers.update((id(stats), stats) for stats in self._stores())
+        sums = [Histogram(own.bounds) for _, _, own in self._histograms()]
+        for total, (_, _, own) in zip(sums, self._histograms(), strict=True):
+            total.add(own.frozen())
+        for stats in self._writers.values():
+            sums[0].add(stats.batch_sizes.frozen())
+            sums[1].add(stats.commit_times.frozen())
+        return [total.frozen() for total in sums]
+
+    def take(self, worker: str, counts: ProcessCounts) -> None:
+        """Keep the latest counts of a worker."""
+        self._workers[worker] = counts
+
+    def retire(self, worker: str) -> None:
+        """Keep what a worker counted last among our own: it ended, and counters never go back."""
+        last = self._workers.pop(worker, None)
+        if last is not None:
+            self._add(last)
+
+    def _add(self, other: ProcessCounts) -> None:
+        for name, counts in other.operations.items():
+            own = self._operation(name)
+            for status, count in counts.statuses.items():
+                own.statuses[status] = own.statuses.get(status, 0) + count
+            own.seconds.add(counts.seconds)
+            own.bytes_in += counts.bytes_in
+            own.bytes_out += counts.bytes_out
+        for (_, _, histogram), more in zip(self._histograms(), other.histograms, strict=True):
+            histogram.add(more)
+
+    def _sum(self) -> Metrics:
+        """Return the counters of all processes of the node."""
+        total = Metrics()
+        for counts in (self.counts(), *self._workers.values()):
+            total._add(counts)
+        return total
+
+    def totals(self) -> Totals:
+        """Return what the node did, over all operations."""
+        return self._sum().own_totals()
+
+    def own_totals(self) -> Totals:
+        """Return the same of this process alone."""
+        operations = self._operations.values()
+        statuses = [pair for one in operations for pair in one.statuses.items()]
+        return Totals(
+            requests=sum(count for _, count in statuses),
+            errors=sum(
+                count for status, count in statuses if status >= _FAULT and status != _NOT_BUILT
+            ),
+            seconds=sum(one.seconds.total for one in operations),
+            bytes_in=sum(one.bytes_in for one in operations),
+            bytes_out=sum(one.bytes_out for one in operations),
+        )
+
+    def value(self, name: str) -> Mapping[str, float]:
+        """Return a present value with a label; empty where nobody said how to read it."""
+        found = self._value(name)
+        return found if isinstance(found, Mapping) else {}
+
+    def number(self, name: str) -> float:
+        """Return a present value without a label; 0 where nobody said how to read it."""
+        found = self._value(name)
+        return 0.0 if isinstance(found, Mapping) else found
+
+    # --- exposition
+
+    def show(self, name: str, read: Callable[[], float | Mapping[str, float]]) -> None:
+        """Say how to read a value of `GAUGES`, one with a label as a mapping from its values; `read` must be quick."""
+        if name not in GAUGES:
+            raise KeyError(name)
+        self._values[name] = read
+
+    def count_stores(self, stores: Callable[[], Iterable[CatalogStats]]) -> None:
+        """Show what the writers of the catalogue count, as one."""
+        self._stores = stores
+        self.show("objstore_commit_queue_commands", lambda: sum(s.queue_depth for s in stores()))
+        self.show("objstore_catalogue_wal_bytes", lambda: sum(s.wal_bytes for s in stores()))
+
+    async def sample_loop_lag(self) -> None:
+        """Measure the lag of the running event loop until cancelled."""
+        while True:
+            due_s = monotonic() + _LAG_SAMPLE_S
+            await asyncio.sleep(_LAG_SAMPLE_S)
+            self.loop_lag.observe(max(0.0, monotonic() - due_s))
+
+    def exposition(self) -> tuple[bytes, str]:
+        """Return the text for Prometheus and its content type."""
+        with importing("prometheus_client"):
+            from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest  # noqa: PLC0415 - 80 ms
+
+        return generate_latest(self), CONTENT_TYPE_LATEST
+
+    def load_exposition(self) -> None:
+        """Load what only the page needs: when somebody asks for it, an upgrade may have replaced the files."""
+        self.exposition()
+
+    def collect(self) -> Iterator[Metric]:
+        """Yield all families; what `prometheus_client` calls."""
+        yield from self._sum().node_families()
+        yield from self._collect_process()
+
+    def node_families(self) -> Iterator[Metric]:
+        """Yield the families that are summed over the processes of a node."""
+        yield from self._collect_requests()
+        yield from self._collect_histograms()
+
+    def _collect_requests(self) -> Iterable[Metric]:
+        with importing("prometheus_client"):
+            from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily  # noqa: PLC0415
+
+        requests = CounterMetricFamily(
+            "objstore_requests", "Answered requests.", labels=("operation", "status")
+        )
+        received = CounterMetricFamily(
+            "objstore_received_bytes", "Body bytes received.", labels=("operation",)
+        )
+        sent = CounterMetricFamily("objstore_sent_bytes", "Body bytes sent.", labels=("operation",))
+        latency = HistogramMetricFamily(
+            "objstore_request_seconds",
+            "Time from the end of the request head to the end of the answer.",
+            labels=("operation",),
+        )
+        for name, counts in sorted(self._operations.items()):
+            for status, count in sorted(counts.statuses.items()):
+                requests.add_metric((name, str(status)), count)
+            received.add_metric((name,), counts.bytes_in)
+            sent.add_metric((name,), counts.bytes_out)
+            latency.add_metric((name,), _buckets(counts.seconds), counts.seconds.total)
+        return requests, received, sent, latency
+
+    def _collect_histograms(self) -> Iterator[Metric]:
+        with importing("prometheus_client"):
+            from prometheus_client.core import HistogramMetricFamily  # noqa: PLC0415
+
+        for name, meaning, histogram in self._histograms():
+            yield HistogramMetricFamily(name, meaning, _buckets(histogram), histogram.total)
+
+    def _histograms(self) -> tuple[tuple[str, str, Histogram], ...]:
+        """Return the histograms in the order in which their counts travel."""
+        return (
+            (
+                "objstore_commit_batch_commands",
+                "Commands that shared one commit.",
+                self.commit_batch,
+            ),
+            (
+                "objstore_commit_seconds",
+                "Time of one durable commit of metadata.",
+                self.commit_seconds,
+            ),
+            ("objstore_flush_seconds", "Time of one fsync of data.", self.flush_seconds),
+            ("objstore_loop_lag_seconds", "How late the event loop was.", self.loop_lag),
+        )
+
+    def _collect_process(self) -> Iterator[Metric]:
+        with importing("prometheus_client"):
+            from prometheus_client.core import GaugeMetricFamily, InfoMetricFamily  # noqa: PLC0415
+
+        for name, gauge in sorted(GAUGES.items()):
+            family = GaugeMetricFamily(
+                name, gauge.meaning, labels=(gauge.label,) if gauge.label else ()
+            )
+            found = self._value(name)
+            if isinstance(found, Mapping):
+                for value, number in found.items() if gauge.label else [("", 0.0)]:
+                    family.add_metric((value,) if gauge.label else (), number)
+            else:
+                family.add_metric((), found)
+            yield family
+        labels = ("worker",) if self._workers else ()
+        files = GaugeMetricFamily("process_open_fds", "Open files of the process.", labels=labels)
+        memory = GaugeMetricFamily(
+            "process_resident_memory_bytes",
+            "Memory of the process that is in RAM.",
+            labels=labels,
+        )
+        files.add_metric(("0",)[: len(labels)], _open_files())
+        memory.add_metric(("0",)[: len(labels)], machine.resident_bytes())
+        for worker, counts in sorted(self._workers.items()):
+            files.add_metric((worker,), counts.open_files)
+            memory.add_metric((worker,), counts.resident_bytes)
+        yield files
+        yield memory
+        yield InfoMetricFamily("objstore_build", "Versions of what runs.", value=versions())
+
+    def _value(self, name: str) -> float | Mapping[str, float]:
+        """Return a present value; one that cannot be read must not take the others with it."""
+        if name not in self._values:
+            return {}
+        try:
+            return self._values[name]()
+        except Exception as error:  # noqa: BLE001 - whatever a reader meets, the page is there
+            _log.error("metric_unreadable", name=name, cause=repr(error))
+            return float("nan")
+
+
+def _buckets(histogram: Histogram) -> list[tuple[str, float]]:
+    """Return the cumulative counts as Prometheus wants them."""
+    return [
+        ("+Inf" if bound == float("inf") else repr(bound), float(count))
+        for bound, count in histogram.cumulative()
+    ]
+
+
+def _open_files() -> int:
+    return len(machine.descriptors() or ())

@@ -1,0 +1,81 @@
+"""Output that never harms its writer: a closed terminal or pipe, a full disk, a reader that takes nothing any more.
+
+Whoever reads a pipe or a terminal can stop without ending: a collector hangs, a person types Ctrl-S. A write would wait for it,
+and with it everything that the process does. So it waits once, for a moment; after that, lines are left out until they are taken
+again.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import select
+import stat
+from typing import IO, Final
+
+__all__ = ["NonBlockingOutput"]
+
+PATIENCE_MS: Final = 250
+"""A reader that is only slow loses nothing."""
+PIECE_CHARS: Final = 1_000
+"""A pipe that takes anything takes 4,096 bytes at once (pipe(7)), and a letter has four at most."""
+_READER_GONE: Final = frozenset({errno.EIO, errno.EPIPE})
+
+
+class NonBlockingOutput:
+    """A text stream that neither fails its writer nor holds it up."""
+
+    def __init__(self, stream: IO[str]) -> None:
+        self._stream = stream
+        self._patience_ms = PATIENCE_MS
+        self._reader = _reader_of(stream)
+
+    def write(self, text: str) -> int:
+        """Write what can be written; letters that the locale lacks, as their numbers."""
+        if self._reader is None:
+            self._write(text)
+            return len(text)
+        for start in range(0, len(text), PIECE_CHARS):
+            if not self._reader.poll(self._patience_ms):
+                self._patience_ms = 0
+                break
+            self._patience_ms = PATIENCE_MS
+            self._write(text[start : start + PIECE_CHARS])
+            self.flush()
+        return len(text)
+
+    def flush(self) -> None:
+        """Flush what can be flushed."""
+        try:
+            self._stream.flush()
+        except OSError as error:
+            self._let_go(error)
+
+    def _write(self, text: str) -> None:
+        try:
+            self._stream.write(text)
+        except UnicodeEncodeError as error:
+            self._write(text.encode(error.encoding, "backslashreplace").decode(error.encoding))
+        except OSError as error:
+            self._let_go(error)
+
+    def _let_go(self, error: OSError) -> None:
+        """Let the descriptor lead nowhere where its reader is gone for good; a full disk may have room again."""
+        descriptor = self._stream.fileno()
+        if error.errno in _READER_GONE and not stat.S_ISREG(os.fstat(descriptor).st_mode):
+            nowhere = os.open(os.devnull, os.O_WRONLY)
+            os.dup2(nowhere, descriptor)
+            os.close(nowhere)
+
+
+def _reader_of(stream: IO[str]) -> select.poll | None:
+    """Return what tells whether a stream takes anything; None for a file, which always does."""
+    try:
+        descriptor = stream.fileno()
+        if stat.S_ISREG(os.fstat(descriptor).st_mode):
+            return None
+    except (OSError, ValueError):  # closed, or no file at all
+        return None
+    reader = select.poll()
+    reader.register(descriptor, select.POLLOUT)
+    return reader

@@ -1,0 +1,182 @@
+"""The rings that say where data lies: which versions there are, and the next one when a store gets more drives.
+
+A drive keeps its name in the rings, its slot, for ever. One that is not there stays in them: what it holds is read from the
+others until another drive takes its slot.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from random import Random
+from typing import Final
+
+import msgspec
+import structlog
+
+from objstore.cluster.control.store import Change, ControlStore
+from objstore.cluster.control.view import ControlView
+from objstore.cluster.drive_records import nodes_of, slot_of
+from objstore.cluster.nodes import WITNESS, NodeRecord, list_nodes
+from objstore.cluster.rings import DATA_RINGS, publish_ring, ring_key, ring_version
+from objstore.cluster.rings import read_rings as read_all_rings
+from objstore.model.errors import ObjstoreError, RingUnknown
+from objstore.model.names import DriveId, NodeId, PartitionId
+from objstore.model.objects import Scheme
+from objstore.model.startup import StartupError
+from objstore.placement import (
+    DATA_PARTITIONS,
+    ONE_ZONE,
+    Member,
+    Ring,
+    assign,
+    count_domains,
+    in_domains,
+)
+from objstore.replication.coding import require_code
+from objstore.replication.scheme import scheme_for, scheme_for_nodes
+
+__all__ = ["DataRings", "open_rings", "read_rings", "wanted_ring"]
+
+
+_COPIES: Final = scheme_for(3)
+_COPIES_DRIVES_MAX: Final = 5
+"""Up to so many drives a machine without the library may have."""
+
+_log = structlog.get_logger("objstore.drives")
+
+
+class DataRings:
+    """All versions of the data ring: old extents name the one they were placed by."""
+
+    def __init__(self, rings: Mapping[int, Ring], control: ControlStore | None = None) -> None:
+        """Make it; without a control store there are no other versions than these."""
+        self._rings = dict(rings)
+        self._control = control
+        self._use(self._rings[max(self._rings)])
+
+    def _use(self, ring: Ring) -> None:
+        self.current = ring
+        self.version = ring.version
+        """Version that new blocks are placed by."""
+        self.scheme = scheme_for(ring.width)
+        """How new blocks are spread."""
+        several = count_domains(ring.members) < len(ring.members)
+        self.nodes = {member.drive: member.node for member in ring.members if several}
+        """What fails together; nothing where each drive fails alone."""
+        self.leaving = frozenset(member.drive for member in ring.members if member.is_draining)
+        """Drives that get nothing new."""
+
+    @property
+    def first_scheme(self) -> Scheme:
+        """How the first blocks of the store were spread, which stay as they are."""
+        return scheme_for(self._rings[min(self._rings)].width)
+
+    def homes(self, block_id: bytes, ring_version: int) -> Sequence[DriveId]:
+        """Return the drives of a block in shard order; raise `RingUnknown`."""
+        ring = self._rings.get(ring_version)
+        if ring is None:
+            raise RingUnknown("data was placed by a newer ring", version=ring_version)
+        return ring.homes(ring.partition_for(block_id))
+
+    def partition(self, block_id: bytes, ring_version: int) -> PartitionId:
+        """Return the arc of a ring that a block lies on; `homes` knows the ring."""
+        return self._rings[ring_version].partition_for(block_id)
+
+    async def catch_up(self, ring_version: int) -> None:
+        """Ask for a version that others have placed data by before this process heard of it; raise `Unavailable`."""
+        if ring_version in self._rings or self._control is None:
+            return
+        item = await self._control.get(ring_key(DATA_RINGS, ring_version))
+        if item is not None:
+            self._learn(Change(item.key, item.value, item.revision))
+
+    async def follow(self) -> None:
+        """Place new data by each ring that is published from now on; until cancelled."""
+        if self._control is not None:
+            jitter = Random()  # noqa: S311 - spreads retries
+            view = ControlView(self._control, DATA_RINGS, jitter=jitter, on_change=self._learn)
+            await view.follow()
+
+    def _learn(self, change: Change) -> None:
+        version = ring_version(change.key)
+        if change.value is None or version in self._rings:
+            return
+        self._rings[version] = ring = Ring.decode(change.value)
+        if version > self.version:
+            self._use(ring)
+            _log.info("ring_followed", version=version, width=ring.width)
+
+
+async def read_rings(control: ControlStore) -> DataRings:
+    """Return the data rings that the control store holds; there must be one."""
+    return DataRings(await read_all_rings(control, DATA_RINGS), control)
+
+
+async def open_rings(control: ControlStore, slots: Collection[DriveId]) -> DataRings:
+    """Return the data rings, adding a version where the last one is not that of all known drives and these slots."""
+
+    async def decide(newest: Ring | None) -> Ring | None:
+        return await wanted_ring(control, newest, slots)
+
+    return DataRings(await publish_ring(control, DATA_RINGS, decide), control)
+
+
+async def wanted_ring(
+    control: ControlStore,
+    newest: Ring | None,
+    slots: Collection[DriveId] = (),
+    *,
+    change: Callable[[NodeRecord], NodeRecord] = lambda record: record,
+) -> Ring | None:
+    """Return the ring that should follow on the newest one; None where that is right.
+
+    `change` tells what would be recorded of the nodes: so a ring can be looked at before anything is done.
+    """
+    nodes = await nodes_of(control, slot_of)
+    known = [change(record) for record in (await list_nodes(control)).values()]
+    zones = {record.node_id: record.zone for record in known}
+    out = {record.node_id for record in known if record.out or WITNESS in record.roles}
+    members = tuple(
+        msgspec.structs.replace(member, is_draining=member.node in out)
+        for member in in_domains(_members(newest, slots), nodes, zones, alone="node-1")
+    )
+    has_several = len(dict.fromkeys(nodes.values())) > 1
+    scheme = _scheme_for(newest, count_domains(members), has_several=has_several)
+    is_right = newest is not None and (newest.members, newest.width) == (members, scheme.width)
+    return None if is_right else _next_ring(newest, members, scheme)
+
+
+def _scheme_for(newest: Ring | None, drives_count: int, *, has_several: bool) -> Scheme:
+    """Return the scheme for that many drives, or nodes; a few keep copies where the machine has no library for codes."""
+    scheme = (scheme_for_nodes if has_several else scheme_for)(drives_count)
+    try:
+        require_code(scheme)
+    except ImportError as error:
+        has_codes = newest is not None and scheme_for(newest.width).k > 1
+        if has_codes or drives_count > _COPIES_DRIVES_MAX:
+            raise StartupError(
+                f"the store keeps erasure-coded shards on its {drives_count} directories, which takes a library: {error}",
+                next_step="install pyeclib, which has wheels for Linux",
+            ) from error
+        return _COPIES
+    return scheme
+
+
+def _members(newest: Ring | None, slots: Collection[DriveId]) -> Iterable[Member]:
+    """Keep known members, add new drives."""
+    known = {} if newest is None else {member.drive: member for member in newest.members}
+    new = {slot: Member(slot, NodeId(""), ONE_ZONE) for slot in slots if slot not in known}
+    return (known | new).values()
+
+
+def _next_ring(newest: Ring | None, members: tuple[Member, ...], scheme: Scheme) -> Ring:
+    try:
+        return assign(
+            members,
+            newest,
+            partitions_count=DATA_PARTITIONS,
+            width=scheme.width,
+            version=1 if newest is None else newest.version + 1,
+        )
+    except ObjstoreError as error:
+        raise StartupError(f"the directories form no ring: {error}") from error

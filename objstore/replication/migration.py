@@ -1,0 +1,93 @@
+"""Brings extents to where the newest ring has them: after nodes came, or were told to leave, or died.
+
+A move is a repair: the places of before are written down as exceptions from the new ring, and each shard that is not at home is
+made there from what is left, and verified. So a drive that is gone for good, one that empties and one that is only crowded are
+all the same. The record changes when all that could move has; the copies of before go afterwards.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import NamedTuple
+
+import msgspec
+
+from objstore.model.names import DriveId
+from objstore.model.objects import Extent, Misplaced
+from objstore.replication.domains import is_safe
+from objstore.replication.locations import Drives, ShardLocations, located, shard_ids
+from objstore.storage import ShardId
+from objstore.storage.offline_drive import OfflineDrive
+
+__all__ = ["ExtentPlacement", "as_placed_by", "gone_for_good", "left_behind", "standing_of"]
+
+
+class ExtentPlacement(NamedTuple):
+    """How an extent is kept, against how it should be."""
+
+    is_at_home: bool
+    lost: int
+    """Shards that the worst of its blocks has lost for good; all that it may lose where the next node would take too many."""
+
+
+def gone_for_good(drives: Drives, homes: ShardLocations) -> frozenset[DriveId]:
+    """Return the drives that have to give up their shards and cannot be read."""
+    return frozenset(
+        slot
+        for slot in homes.leaving
+        if (drive := drives.get(slot)) is None or isinstance(drive, OfflineDrive)
+    )
+
+
+def standing_of(
+    extent: Extent, homes: ShardLocations, gone: Collection[DriveId]
+) -> ExtentPlacement:
+    """Return how an extent stands; its ring and the newest one are known."""
+    if extent.ring_version == homes.version and not (gone or extent.misplaced):
+        return ExtentPlacement(is_at_home=True, lost=0)
+    lost, is_at_home = 0, True
+    new = msgspec.structs.replace(extent, ring_version=homes.version, misplaced=())
+    for block in range(extent.blocks_count):
+        places = located(homes, extent, block)
+        left = {
+            shard: [place]
+            for shard, place in enumerate(places)
+            if place is not None and place not in gone
+        }
+        missing = extent.scheme.width - len(left)
+        is_spread = is_safe(extent.scheme, left, homes.nodes)
+        lost = max(lost, missing if is_spread else max(missing, extent.scheme.m))
+        is_at_home = is_at_home and places == located(homes, new, block)
+    return ExtentPlacement(is_at_home=is_at_home, lost=lost)
+
+
+def as_placed_by(extent: Extent, homes: ShardLocations) -> Extent:
+    """Return an extent with the shards where they are, in the words of the newest ring."""
+    new = msgspec.structs.replace(extent, ring_version=homes.version, misplaced=())
+    misplaced = [
+        Misplaced(block, shard, place)
+        for block in range(extent.blocks_count)
+        for shard, (place, home) in enumerate(
+            zip(located(homes, extent, block), located(homes, new, block), strict=True)
+        )
+        if place != home
+    ]
+    return msgspec.structs.replace(new, misplaced=tuple(misplaced))
+
+
+def left_behind(
+    before: Extent, after: Extent, homes: ShardLocations
+) -> dict[DriveId, list[ShardId]]:
+    """Return the shards that nothing refers to when `after` is recorded instead of `before`."""
+    found: dict[DriveId, list[ShardId]] = {}
+    for block in range(before.blocks_count):
+        places = zip(
+            located(homes, before, block),
+            located(homes, after, block),
+            shard_ids(before, block),
+            strict=True,
+        )
+        for old, new, shard in places:
+            if old is not None and old != new:
+                found.setdefault(old, []).append(shard)
+    return found

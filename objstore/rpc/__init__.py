@@ -1,0 +1,1 @@
+"""RPC between processes and nodes: typed methods, framing and transports."""

@@ -1,0 +1,321 @@
+"""A request as policies see it: which permissions it takes, on which resource, and what conditions can ask about it.
+
+Everything is looked up when a condition asks. What is not at hand then - the tags of the object, the tags in a document that was
+not read - is `FactAway`: whoever judges fetches it and asks again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from enum import Enum
+from typing import Final, NamedTuple
+from urllib.parse import parse_qsl
+
+from objstore.model.instant import Instant
+from objstore.model.names import CanonicalId
+from objstore.model.objects import BucketRecord, Tags
+from objstore.policy.caller import Caller
+from objstore.policy.condition_keys import is_carried_by
+from objstore.s3.copy_source import parse_source
+from objstore.s3.dates import iso_date
+from objstore.s3.operation import Further, Operation, Scope
+from objstore.s3.request import S3Request
+from objstore.s3.signature import Mechanism
+from objstore.s3.signature.timestamps import parse_basic
+
+__all__ = [
+    "AuthorizationContext",
+    "Fact",
+    "FactAway",
+    "Signed",
+    "action_of",
+    "actions_of",
+    "resource_of",
+]
+
+
+class Fact(Enum):
+    """What may have to be fetched before a request can be judged."""
+
+    OBJECT_TAGS = "tags of the object"
+    OBJECT_OWNER = "whose the object is"
+    DOCUMENT = "the document of the request"
+    WHOLE_REQUEST = "what a recognised request does not show"
+
+
+class FactAway(Exception):
+    """A condition asks for something that is not at hand."""
+
+    def __init__(self, fact: Fact) -> None:
+        super().__init__(fact.value)
+        self.fact = fact
+
+
+class Signed(NamedTuple):
+    """How a request was signed."""
+
+    mechanism: Mechanism = Mechanism.ANONYMOUS
+    timestamp: bytes = b""
+    """`yyyymmddThhmmssZ`; empty where the mechanism has none."""
+
+
+class AuthorizationContext(NamedTuple):
+    """A request, as far as rules may ask."""
+
+    caller: Caller
+    operation: Operation
+    bucket: BucketRecord | None
+    """None where the operation addresses none that exists: the service, or a bucket that is to be made."""
+    key: bytes | None
+    """None for an operation on the bucket."""
+    request: S3Request
+    """Its method, query and headers. Target and signature may be those of an earlier one that was like it."""
+    now: Instant
+    signed: Signed = Signed()
+    peer: str | None = None
+    """Address of the client; None for a recognised request, which shows only what it has in common with the earlier one."""
+    version_id: str | None = None
+    object_tags: Tags | None = None
+    object_acl: str | None = None
+    """Name of its access control list; None where nobody looked."""
+    object_owner: CanonicalId | None = None
+    """None where nobody looked."""
+    request_tags: Tags | None = None
+    """Of the document."""
+    prefix: str | None = None
+    """In place of the listing's, where no listing was asked for."""
+    entry_etag: str | None = None
+    """The condition of one key of DeleteObjects, which ignores `If-Match`."""
+    location: str | None = None
+    """`LocationConstraint` of CreateBucket, empty if it has none; None until the document is read."""
+    region: str = ""
+    """Of the server, for requests that address no existing bucket."""
+
+    def lookup(self, name: str) -> tuple[str, ...] | None:
+        """Return the request's values for a lower-case condition key."""
+        found = self.caller.facts.get(name)
+        if found is not None:
+            return found
+        if name == "s3:prefix" and self.prefix is not None:
+            return (self.prefix,)
+        if name != "s3:versionid" and not is_carried_by(name, self.operation.action.lower()):
+            return None
+        read = _FACTS.get(name)
+        if read is not None:
+            value = read(self)
+            return None if value is None else (value,)
+        group, slash, tag = name.partition("/")
+        if slash:
+            tags = _TAGS[group](self) if group in _TAGS else ()
+            # Tag keys can differ in case only. A second spelling must not hide the first from a Deny.
+            return tuple(value for key, value in tags if key.lower() == tag) or None
+        if name in _TAG_NAMES:
+            return _tag_keys(self)
+        if name.startswith("s3:x-amz-"):
+            return _header(self, name.removeprefix("s3:"))
+        return None
+
+
+def actions_of(asked: AuthorizationContext) -> Iterable[str]:
+    """Return the permissions that the request takes, in lower case (s3 rule 6.3.10)."""
+    operation = asked.operation
+    has_version = asked.version_id is not None
+    own = Further(operation.action, version_action=operation.version_action)
+    yield action_of(own, has_version=has_version)
+    headers = asked.request.headers
+    for further in operation.further:
+        if further.is_in_document:
+            continue
+        if not further.headers or any(header in headers for header in further.headers):
+            yield action_of(further, has_version=has_version)
+
+
+def action_of(permission: Further, *, has_version: bool) -> str:
+    """Return one permission in lower case: another one where the request names a version."""
+    is_other = has_version and permission.version_action
+    return (permission.version_action if is_other else permission.action).lower()
+
+
+def resource_of(asked: AuthorizationContext) -> str:
+    """Return the ARN of what is addressed."""
+    if asked.operation.scope is Scope.SERVICE:
+        return "arn:aws:s3:::*"
+    name = asked.request.bucket if asked.bucket is None else asked.bucket.name
+    if asked.key is None:
+        return f"arn:aws:s3:::{name}"
+    return f"arn:aws:s3:::{name}/{asked.key.decode('utf-8', 'replace')}"
+
+
+# --- what conditions ask --------------------------------------------------------------------------------------------
+
+
+def _header(asked: AuthorizationContext, name: str) -> tuple[str, ...] | None:
+    value = asked.request.headers.get(name)
+    return None if value is None else (value,)
+
+
+def _payload_hash(asked: AuthorizationContext) -> str | None:
+    """Return `x-amz-content-sha256`. A presigned URL has an unsigned payload without saying so."""
+    if asked.peer is None:
+        raise FactAway(Fact.WHOLE_REQUEST)
+    is_presigned = asked.signed.mechanism in (Mechanism.V4_PRESIGNED, Mechanism.V2_PRESIGNED)
+    return "UNSIGNED-PAYLOAD" if is_presigned else asked.request.headers.get("x-amz-content-sha256")
+
+
+def _of_header(name: str) -> Callable[[AuthorizationContext], str | None]:
+    return lambda asked: asked.request.headers.get(name)
+
+
+def _of_query(name: str) -> Callable[[AuthorizationContext], str | None]:
+    return lambda asked: asked.request.query.get(name)
+
+
+def _peer(asked: AuthorizationContext) -> str | None:
+    if asked.peer is None:
+        raise FactAway(Fact.WHOLE_REQUEST)
+    return asked.peer or None
+
+
+def _age_ms(asked: AuthorizationContext) -> str | None:
+    """Return how old the signature is."""
+    if asked.peer is None:
+        raise FactAway(Fact.WHOLE_REQUEST)
+    if _is_from_console(asked):
+        return "0"
+    if asked.signed.mechanism is Mechanism.ANONYMOUS:
+        return None
+    # Signature Version 2 has no signing time. It counts as older than any limit, or it would bypass a Deny.
+    return str(asked.now - (parse_basic(asked.signed.timestamp) or 0))
+
+
+def _version_id(asked: AuthorizationContext) -> str | None:
+    operation = asked.operation
+    return asked.version_id if operation.version_action or operation.of_source else None
+
+
+def _if_match(asked: AuthorizationContext) -> str | None:
+    if asked.operation.name == "DeleteObjects":
+        return asked.entry_etag
+    return asked.request.headers.get("if-match")
+
+
+def _location(asked: AuthorizationContext) -> str | None:
+    if asked.location is None:
+        raise FactAway(Fact.DOCUMENT)
+    return asked.location or None
+
+
+def _copy_source(asked: AuthorizationContext) -> str | None:
+    source = asked.request.headers.get("x-amz-copy-source")
+    if source is None or asked.operation.of_source is None:
+        return None
+    bucket, key, _ = parse_source(source)
+    return f"{bucket}/{key.decode()}"
+
+
+def _owner_account(asked: AuthorizationContext) -> str | None:
+    if asked.bucket is None:
+        return asked.caller.identity.account_id or None
+    return asked.bucket.owner_account
+
+
+_CREATIONS: Final = {
+    **dict.fromkeys(("PutObject", "CopyObject", "CompleteMultipartUpload", "PostObject"), "true"),
+    **dict.fromkeys(("CreateMultipartUpload", "UploadPart", "UploadPartCopy"), "false"),
+}
+"""Whether a write makes an object, or only gathers its parts (s3 rule 6.3.9)."""
+_AUTH_TYPES: Final = {
+    Mechanism.V4_HEADER: ("REST-HEADER", "AWS4-HMAC-SHA256"),
+    Mechanism.V4_PRESIGNED: ("REST-QUERY-STRING", "AWS4-HMAC-SHA256"),
+    Mechanism.V2_PRESIGNED: ("REST-QUERY-STRING", "AWS"),
+    Mechanism.ANONYMOUS: (None, None),
+}
+
+
+def _auth_type(asked: AuthorizationContext) -> tuple[str | None, str | None]:
+    if asked.signed.mechanism is Mechanism.FORM:
+        is_v4 = "x-amz-algorithm" in (asked.request.form or {})
+        return "POST", "AWS4-HMAC-SHA256" if is_v4 else "AWS"
+    return _AUTH_TYPES[Mechanism.V4_HEADER if _is_from_console(asked) else asked.signed.mechanism]
+
+
+def _is_from_console(asked: AuthorizationContext) -> bool:
+    """Tell whether the console authenticated the caller. Such a request counts as one that was just signed in its headers."""
+    return asked.signed.mechanism is Mechanism.ANONYMOUS and not asked.caller.identity.is_anonymous
+
+
+_FACTS: Final[Mapping[str, Callable[[AuthorizationContext], str | None]]] = {
+    "aws:currenttime": lambda asked: iso_date(asked.now),
+    "aws:epochtime": lambda asked: str(asked.now // 1000),
+    "aws:referer": _of_header("referer"),
+    "aws:requestedregion": lambda asked: (
+        asked.bucket.region if asked.bucket else asked.region or None
+    ),
+    "aws:resourceaccount": _owner_account,
+    "aws:securetransport": lambda asked: "true" if asked.request.raw.scheme == "https" else "false",
+    "aws:sourceip": _peer,
+    "aws:useragent": _of_header("user-agent"),
+    "aws:viaawsservice": lambda _: "false",
+    "aws:principalisawsservice": lambda _: "false",
+    "s3:authtype": lambda asked: _auth_type(asked)[0],
+    "s3:delimiter": _of_query("delimiter"),
+    "s3:if-match": _if_match,
+    "s3:if-none-match": _of_header("if-none-match"),
+    "s3:locationconstraint": _location,
+    "s3:max-keys": _of_query("max-keys"),
+    "s3:object-lock-legal-hold": _of_header("x-amz-object-lock-legal-hold"),
+    "s3:object-lock-mode": _of_header("x-amz-object-lock-mode"),
+    "s3:object-lock-retain-until-date": _of_header("x-amz-object-lock-retain-until-date"),
+    "s3:objectcreationoperation": lambda asked: _CREATIONS.get(asked.operation.name),
+    "s3:prefix": _of_query("prefix"),
+    "s3:resourceaccount": _owner_account,
+    "s3:signatureage": _age_ms,
+    "s3:signatureversion": lambda asked: _auth_type(asked)[1],
+    "s3:tlsversion": lambda asked: asked.request.raw.tls_version or None,
+    "s3:versionid": _version_id,
+    "s3:x-amz-content-sha256": _payload_hash,
+    "s3:x-amz-copy-source": _copy_source,
+}
+
+
+def _object_tags(asked: AuthorizationContext) -> Tags:
+    if asked.key is None:
+        return ()
+    if asked.object_tags is None:
+        raise FactAway(Fact.OBJECT_TAGS)
+    return asked.object_tags
+
+
+def _bucket_tags(asked: AuthorizationContext) -> Tags:
+    return () if asked.bucket is None else asked.bucket.tags
+
+
+def _request_tags(asked: AuthorizationContext) -> Tags:
+    """Return the tags that the request would store. A tagging header that the operation ignores does not count."""
+    name, request = asked.operation.name, asked.request
+    if name in _TAGS_IN_DOCUMENT or (request.form and request.form.get("tagging")):
+        if asked.request_tags is None:
+            raise FactAway(Fact.DOCUMENT)
+        return asked.request_tags
+    is_replaced = request.headers.get("x-amz-tagging-directive") == "REPLACE"
+    if name in _TAGS_IN_HEADER or (name == "CopyObject" and is_replaced):
+        return tuple(parse_qsl(request.headers.get("x-amz-tagging", ""), keep_blank_values=True))
+    return ()
+
+
+def _tag_keys(asked: AuthorizationContext) -> tuple[str, ...]:
+    if asked.operation.name == "UntagResource":
+        return tuple(value for name, value in asked.request.query.pairs if name == "tagKeys")
+    return tuple(key for key, _ in _request_tags(asked))
+
+
+_TAGS_IN_DOCUMENT: Final = ("CreateBucket", "PutBucketTagging", "PutObjectTagging", "TagResource")
+_TAGS_IN_HEADER: Final = ("CreateMultipartUpload", "PostObject", "PutObject")
+_TAGS: Final[Mapping[str, Callable[[AuthorizationContext], Tags]]] = {
+    "aws:requesttag": _request_tags,
+    "aws:resourcetag": _bucket_tags,
+    "s3:buckettag": _bucket_tags,
+    "s3:existingobjecttag": _object_tags,
+    "s3:requestobjecttag": _request_tags,
+}
+_TAG_NAMES: Final = ("aws:tagkeys", "s3:requestobjecttagkeys")

@@ -1,0 +1,48 @@
+"""Where requests arrive while a node opens: its port is open from the first second, and a recovery may take minutes.
+
+Health pages are answered at once: a supervisor that gets no answer would end the process in the middle of it. Everybody else
+waits for the node, as long as clients do without trouble, so that a port that can be reached always leads to an answer.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import MutableMapping
+from typing import Any, Final
+
+from objstore.api.app import NodeApp
+from objstore.api.body import Receive
+from objstore.api.respond import Send
+from objstore.s3.hosts import HostNames
+from objstore.server.http.listener import AsgiApp
+from objstore.server.http.rejections import refuse_start
+
+__all__ = ["StartupGate"]
+
+RETRY_TIMEOUT_S: Final = 20.0
+"""Clients give up after 60 s, most of them."""
+
+
+class StartupGate:
+    """ASGI application that hands requests on to a node as soon as there is one."""
+
+    def __init__(
+        self, pages: AsgiApp, names: HostNames, *, retry_timeout_s: float = RETRY_TIMEOUT_S
+    ) -> None:
+        self._before = NodeApp(self._wait, pages, names)
+        self._retry_timeout_s = retry_timeout_s
+        self._node: asyncio.Future[AsgiApp] = asyncio.get_running_loop().create_future()
+
+    def open(self, node: AsgiApp) -> None:
+        """Let the node answer whoever waits, and whoever comes."""
+        self._node.set_result(node)
+
+    async def __call__(self, scope: MutableMapping[str, Any], receive: Receive, send: Send) -> None:
+        """Answer one request."""
+        app = self._node.result() if self._node.done() else self._before
+        await app(scope, receive, send)
+
+    async def _wait(self, scope: MutableMapping[str, Any], receive: Receive, send: Send) -> None:
+        await asyncio.wait([self._node], timeout=self._retry_timeout_s)
+        app = self._node.result() if self._node.done() else refuse_start
+        await app(scope, receive, send)

@@ -1,0 +1,75 @@
+"""Signals of a server: who asks for its end, and when, decides how it ends.
+
+The first SIGTERM or SIGINT asks for the end, a second one ends at once. SIGHUP has things read again, or asks for the end
+where the terminal of the start was closed. Shell and kernel both send it then, so that a second one says nothing new.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Final
+
+import structlog
+
+from objstore.server.process.terminal import StartTerminal
+
+__all__ = ["EXIT_IN_ORDER", "ShutdownSignals"]
+
+EXIT_IN_ORDER: Final = 0
+UNDO_S: Final = 5.0
+"""What a start may take to undo itself: a directory that hangs must not keep the process."""
+_SIGNALLED: Final = 128
+
+_log = structlog.get_logger("objstore.serve")
+
+
+class ShutdownSignals:
+    """Whether somebody asked for the end; a start that is under way is given up then. Make it in the task that starts."""
+
+    def __init__(self) -> None:
+        self.asked = asyncio.Event()
+        self._start = asyncio.current_task()
+
+    def has_started(self) -> None:
+        """Let the end wait for requests from now on."""
+        self._start = None
+
+    @contextmanager
+    def heard(self, reload: Callable[[], None]) -> Iterator[None]:
+        """Answer signals for the length of the block."""
+        loop = asyncio.get_running_loop()
+        terminal = StartTerminal()
+
+        def hang_up() -> None:
+            if terminal.was_closed():
+                self._ask()
+            else:
+                reload()
+
+        for number in (signal.SIGTERM, signal.SIGINT):
+            loop.add_signal_handler(number, self._end, number)
+        loop.add_signal_handler(signal.SIGHUP, hang_up)
+        try:
+            yield
+        finally:
+            for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+                loop.remove_signal_handler(number)
+            signal.signal(signal.SIGHUP, signal.SIG_IGN)  # what is left to tidy up is tidied up
+
+    def _end(self, number: int) -> None:
+        if self.asked.is_set():
+            os._exit(_SIGNALLED + number)  # every acknowledged write is durable already
+        self._ask()
+
+    def _ask(self) -> None:
+        if self.asked.is_set():
+            return
+        self.asked.set()
+        if self._start is not None:
+            _log.info("start_given_up")
+            self._start.cancel()
+            asyncio.get_running_loop().call_later(UNDO_S, os._exit, EXIT_IN_ORDER)

@@ -1,1 +1,0 @@
-"""The directories of a node: what they are, how they are opened, who watches them."""

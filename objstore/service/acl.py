@@ -1,0 +1,100 @@
+"""Access control lists of buckets and objects (s3 rule 4.18)."""
+
+from __future__ import annotations
+
+import msgspec
+
+from objstore.metadata.catalog import Catalog
+from objstore.metadata.state_machine.commands import SetTags, Written
+from objstore.model.errors import InvariantError
+from objstore.model.names import CanonicalId, ObjectKey, VersionId, is_version_id
+from objstore.model.objects import BucketRecord, ObjectVersion
+from objstore.s3.acl import WITHOUT_OWNER, for_others, judge_list, kept_acl, owner_of, takes_acls
+from objstore.s3.inputs import AclInput, BucketInput, ObjectInput
+from objstore.s3.outputs import AclOutput, EmptyOutput
+from objstore.service.ports import Call, Ids
+from objstore.service.registry import BucketRegistry
+from objstore.service.tagging import visible_for_tags
+from objstore.service.versions import shown_id, visible
+
+__all__ = ["AclService"]
+
+
+class AclService:
+    """GetBucketAcl, PutBucketAcl, GetObjectAcl, PutObjectAcl."""
+
+    def __init__(self, registry: BucketRegistry, catalog: Catalog, ids: Ids) -> None:
+        self._registry = registry
+        self._catalog = catalog
+        self._ids = ids
+
+    async def get_bucket_acl(self, call: Call, _: BucketInput) -> AclOutput:
+        """Show who may do what; where lists are not in force, that is the owner alone."""
+        acl = call.bucket.acl if takes_acls(call.bucket) else ""
+        return AclOutput(call.bucket.owner, acl=acl)
+
+    async def get_object_acl(self, call: Call, request: ObjectInput) -> AclOutput:
+        """Show the same for an object, which belongs to the owner of its bucket or to its writer.
+
+        A current delete marker is NoSuchKey here, and refused by `put_object_acl` (s3 rule 4.15.8).
+        """
+        state = await self._catalog.find(call.bucket, request.key, request.version_id)
+        call.permission.to_use(state.version)
+        version = visible(state, request.key, request.version_id, method="GET", now=call.now)
+        acl = version.acl if takes_acls(call.bucket) else ""
+        owner = owner_of(call.bucket, version)
+        return AclOutput(owner, shown_id(state.versioning, version.version_id), acl)
+
+    async def put_bucket_acl(self, call: Call, request: AclInput) -> EmptyOutput:
+        """Replace the list. Raises `AccessControlListNotSupported` for one that the bucket does not take."""
+        acl = _wanted(call.bucket, call.bucket.owner, request)
+        if acl != call.bucket.acl:
+            await self._registry.change(
+                call.bucket, lambda present: msgspec.structs.replace(present, acl=acl)
+            )
+        return EmptyOutput()
+
+    async def put_object_acl(self, call: Call, request: AclInput) -> EmptyOutput:
+        """Replace the list of an object that is there."""
+        key = request.key or ObjectKey(b"")
+        state = await self._catalog.find(call.bucket, key, request.version_id)
+        call.permission.to_use(state.version)
+        version = visible_for_tags(state, key, request.version_id, method="PUT", now=call.now)
+        acl = _wanted(call.bucket, owner_of(call.bucket, version), request)
+        if acl == version.acl:
+            return EmptyOutput(shown_id(state.versioning, version.version_id))
+        command = SetTags(
+            op_id=self._ids.op(),
+            at=call.now,
+            bucket_id=call.bucket.bucket_id,
+            key=key,
+            version_id=request.version_id,
+            tags=version.tags,
+            acl=acl,
+        )
+        result = await self._catalog.submit(call.bucket, key, command)
+        if not isinstance(result, Written):
+            raise InvariantError("a list of access was answered with something else")
+        return EmptyOutput(shown_id(result.versioning, result.version_id))
+
+    async def find_version(
+        self, bucket: BucketRecord, key: ObjectKey, version_id: str | None
+    ) -> ObjectVersion | None:
+        """Return what a request addresses, for rules that look at it; None where there is nothing."""
+        if version_id is not None and not is_version_id(version_id):
+            return None
+        named = None if version_id is None else VersionId(version_id)
+        return (await self._catalog.find(bucket, key, named)).version
+
+
+def _wanted(bucket: BucketRecord, owner: CanonicalId, request: AclInput) -> str:
+    """Return the list as it is kept. Raises `AccessControlListNotSupported` for one that the bucket does not take."""
+    if request.grants is None:
+        if request.for_owner and owner != bucket.owner:
+            return f"{request.for_owner}={bucket.owner}"
+        return for_others(request.acl, owner)
+    names_owner = (owner, "FULL_CONTROL") in request.grants
+    acl = kept_acl(grant for grant in request.grants if not (names_owner and grant[0] == owner))
+    if acl or not names_owner:
+        judge_list(acl, bucket)
+    return acl if names_owner else f"{WITHOUT_OWNER}{acl}"

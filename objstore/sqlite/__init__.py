@@ -1,0 +1,1 @@
+"""SQLite files: safe opening, format migrations and space management."""

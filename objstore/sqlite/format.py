@@ -1,0 +1,116 @@
+"""Formats of the store's SQLite files: a new file is made, an older one brought up to date, a newer one refused.
+
+* A step brings a file from one format to the next, in one transaction with the number of that format. A start that is cut
+  off goes on with the next step.
+* Before the first step the whole file is copied beside itself (`catalog.sqlite.format-1`), durably. The copy stays until a later
+  start has found the file up to date: whoever wants the version of before back stops the server and puts the copy in its place.
+"""
+
+from __future__ import annotations
+
+import os
+import stat
+from collections.abc import Callable, Mapping
+from contextlib import closing
+from pathlib import Path
+from typing import Final
+
+import apsw
+import structlog
+from msgspec import Struct, field
+
+from objstore.model.errors import UnknownFormat
+from objstore.sqlite.file import FullAsSuch, sync_directory
+
+__all__ = ["FileFormat", "Step", "bring_up"]
+
+_log = structlog.get_logger("objstore.format")
+
+Step = Callable[[apsw.Connection], None]
+"""Changes a file to the next format, within a transaction that it neither begins nor ends."""
+COPY_PAGES: Final = 4096
+_PART: Final = ".part"
+"""At the end of the name of a copy that is not whole."""
+
+
+class FileFormat(Struct, frozen=True):
+    """What this version makes of a file."""
+
+    noun: str
+    """What the file is, in a refusal."""
+    version: int
+    create: Callable[[], str]
+    """Returns the statements of an empty file."""
+    steps: Mapping[int, Step] = field(default_factory=dict)
+    """The format that a file has, and what brings it to the next one."""
+
+
+def bring_up(connection: apsw.Connection, path: Path, wanted: FileFormat) -> None:
+    """Give the file of a writer the wanted format.
+
+    Raises `UnknownFormat` for a newer one, `apsw.FullError` where there is no room for a copy.
+    """
+    found: int = connection.pragma("user_version")
+    if found > wanted.version:
+        raise UnknownFormat(f"{wanted.noun} was written by a newer version", version=found)
+    if found == wanted.version:
+        _remove_copies(path)
+        return
+    if found == 0:
+        _change(connection, wanted.version, lambda new: _run(new, wanted.create()))
+        return
+    _keep_copy(connection, path, found)
+    for version in range(found, wanted.version):
+        _log.info("format_changes", file=str(path), to=version + 1)
+        _change(connection, version + 1, wanted.steps[version])
+        connection.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_TRUNCATE)
+
+
+def _change(connection: apsw.Connection, version: int, step: Step) -> None:
+    connection.execute("BEGIN IMMEDIATE")
+    try:
+        step(connection)
+        connection.execute(f"PRAGMA user_version={version}")
+        connection.execute("COMMIT")
+    except BaseException:
+        if connection.in_transaction:
+            connection.execute("ROLLBACK")
+        raise
+
+
+def _run(connection: apsw.Connection, statements: str) -> None:
+    connection.execute(statements).fetchall()
+
+
+def _copies(path: Path) -> list[Path]:
+    return list(path.parent.glob(f"{path.name}.format-*"))
+
+
+def _remove_copies(path: Path) -> None:
+    for copy in _copies(path):
+        copy.unlink(missing_ok=True)
+
+
+def _keep_copy(connection: apsw.Connection, path: Path, found: int) -> None:
+    """Copy the file as it is, durably, unless a start that was cut off has done so."""
+    if all(copy.name.endswith(_PART) for copy in _copies(path)):
+        _log.info("format_copied", file=str(path), format=found)
+        _copy(connection, path.with_name(f"{path.name}.format-{found}"))
+    sync_directory(path.parent)
+
+
+def _copy(connection: apsw.Connection, copy: Path) -> None:
+    part = copy.with_name(f"{copy.name}{_PART}")
+    part.unlink(missing_ok=True)
+    try:
+        os.close(os.open(part, os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, stat.S_IRUSR | stat.S_IWUSR))
+        with closing(apsw.Connection(str(part))) as target, FullAsSuch(target):
+            with target.backup("main", connection, "main") as backup:
+                while not backup.done:
+                    backup.step(COPY_PAGES)
+            # One file, which can be put back by its name alone.
+            target.pragma("journal_mode", "DELETE")
+    except BaseException:
+        part.unlink(missing_ok=True)
+        raise
+    part.rename(copy)

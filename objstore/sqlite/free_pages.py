@@ -1,0 +1,151 @@
+"""Gives the room of what was deleted from a database back to its filesystem.
+
+SQLite keeps the pages of deleted rows for new ones, and its file never gets shorter. On a full drive that would help nobody but
+small objects. So the blocks of free pages are taken out of the file (a hole; the page reads as zeros): SQLite's format says that
+these pages, the leaves of its freelist, contain no information, and it reads none of them. Nothing is moved or rewritten, which
+a full drive would have no room for.
+
+Rules
+    * Only where all of the WAL is in the file and nobody else writes: then the file's own freelist is what every reader sees.
+    * Whatever does not look as it should ends it: a page too much would be somebody's data.
+    * The pages that SQLite takes next, up to 4 MiB, keep their blocks: deletes need room where somebody else fills the drive.
+    * Where a filesystem cannot do it, the room is there for small objects all the same.
+"""
+
+from __future__ import annotations
+
+import os
+import struct
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import apsw
+
+from objstore import machine
+from objstore.model.limits import MIB
+from objstore.sqlite.file import descriptors_of
+
+__all__ = ["FreePages"]
+
+WORTH_BYTES: Final = MIB
+"""So much must have been deleted before it is looked for."""
+HEADER_BYTES: Final = 100
+
+
+class _Header(NamedTuple):
+    """What the first page of a file says of the others (https://sqlite.org/fileformat2.html#the_database_header)."""
+
+    pages_count: int
+    first_trunk: int
+    free_count: int
+
+
+class FreePages:
+    """The free pages of one file. Used by its writer's thread, while its connection is open."""
+
+    def __init__(self, connection: apsw.Connection, path: Path) -> None:
+        """Take note of the file; no other connection of this process may have it open yet."""
+        self._connection = connection
+        self._page_bytes: int = connection.pragma("page_size")
+        descriptors = descriptors_of(path)
+        # SQLite's own: one that was opened beside it would drop its locks when it is closed.
+        self._descriptor = descriptors[0] if len(descriptors) == 1 else -1
+        self._seen: set[int] = set()
+        """Pages of the freelist that this round has been through."""
+        self._left_bytes = 0
+        """What the last round could not give back."""
+        self.room_bytes = 0
+        """Blocks of free pages, as far as they were still in the file at the last look."""
+        self.is_due = self._descriptor >= 0
+        """Whether there may be something to give back that nobody has looked for."""
+
+    def give_back(self, is_wanted: Callable[[], bool]) -> None:
+        """Give blocks back until somebody wants to write. All of the WAL must be in the file. Raises `apsw.Error`."""
+        if self._descriptor < 0:
+            return
+        try:
+            self._connection.execute("BEGIN IMMEDIATE")
+        except apsw.BusyError:
+            return  # somebody has the file in his hands who should not
+        try:
+            self.is_due = not self._round(is_wanted)
+        except OSError:
+            self.is_due = False  # SQLite will meet the same fault, and tell it
+        finally:
+            self._connection.execute("ROLLBACK")
+
+    def _round(self, is_wanted: Callable[[], bool]) -> bool:
+        """Go through the freelist, or on through it; tell whether it came to its end."""
+        header = self._header()
+        if header is None:
+            return True
+        self._measure(header)
+        self._left_bytes = min(self._left_bytes, self.room_bytes)
+        if self.room_bytes - self._left_bytes < WORTH_BYTES:
+            return True
+        for trunk, leaves in self._freelist(header):
+            if trunk == header.first_trunk or trunk in self._seen:
+                continue
+            if not self._release(leaves):
+                break
+            self._seen.add(trunk)
+            if is_wanted():
+                self._measure(header)
+                return False
+        self._seen.clear()
+        self._measure(header)
+        self._left_bytes = self.room_bytes
+        return True
+
+    def _measure(self, header: _Header) -> None:
+        """Compare the blocks of the file with what is in use of it."""
+        used_bytes = (header.pages_count - header.free_count) * self._page_bytes
+        self.room_bytes = max(0, os.fstat(self._descriptor).st_blocks * 512 - used_bytes)
+
+    def _header(self) -> _Header | None:
+        """Read the file's own header; None where SQLite sees another state, which is in the WAL."""
+        header = _Header(*struct.unpack_from(">III", self._read(0, HEADER_BYTES), 28))
+        seen = self._connection.pragma("page_count"), self._connection.pragma("freelist_count")
+        return header if seen == (header.pages_count, header.free_count) else None
+
+    def _freelist(self, header: _Header) -> Iterator[tuple[int, Sequence[int]]]:
+        """Yield each trunk page with its leaves; end at the first that cannot be right."""
+        trunk, left = header.first_trunk, header.free_count
+        while 1 < trunk <= header.pages_count and left > 0:
+            page = self._read((trunk - 1) * self._page_bytes, self._page_bytes)
+            following, count = struct.unpack_from(">II", page)
+            if count >= min(left, self._page_bytes // 4 - 1):
+                return
+            leaves = struct.unpack_from(f">{count}I", page, 8)
+            if leaves and not 1 < min(leaves) <= max(leaves) <= header.pages_count:
+                return
+            yield trunk, leaves
+            trunk, left = following, left - count - 1
+
+    def _release(self, pages: Sequence[int]) -> bool:
+        """Take the blocks of some pages out of the file; tell whether the filesystem can."""
+        for first, end in _runs(sorted(pages)):
+            offset, size_bytes = (first - 1) * self._page_bytes, (end - first) * self._page_bytes
+            if not machine.give_back(self._descriptor, offset, size_bytes):
+                return False
+        return True
+
+    def _read(self, offset: int, size_bytes: int) -> bytes:
+        data = os.pread(self._descriptor, size_bytes, offset)
+        if len(data) != size_bytes:
+            raise OSError("a database is shorter than its header says")
+        return data
+
+
+def _runs(numbers: Sequence[int]) -> Iterator[tuple[int, int]]:
+    """Yield the first number of each run without gaps, and the one behind its last."""
+    first = end = 0
+    for number in numbers:
+        if number != end:
+            if end:
+                yield first, end
+            first = number
+        end = number + 1
+    if end:
+        yield first, end

@@ -1,0 +1,58 @@
+"""`objstore-node cluster` as somebody types it."""
+
+from __future__ import annotations
+
+import stat
+import subprocess
+import sys
+
+import msgspec
+import pytest
+from click.testing import CliRunner
+
+from objstore.cli.cluster import changes as changing
+from objstore.cli.cluster.commands import cluster
+from objstore.cluster.peers.secret import read_secrets
+from objstore.membership.changes import ChangeRequest
+
+
+def test_the_secret_is_closed_to_others_from_the_start(tmp_path) -> None:
+    """A shell makes the file readable for everybody; two secrets in it stand for a change-over."""
+    file = tmp_path / "cluster.key"
+    for mode in ("wb", "ab"):
+        with file.open(mode) as output:
+            subprocess.run(
+                [sys.executable, "-m", "objstore.cli.main", "cluster", "secret"],
+                stdout=output,
+                check=True,
+                timeout=60,
+            )
+    assert stat.S_IMODE(file.stat().st_mode) == 0o600
+    assert len(read_secrets(file.read_text(encoding="utf-8"))) == 2
+
+
+@pytest.mark.parametrize(
+    ("words", "wish"),
+    [
+        ("plan --drain 10.0.0.3", {"add": "", "drain": "10.0.0.3", "is_trial": True}),
+        ("add", {"add": "all"}),
+        ("add 10.0.0.4", {"add": "10.0.0.4"}),
+        ("drain 10.0.0.3", {"drain": "10.0.0.3"}),
+        ("remove 10.0.0.3", {"drain": "10.0.0.3", "is_gone": True}),
+        ("pace 10", {"pace": 10}),
+        ("stop", {"pace": 0}),
+    ],
+)
+def test_commands_ask_for_what_they_say(monkeypatch, words, wish) -> None:
+    """A trial that is none, or the other node, moves everything for nothing."""
+    asked = []
+
+    def ask(given, _environ, _config, wish):
+        asked.append((given["peer_address"], wish))
+        return "{}", None
+
+    monkeypatch.setattr(changing, "ask_for_change", ask)
+    done = CliRunner().invoke(cluster, [*words.split(), "--json", "--peer-address", "a:1"])
+    assert (done.exit_code, done.output) == (0, "{}\n")
+    assert asked == [("a:1", wish)]
+    assert msgspec.convert(wish, ChangeRequest)

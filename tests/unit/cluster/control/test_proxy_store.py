@@ -1,0 +1,79 @@
+"""The control store of a process that may read no file: what it remembers is never older than what others were told."""
+
+from __future__ import annotations
+
+import asyncio
+
+from objstore.cluster.control import proxy_store as asked_store
+from objstore.cluster.control.proxy_store import STATE_WORD, ControlStoreProxy, ProxyEndpoint
+from objstore.cluster.control.sqlite_store import SqliteControlStore
+from tests.kit.fakes.framed_pair import beside
+
+
+def run(tmp_path, scenario):
+    async def play():
+        asked, words = [], {STATE_WORD: 1}
+        async with SqliteControlStore.open(tmp_path / "control.sqlite") as owned:
+            methods = ProxyEndpoint(owned).methods
+
+            def counted(name):
+                async def answer(body):
+                    asked.append(name)
+                    return await methods[name](body)
+
+                return answer
+
+            async with beside(tmp_path, {name: counted(name) for name in methods}) as owner:
+                await scenario(ControlStoreProxy(owner, words), owned, words, asked)
+
+    asyncio.run(play())
+
+
+def test_what_is_known_is_forgotten_with_the_next_change(tmp_path):
+    """A right that was taken away must not go on in one process; a look-up for each request would cost as much as the request."""
+
+    async def scenario(store, owned, words, asked):
+        await owned.put("a", b"1")
+        assert [(await store.get("a")).value for _ in range(3)] == [b"1"] * 3
+        assert len(asked) == 1
+        await owned.put("a", b"2")
+        words[STATE_WORD] = 2
+        assert (await store.get("a")).value == b"2"
+
+    run(tmp_path, scenario)
+
+
+async def begin_to_write(words):
+    words[STATE_WORD] = 0
+
+
+def test_nothing_is_remembered_while_the_owner_writes(tmp_path):
+    """What is read then may be what was before, and others may be told the new already."""
+
+    async def scenario(store, owned, words, _asked):
+        for state in (0, 7):
+            words[STATE_WORD] = state
+            await owned.put("a", b"before")
+            await asyncio.gather(store.get("a"), begin_to_write(words))
+            await owned.put("a", b"after")
+            assert (await store.get("a")).value == b"after"
+
+    run(tmp_path, scenario)
+
+
+def test_a_listing_is_whole_however_long_it_is(tmp_path, monkeypatch):
+    """Names of many buckets are more than one answer takes."""
+    monkeypatch.setattr(asked_store, "SLICE_COUNT", 3)
+    monkeypatch.setattr(asked_store, "SLICE_BYTES", 5)
+
+    async def scenario(store, owned, _words, asked):
+        for number in range(8):
+            await owned.put(f"key-{number}", b"%d" % number * (4 if number == 4 else 1))
+        found = await store.list("key-")
+        assert [item.key for item in found] == [f"key-{number}" for number in range(8)]
+        assert len(asked) > 3
+        assert [item.key for item in await store.list("key-", after="key-1", limit=4)] == [
+            f"key-{number}" for number in (2, 3, 4, 5)
+        ]
+
+    run(tmp_path, scenario)

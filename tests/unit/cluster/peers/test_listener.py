@@ -1,0 +1,191 @@
+"""Talk connections over real sockets and TLS: who comes in, who is refused with which words, what a restart ends."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import ssl
+from contextlib import closing, suppress
+
+import pytest
+
+from objstore.cluster.peers.dial import RPC_BYTES_MAX, dial
+from objstore.cluster.peers.handshake import Kind, opening
+from objstore.cluster.peers.local_node import NodeRefused
+from objstore.model.errors import CorruptRecord, InvariantError, Unavailable
+from tests.kit.fakes.peer_nodes import node, open_door, silent_address
+
+LONG_S = 600.0
+
+
+async def echo(body):
+    return body
+
+
+def test_a_node_with_the_secret_is_answered() -> None:
+    """The whole way: opening, TLS, greetings, requests, and errors by name."""
+
+    async def scenario():
+        async with open_door(node("b", zone="cellar"), {"echo": echo}) as (address, door):
+            called = []
+            door.on_call = called.append
+            async with dial(address, node("a")) as answered:
+                call = answered.connection.call
+                assert await call("echo", b"hello", deadline_s=LONG_S) == b"hello"
+                assert (answered.greeting.node_id, answered.greeting.zone) == ("b", "cellar")
+                assert [greeting.node_id for greeting in called] == ["a"]
+                with pytest.raises(Unavailable, match="or not yet"):
+                    await call("of the next version", deadline_s=LONG_S)
+
+    asyncio.run(scenario())
+
+
+def test_large_messages_are_refused_and_the_connection_stays() -> None:
+    """They would hold up heartbeats; the mistake of one caller must not cut off the others."""
+
+    async def scenario():
+        async def large(_body):
+            return bytes(RPC_BYTES_MAX)
+
+        async with (
+            open_door(node("b"), {"echo": echo, "large": large}) as (address, _),
+            dial(address, node("a")) as answered,
+        ):
+            call = answered.connection.call
+            with pytest.raises(CorruptRecord):
+                await call("echo", bytes(RPC_BYTES_MAX), deadline_s=LONG_S)
+            with pytest.raises(InvariantError, match="large"):
+                await call("large", deadline_s=LONG_S)
+            assert await call("echo", b"!", deadline_s=LONG_S) == b"!"
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize(
+    ("caller", "why"),
+    [
+        ({"name": "a", "secrets": (2,)}, "another cluster secret than a:9002"),
+        ({"name": "a", "protocol_min": 2, "protocol_max": 3}, "upgrade b:9002"),
+        ({"name": "b"}, "names it twice"),
+        ({"name": "a", "now_ms": 1}, "the clock of b:9002 is .* ahead of the one of a:9002"),
+    ],
+)
+def test_who_must_not_join_hears_why(caller, why) -> None:
+    """Somebody reads this at a terminal in the night."""
+
+    async def scenario():
+        async with open_door(node("b")) as (address, _):
+            with pytest.raises(NodeRefused, match=why):
+                async with dial(address, node(**caller)):
+                    pass
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize(("caller", "called"), [((1, 2), (2,)), ((1,), (2, 1)), ((2, 1), (1, 2))])
+def test_one_common_secret_is_enough(caller, called) -> None:
+    """While a secret is changed, nodes that have both talk to those that still, or only, have one."""
+
+    async def scenario():
+        async with (
+            open_door(node("b", secrets=called), {"echo": echo}) as (address, _),
+            dial(address, node("a", secrets=caller)) as answered,
+        ):
+            assert await answered.connection.call("echo", b"!", deadline_s=LONG_S) == b"!"
+
+    asyncio.run(scenario())
+
+
+async def knock(address, said):
+    """Say something at a door, then try TLS without any care; return what is heard."""
+    lenient = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    lenient.check_hostname, lenient.verify_mode = False, ssl.CERT_NONE
+    host, port = address.split(":")
+    connected = socket.create_connection((host, int(port)))
+    connected.setblocking(False)
+    await asyncio.get_running_loop().sock_sendall(connected, said)
+    heard = b""
+    with suppress(OSError):
+        reader, writer = await asyncio.open_connection(
+            sock=connected, ssl=lenient, server_hostname="objstore"
+        )
+        with closing(writer):
+            heard = await reader.read()
+    return heard
+
+
+def test_a_stranger_gets_no_byte() -> None:
+    """Not even the greeting may leave before the caller has proved that he has the secret."""
+
+    async def scenario():
+        named = opening(Kind.TALK, node("b").credentials[0].secret_id)
+        async with open_door(node("b"), {"echo": echo}) as (address, _):
+            assert await knock(address, named) == b""
+            assert await knock(address, b"GET / HTTP/1.1\r\n\r\n") == b""
+
+    asyncio.run(scenario())
+
+
+def test_a_new_connection_of_a_node_ends_the_earlier_one_first() -> None:
+    """What a former life of a node asked for must not be done after what its present life says."""
+
+    async def scenario():
+        steps, began = [], asyncio.Event()
+
+        async def slow(body):
+            steps.append(body)
+            began.set()
+            try:
+                await asyncio.Event().wait()
+            finally:
+                await asyncio.sleep(0)  # ending takes a moment, and the next one waits for it
+                steps.append(b"ended")
+
+        async def quick(body):
+            steps.append(body)
+            return b""
+
+        methods = {"slow": slow, "quick": quick}
+        async with (
+            open_door(node("b"), methods) as (address, _),
+            dial(address, node("a", session=1)) as former,
+        ):
+            asked = asyncio.get_running_loop().create_task(
+                former.connection.call("slow", b"1", deadline_s=LONG_S)
+            )
+            await began.wait()
+            async with dial(address, node("a", session=2)) as present:
+                await present.connection.call("quick", b"2", deadline_s=LONG_S)
+            assert steps == [b"1", b"ended", b"2"]
+            with pytest.raises(Unavailable):
+                await asked
+
+    asyncio.run(scenario())
+
+
+def test_a_late_connection_does_not_end_a_newer_one() -> None:
+    """A node that stood still finds both in its queue when it wakes, in any order."""
+
+    async def scenario():
+        late, present = node("a"), node("a")
+        next(present.numbers)
+        async with (
+            open_door(node("b"), {"echo": echo}) as (address, _),
+            dial(address, present) as newer,
+            dial(address, late) as older,
+        ):
+            await older.connection.closed.wait()
+            assert await newer.connection.call("echo", b"!", deadline_s=LONG_S) == b"!"
+
+    asyncio.run(scenario())
+
+
+def test_nobody_there_is_an_error_of_the_network() -> None:
+    """A refused connection tells the failure detector more than silence does."""
+
+    async def scenario():
+        with silent_address() as address, pytest.raises(ConnectionRefusedError):
+            async with dial(address, node("a")):
+                pass
+
+    asyncio.run(scenario())

@@ -1,0 +1,147 @@
+"""The drives of all nodes as one of them uses them: those of a node that is gone must cost nobody time."""
+
+from __future__ import annotations
+
+import asyncio
+
+import msgspec
+import pytest
+
+from objstore.cluster.failure_detector import Health
+from objstore.drives import cluster_drives as module
+from objstore.drives.cluster_drives import SITES, ClusterDrives
+from objstore.drives.published import PublishedDirectory
+from objstore.model.errors import DriveUnavailable, Unavailable
+from objstore.model.names import DriveId, NodeId
+from objstore.replication.remote_drive import RemoteDrive
+from objstore.storage.offline_drive import OfflineDrive
+
+STORE = "s"
+
+
+class FakePeer:
+    """Another node that says what the test wants, and its own failure detector."""
+
+    def __init__(self, name):
+        self.address = f"{name}:1"
+        self.node_id = NodeId(name)
+        self.is_connected = True
+        self.state = Health.ALIVE
+        self.sites = []
+
+    def has(self, slot, drive_id, cause=""):
+        self.sites = [PublishedDirectory(DriveId(slot), DriveId(drive_id), "/d", cause)]
+
+    async def call(self, method, body=b"", *, deadline_s):
+        if not self.is_connected:
+            raise Unavailable
+        assert (method, body) == (SITES, STORE.encode())
+        return msgspec.msgpack.encode(self.sites)
+
+
+class Verdicts:
+    """What the failure detector thinks of the peers."""
+
+    def __init__(self, *peers):
+        self.others = peers
+        self.watch = self
+
+    def views(self):
+        return []
+
+    def health(self, node):
+        return next(peer.state for peer in self.others if peer.node_id == node)
+
+
+def test_a_drive_that_begins_another_life_is_another_drive() -> None:
+    """What was stored in a directory before it was wiped must not be counted as being there."""
+
+    async def scenario():
+        peer = FakePeer("far")
+        drives = ClusterDrives(STORE, [peer], Verdicts(peer), {})
+
+        async def see(drive_id, cause=""):
+            peer.has("slot", drive_id, cause)
+            await drives.look()
+            return drives["slot"]
+
+        first = await see("one")
+        assert isinstance(first, RemoteDrive)
+        assert await see("one") is first
+        with pytest.raises(DriveUnavailable, match="unplugged"):
+            await (await see("one", "unplugged")).ping()
+        assert (await see("two")).drive_id == "two"
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("way", ["disconnected", "silent"])
+def test_nobody_waits_for_the_drives_of_a_node_that_is_gone(way, monkeypatch) -> None:
+    """Each write would wait for it otherwise, for as long as it is away; and it is used again when it is back."""
+    monkeypatch.setattr(module, "_HEALTH_S", 0.001)
+
+    async def until_offline(drives, *, wanted):
+        while isinstance(drives["slot"], OfflineDrive) != wanted:  # noqa: ASYNC110 - the drives tell nobody
+            await asyncio.sleep(0)
+
+    def turn(peer, *, is_there):
+        if way == "silent":
+            peer.state = Health.ALIVE if is_there else Health.DOWN
+        else:
+            peer.is_connected = is_there
+
+    async def scenario():
+        peer, own = FakePeer("far"), {DriveId("own"): object()}
+        peer.has("slot", "one")
+        drives = ClusterDrives(STORE, [peer], Verdicts(peer), own)
+        await drives.look()
+        async with asyncio.TaskGroup() as group:
+            following = group.create_task(drives.follow())
+            for _ in range(2):
+                assert isinstance(drives["slot"], RemoteDrive)
+                turn(peer, is_there=False)
+                await until_offline(drives, wanted=True)
+                with pytest.raises(DriveUnavailable, match="far:1 does not answer"):
+                    await drives["slot"].ping()
+                assert list(drives) == ["own", "slot"]
+                turn(peer, is_there=True)
+                await until_offline(drives, wanted=False)
+            following.cancel()
+
+    asyncio.run(scenario())
+
+
+def test_a_drive_that_is_away_is_asked_for_often(monkeypatch) -> None:
+    """Where the next node is lost just after it came back, writes need it and are refused until it is known."""
+    monkeypatch.setattr(module, "_HEALTH_S", 0.001)
+    monkeypatch.setattr(module, "_AWAY_S", 0.002)
+
+    async def scenario():
+        peer = FakePeer("far")
+        peer.has("slot", "one", "unplugged")
+        drives = ClusterDrives(STORE, [peer], Verdicts(peer), {})
+        await drives.look()
+        async with asyncio.TaskGroup() as group:
+            following = group.create_task(drives.follow())
+            peer.has("slot", "one")
+            while isinstance(drives["slot"], OfflineDrive):  # noqa: ASYNC110 - the drives tell nobody
+                await asyncio.sleep(0)
+            following.cancel()
+
+    monkeypatch.setattr(module, "_LOOK_S", 1_000.0)
+    asyncio.run(asyncio.wait_for(scenario(), 60.0))
+
+
+def test_a_drive_that_was_carried_to_another_node_is_used_there() -> None:
+    """The node that had it goes on saying that it is missing."""
+
+    async def scenario():
+        before, after = FakePeer("before"), FakePeer("after")
+        before.has("slot", "one", "not there")
+        after.has("slot", "one")
+        for peers in ((before, after), (after, before)):
+            drives = ClusterDrives(STORE, peers, Verdicts(*peers), {})
+            await drives.look()
+            assert isinstance(drives["slot"], RemoteDrive)
+
+    asyncio.run(scenario())

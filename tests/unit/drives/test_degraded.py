@@ -1,0 +1,60 @@
+"""What a health page says while directories are away."""
+
+from __future__ import annotations
+
+import pytest
+
+from objstore.drives.degraded import Availability, degraded_state, why_none
+from objstore.model.objects import Scheme
+
+COPIES, CODED = Scheme(1, 2), Scheme(4, 2)
+
+
+@pytest.mark.parametrize(
+    ("reach", "scheme", "problem", "notice"),
+    [
+        (Availability(3, 0, 64, 64, 64), COPIES, "", ""),
+        (Availability(3, 1, 64, 64, 64), COPIES, "", "1 of 3 directories are away"),
+        (
+            Availability(3, 2, 64, 64, 0),
+            COPIES,
+            "nothing can be stored: 2 of 3 directories are away",
+            None,
+        ),
+        (
+            Availability(2, 1),
+            Scheme(1, 1),
+            "",
+            "1 of 2 directories are away; no object above 9 bytes can be stored",
+        ),
+        (Availability(3, 3, 64, 0, 0), COPIES, "no part of the catalogue can be reached", None),
+        (
+            Availability(6, 2, 64, 64, 51),
+            CODED,
+            "",
+            "2 of 6 directories are away; 20 % of all keys cannot be written; no object above 524288 bytes can be stored",
+        ),
+        (
+            Availability(6, 4, 64, 50, 12),
+            CODED,
+            "",
+            (
+                "4 of 6 directories are away; 21 % of all keys cannot be read; 81 % of all keys cannot be written; "
+                "no object above 524288 bytes can be stored; some objects above 9 bytes cannot be read"
+            ),
+        ),
+    ],
+)
+def test_it_says_what_fails(reach, scheme, problem, notice):
+    """A page that says ready and nothing else, while most writes fail, sends whoever looks for the fault elsewhere."""
+    assert why_none(reach) == problem
+    if notice is not None:
+        assert degraded_state(reach, scheme, inline_limit_bytes=9) == notice
+
+
+def test_data_that_survives_one_loss_is_told_as_such():
+    """With two of six away others can be read; new data is stored as those, so that only reads fail."""
+    reach = Availability(6, 2, 64, 64, 64)
+    assert degraded_state(reach, CODED, inline_limit_bytes=9, is_reduced=True) == (
+        "2 of 6 directories are away; no object above 524288 bytes can be stored; some objects above 9 bytes cannot be read"
+    )

@@ -1,0 +1,52 @@
+"""Each file that a directory has names its format, and a newer one is found before anything is made of it."""
+
+from __future__ import annotations
+
+import msgspec
+import pytest
+
+from objstore.cluster.control.sqlite_store import open_control_writer
+from objstore.drives.newer_files import newer_file
+from objstore.metadata.sqlite.file import open_catalog_writer
+from objstore.model.instant import Instant
+from objstore.model.names import DriveId
+from objstore.storage.drive import DriveIdentity
+from objstore.storage.layout import format_drive
+from objstore.storage.store_mark import StoreMark, write_mark
+
+
+@pytest.fixture
+def drive(tmp_path):
+    """A directory with one of each file."""
+    format_drive(tmp_path, DriveIdentity("store", DriveId("d"), Instant(0)))
+    write_mark(tmp_path, StoreMark(DriveId("d"), 1, True, (str(tmp_path),)))
+    open_control_writer(tmp_path / "control.sqlite").close()
+    open_catalog_writer(tmp_path / "catalog.sqlite").close()
+    return tmp_path
+
+
+def test_files_of_this_version_are_not_newer(drive):
+    """Nor is what cannot be read: others say what is wrong with that."""
+    assert newer_file(drive) == ""
+    (drive / "objstore-drive.json").write_bytes(b"\x00")
+    (drive / "catalog.sqlite").write_bytes(b"no database")
+    assert newer_file(drive) == ""
+    assert newer_file(drive / "none") == ""
+
+
+@pytest.mark.parametrize("name", ["objstore-drive.json", "objstore-store.json"])
+def test_a_newer_json_file(drive, name):
+    """Whatever else it may say."""
+    (drive / name).write_bytes(msgspec.json.encode({"format_version": 2, "news": []}))
+    assert newer_file(drive) == name
+
+
+@pytest.mark.parametrize("name", ["control.sqlite", "catalog.sqlite"])
+def test_a_newer_database(drive, name):
+    """Also where the number is still in the write-ahead log of a server that was killed."""
+    writer = open_control_writer if name == "control.sqlite" else open_catalog_writer
+    connection = writer(drive / name)
+    connection.execute("PRAGMA user_version=2")
+    assert newer_file(drive) == name
+    connection.close()
+    assert newer_file(drive) == name

@@ -1,0 +1,35 @@
+"""What a start knows of fenced times."""
+
+from __future__ import annotations
+
+import asyncio
+
+from objstore.drives.write_fence import write_fence
+from objstore.metadata import CatalogStore
+from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
+from objstore.metadata.state_machine.commands import RaiseFence
+from objstore.model.instant import Instant
+from objstore.model.names import BucketId, OpId, PartitionId
+
+
+def test_the_newest_fence_of_all_directories_counts(tmp_path) -> None:
+    """Also beside the server, as workers read it; a directory without a catalogue says nothing."""
+    one, other = tmp_path / "one", tmp_path / "other"
+
+    async def scenario() -> None:
+        one.mkdir()
+        other.mkdir()
+        async with CatalogStore(one / CATALOG_FILE_NAME, on_fatal=print) as store:
+            now = Instant(650)
+            assert write_fence([one, other], now) == now
+            for partition, stamp in ((3, 500), (9, 700), (4, 600)):
+                fence = RaiseFence(
+                    op_id=OpId(bytes([partition]) * 16),
+                    at=Instant(1),
+                    bucket_id=BucketId(bytes(16)),
+                    stamp=Instant(stamp),
+                )
+                await store.writer.submit(PartitionId(partition), fence)
+            assert write_fence([other, one], now) == 700
+
+    asyncio.run(scenario())

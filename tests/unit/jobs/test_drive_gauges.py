@@ -1,0 +1,51 @@
+"""What each drive answered last is shown, and a drive without an answer as one that is not in service."""
+
+from __future__ import annotations
+
+import asyncio
+
+from objstore.jobs.drive_gauges import DriveGauges
+from objstore.model.errors import DriveUnavailable
+from objstore.model.names import DriveId
+from objstore.storage.drive import DriveUsage
+
+
+class Drive:
+    """Answers with its room, or that it is gone."""
+
+    def __init__(self, usage):
+        self._usage = usage
+
+    async def usage(self):
+        if self._usage is None:
+            raise DriveUnavailable("gone")
+        return self._usage
+
+
+class Shown(dict):
+    """Takes gauges as the metrics do."""
+
+    def show(self, name, read):
+        self[name] = read
+
+
+def test_a_drive_that_is_away_holds_up_no_other():
+    """Whoever watches the drives must see which one is gone, and the room on the rest."""
+    usage = DriveUsage(*range(100, 106))
+    shown = Shown()
+    gauges = DriveGauges({DriveId("a"): Drive(usage), DriveId("b"): Drive(None)}, shown)
+    assert shown["objstore_drive_up"]() == {}
+    asyncio.run(gauges.ask())
+    assert shown["objstore_drive_up"]() == {"a": 1.0, "b": 0.0}
+    assert shown["objstore_drive_free_bytes"]() == {"a": usage.free_bytes, "b": 0}
+
+
+def test_errors_of_a_drive_stay_counted_when_it_is_gone():
+    """A drive that gives errors is about to die; afterwards they say why it did."""
+    drive = Drive(DriveUsage(*range(100, 106), errors_count=3))
+    shown = Shown()
+    gauges = DriveGauges({DriveId("a"): drive}, shown)
+    asyncio.run(gauges.ask())
+    drive._usage = None
+    asyncio.run(gauges.ask())
+    assert (shown["objstore_drive_up"](), shown["objstore_drive_errors"]()) == ({"a": 0}, {"a": 3})

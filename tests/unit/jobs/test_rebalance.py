@@ -1,0 +1,304 @@
+"""Data from before there were more drives: written anew until it is as safe as new data."""
+
+from __future__ import annotations
+
+import anyio
+import pytest
+
+from objstore.jobs.maintenance import GarbageCollector, MoveGuard
+from objstore.jobs.rebalance import Rebalancer, Urgency, is_in_place
+from objstore.jobs.rebalance_progress import read_progress, set_throttle
+from objstore.model.errors import DriveUnavailable, NoSuchKey
+from objstore.model.names import DataId
+from objstore.model.objects import Extent, Scheme, Versioning
+from objstore.replication.locations import Ways
+from objstore.replication.migration import ExtentPlacement
+from objstore.replication.read_times import ReadTimes
+from objstore.s3.storage_class import REDUCED
+
+OLD, NEW = Scheme(1, 0), Scheme(1, 2)
+BIG = bytes(range(256)) * 40
+"""Three blocks."""
+
+
+class Grown:
+    """A world whose ring has become wider since its objects were stored."""
+
+    def __init__(self, world, late_writes_s=0.0):
+        self.world = world
+        self.pauses = []
+        self.mover = Rebalancer(
+            world.control,
+            world.catalog,
+            world.store,
+            lambda: 7,
+            world.ids,
+            world.clock,
+            guard=MoveGuard(),
+            pause=self.pause,
+            late_writes_s=late_writes_s,
+        )
+        world.store._homes.scheme = NEW
+
+    async def pause(self, seconds):
+        self.pauses.append(seconds)
+
+    async def files_count(self):
+        """Return how many shards there are when the garbage is gone."""
+        self.world.clock.at += 1
+        world = self.world
+        await GarbageCollector(world.catalog, world.store, world.ids, world.clock).work()
+        return world.files_count()
+
+    async def schemes(self):
+        """Return how everything that can be read is kept."""
+        found = []
+        for partition in range(256):
+            references, position = await self.world.catalog.readable(partition, None, limit=1000)
+            assert position is None
+            found += [reference.extent.scheme for reference in references]
+        return found
+
+
+@pytest.fixture
+def grow(run):
+    """Run a story in a world that stored objects on one drive, and has three now."""
+
+    def run_story(story):
+        async def inside(world):
+            bucket = await world.bucket(versioning=Versioning.ENABLED)
+            for number in range(3):
+                await world.put(bucket, b"k", BIG + b"%d" % number)
+            await world.put(bucket, b"other", BIG)
+            await world.put(bucket, b"small", b"inline")
+            await story(Grown(world), bucket)
+
+        run(inside, drives_count=3, scheme=OLD)
+
+    return run_story
+
+
+def test_everything_becomes_as_safe_as_new_data(grow):
+    """One copy of an object would stay one copy for ever, on a store that has three drives."""
+
+    async def story(grown, bucket):
+        world, mover = grown.world, grown.mover
+        before = await world.catalog.find(bucket, b"other")
+        assert await grown.schemes() == [OLD] * 4
+        assert not mover.is_done
+        await mover.work()
+        assert await grown.schemes() == [NEW] * 4
+        assert mover.is_done
+        assert mover.moved_bytes == 4 * len(BIG) + 3
+        assert await world.get(bucket, b"k") == BIG + b"2"
+        after = await world.catalog.find(bucket, b"other")
+        assert (after.version.etag, after.version.last_modified) == (
+            before.version.etag,
+            before.version.last_modified,
+        )
+        assert await grown.files_count() == 4 * 3 * 3
+
+    grow(story)
+
+
+def test_what_is_in_place_is_not_looked_at_again(grow):
+    """Each start would read the whole catalogue."""
+
+    async def story(grown, _bucket):
+        await grown.mover.work()
+        assert await is_in_place(grown.world.control, 7)
+        assert not await is_in_place(grown.world.control, 8)
+        grown.world.store._homes.scheme = OLD
+        again = Grown(grown.world)
+        await again.mover.work()
+        assert again.mover.is_done
+        assert again.mover.moved_bytes == 0
+
+    grow(story)
+
+
+def test_a_write_committed_behind_the_walk_is_moved_too(grow, monkeypatch):
+    """In a cluster it began under the old ring, and would stay on a node that is about to be removed."""
+
+    async def story(grown, bucket):
+        world, now_s = grown.world, 0.0
+        monkeypatch.setattr(world.clock, "monotonic_s", lambda: now_s)
+        mover = Grown(world, late_writes_s=100.0).mover
+        await mover.work()
+        now_s = 10.0
+        await mover.work()
+        world.store._homes.scheme = OLD
+        await world.put(bucket, b"late", BIG)
+        world.store._homes.scheme = NEW
+        now_s = 20.0
+        await mover.work()
+        assert await grown.schemes() == [NEW] * 5
+        assert await is_in_place(world.control, 7)
+        now_s = 200.0
+        await mover.work()
+        # No write can be that late, so the catalog is not read any more.
+        monkeypatch.setattr(world.catalog, "readable", None)
+        now_s = 10_000.0
+        await mover.work()
+
+    grow(story)
+
+
+def test_an_object_that_goes_meanwhile_stays_gone(grow, monkeypatch):
+    """Its new bytes are garbage then, and not a version that nobody stored."""
+
+    async def story(grown, bucket):
+        world = grown.world
+        write = world.store.write
+
+        async def write_late(*given, **more):
+            extent = await write(*given, **more)
+            for version in ((await world.catalog.find(bucket, b"other")).version,):
+                if version is not None:
+                    await world.delete(bucket, b"other", version.version_id)
+            return extent
+
+        monkeypatch.setattr(world.store, "write", write_late)
+        await grown.mover.work()
+        with pytest.raises(NoSuchKey):
+            await world.get(bucket, b"other")
+        assert await grown.schemes() == [NEW] * 3
+        assert await grown.files_count() == 3 * 3 * 3
+
+    grow(story)
+
+
+def test_a_drive_that_is_away_ends_nothing(grow, monkeypatch):
+    """The rest is moved when it is back; what was moved stays so."""
+
+    async def story(grown, bucket):
+        world, count = grown.world, 0
+        write = world.store.write
+
+        async def write_twice(*given, **more):
+            nonlocal count
+            count += 1
+            if count > 2:
+                raise DriveUnavailable("away")
+            return await write(*given, **more)
+
+        monkeypatch.setattr(world.store, "write", write_twice)
+        with pytest.raises(DriveUnavailable):
+            await grown.mover.work()
+        assert sorted(await grown.schemes(), key=lambda scheme: scheme.m) == [OLD, OLD, NEW, NEW]
+        monkeypatch.setattr(world.store, "write", write)
+        await grown.mover.work()
+        assert await grown.schemes() == [NEW] * 4
+        assert await world.get(bucket, b"other") == BIG
+
+    grow(story)
+
+
+def test_a_move_stops_and_goes_on_when_somebody_says_so(grow):
+    """It takes the drives from clients at noon; and whoever stopped it wants to see that it stands still."""
+
+    async def story(grown, _bucket):
+        control, seen = grown.world.control, []
+        await set_throttle(control, 0)
+
+        async def pause(seconds):
+            grown.pauses.append(seconds)
+            progress = await read_progress(control)
+            if progress.is_stopped:
+                seen.append(progress.moved)
+                await set_throttle(control, 100)
+
+        grown.mover._pause = pause
+        await grown.mover.work()
+        assert seen == [0]
+        assert set(grown.pauses[1:]) == {0.0}
+        done = await read_progress(control)
+        assert (done.moved, done.waiting, done.is_stopped, done.is_done) == (4, 0, False, True)
+        assert done.moved_bytes == grown.mover.moved_bytes
+
+    grow(story)
+
+
+async def no_pause(_seconds):
+    """Leave no time to others."""
+
+
+def test_shards_leave_a_drive_that_is_to_go(run):
+    """Only what is there moves: taking a machine away would cost three times as much if whole objects did."""
+
+    async def story(world):
+        bucket = await world.bucket()
+        await world.put(bucket, b"k", BIG)
+        world.store._ways = Ways(lambda _drive: 1, ReadTimes())
+        leaving, *staying = [drive.drive_id for drive in world.drives]
+        world.store._homes.publish([staying[2], *staying[:2]], leaving=[leaving])
+        kept = {drive: set(world.places[drive].files) for drive in staying[:2]}
+        ring = world.store._homes.version
+        mover = Rebalancer(
+            world.control,
+            world.catalog,
+            world.store,
+            lambda: ring,
+            world.ids,
+            world.clock,
+            guard=MoveGuard(),
+            pause=no_pause,
+        )
+        await mover.work()
+        assert mover.is_done
+        assert not world.places[leaving].files
+        assert len(world.places[staying[2]].files) == 3
+        assert {drive: set(world.places[drive].files) for drive in staying[:2]} == kept
+        assert await world.get(bucket, b"k") == BIG
+
+    run(story, drives_count=4, scheme=NEW)
+
+
+def test_what_was_to_be_cheap_stays_cheap_on_more_drives_and_on_fewer(run):
+    """Else a new drive would double what people chose to store once and a half; others become as safe as new data."""
+
+    async def story(world):
+        bucket = await world.bucket()
+        world.store.copied_bytes_max = 4_000
+        for key, data in {b"large": BIG, b"small": BIG[:4_000]}.items():
+            await world.put(bucket, key, data)
+            await world.put(bucket, b"reduced-" + key, data, storage_class=REDUCED)
+        grown = Grown(world)
+        for version, scheme, reduced in ((7, Scheme(2, 2), Scheme(3, 1)), (8, NEW, Scheme(2, 1))):
+            grown.mover._ring_version = lambda version=version: version
+            world.store._homes.scheme = scheme
+            await grown.mover.work()
+            assert set(await grown.schemes()) == {scheme, NEW, reduced, Scheme(1, 1)}
+            assert await world.get(bucket, b"reduced-large") == BIG
+
+    run(story, drives_count=4, scheme=NEW)
+
+
+@pytest.mark.parametrize(
+    ("scheme", "standing", "urgency"),
+    [
+        (NEW, ExtentPlacement(is_at_home=True, lost=0), Urgency.NONE),
+        (NEW, ExtentPlacement(is_at_home=False, lost=0), Urgency.TIDY),
+        (NEW, ExtentPlacement(is_at_home=False, lost=1), Urgency.SHORT),
+        (NEW, ExtentPlacement(is_at_home=False, lost=2), Urgency.LAST),
+        (Scheme(1, 1), ExtentPlacement(is_at_home=True, lost=0), Urgency.SHORT),
+        (OLD, ExtentPlacement(is_at_home=True, lost=0), Urgency.LAST),
+        (Scheme(4, 2), ExtentPlacement(is_at_home=True, lost=0), Urgency.TIDY),
+    ],
+)
+def test_what_the_next_loss_would_take_is_the_most_urgent(scheme, standing, urgency):
+    """Another machine may fail while the data of the first one is made anew."""
+
+    class Store:
+        def scheme_of(self, _size, *, is_reduced):
+            return NEW
+
+        def is_reduced(self, _extent):
+            return False
+
+        async def standing(self, _extent):
+            return standing
+
+    mover = Rebalancer(None, None, Store(), int, None, None, guard=MoveGuard())
+    extent = Extent(DataId(bytes(16)), 0, 1, 1, scheme, 1)
+    assert anyio.run(mover._urgency, extent) is urgency

@@ -1,0 +1,197 @@
+"""What people ask about nodes that hold data: looked at first, then done, at whichever node."""
+
+from __future__ import annotations
+
+import pytest
+
+from objstore.cli.cluster.changes import plan_lines
+from objstore.cluster.nodes import DRAINED, NEW, REMOVED, WITNESS
+from objstore.cluster.peers.peer import NodeView
+from objstore.jobs import rebalance as mover
+from objstore.membership.changes import ChangeRequest, RingChanges
+from objstore.model.errors import InvalidArgument
+from objstore.replication.data_rings import open_rings, read_rings
+from tests.unit.membership.conftest import add_node, address_of
+
+STORED_BYTES = 12_000_000_000
+
+
+async def stored_bytes():
+    return STORED_BYTES
+
+
+def changes(control, *, count=6, down=(), forget_etcd=None, is_reduced=False):
+    """Return what a node answers with that sees the others of its list so."""
+    views = [
+        NodeView(
+            address=address_of(number),
+            node_id=f"n{number}",
+            state="down" if number in down else "alive",
+        )
+        for number in range(count)
+    ]
+    return RingChanges(control, lambda: views, stored_bytes, forget_etcd, is_reduced=is_reduced)
+
+
+def shares(outlook):
+    """Return who holds how much of the data, in hundredths."""
+    return {node.node_id: round(node.share * 100) for node in outlook.nodes}
+
+
+def test_a_plan_says_what_would_move_and_changes_nothing(play) -> None:
+    """Whoever takes a machine away wants to know whether that takes minutes or days."""
+
+    async def scenario(control):
+        ask = changes(control).carry_out
+        now = await ask(ChangeRequest(is_trial=True))
+        assert shares(now) == dict.fromkeys(["n0", "n1", "n2", "n3"], 25)
+        assert (now.moves_bytes, now.shards, now.losses_max) == (0, "1+2", 2)
+        trial = await ask(ChangeRequest(drain="10.0.0.3", is_trial=True))
+        assert shares(trial)["n3"] == 0
+        # Three copies are kept; those of one node of four have to be made elsewhere, and nothing else.
+        assert trial.moves_bytes == pytest.approx(STORED_BYTES * 3 / 4, rel=0.01)
+        assert await ask(ChangeRequest(is_trial=True)) == now
+        text = "\n".join(plan_lines(trial))
+        assert "this moves 9.0 GB, about 0.1 hours at 50 % of the time" in text
+
+    play(scenario, 4)
+
+
+def test_a_plan_counts_what_reduced_data_takes(play) -> None:
+    """Half of what three copies would: in time, and in losses that are left."""
+
+    async def scenario(control):
+        ask = changes(control, is_reduced=True).carry_out
+        trial = await ask(ChangeRequest(drain="10.0.0.3", is_trial=True))
+        assert trial.moves_bytes == pytest.approx(STORED_BYTES * 1.5 / 4, rel=0.01)
+        assert (trial.shards, trial.losses_max) == ("2+1", 1)
+
+    play(scenario, 4)
+
+
+def test_a_drained_node_gets_nothing_and_can_be_taken_back(play) -> None:
+    """It goes on being read until it is empty."""
+
+    async def scenario(control):
+        ask = changes(control).carry_out
+        before = (await read_rings(control)).current
+        drained = await ask(ChangeRequest(drain="n3"))
+        assert {node.node_id: node.out for node in drained.nodes}["n3"] == DRAINED
+        rings = await read_rings(control)
+        assert rings.leaving == {"d3"}
+        assert rings.version == drained.ring_version == before.version + 1
+        assert shares(await ask(ChangeRequest(add="n3"))) == dict.fromkeys(
+            ["n0", "n1", "n2", "n3"], 25
+        )
+        assert not (await read_rings(control)).leaving
+
+    play(scenario, 4)
+
+
+def test_a_node_that_came_later_waits_to_be_wanted(play) -> None:
+    """Data would begin to move in the hour in which the machine was switched on."""
+
+    async def scenario(control):
+        await open_rings(control, [await add_node(control, 4, out=NEW)])
+        ask = changes(control).carry_out
+        assert shares(await ask(ChangeRequest(is_trial=True)))["n4"] == 0
+        assert shares(await ask(ChangeRequest(add="all", is_trial=True)))["n4"] == 20
+        assert shares(await ask(ChangeRequest(add="10.0.0.4:1")))["n4"] == 20
+
+    play(scenario, 4)
+
+
+def test_a_witness_never_gets_data(play) -> None:
+    """It is a small machine: two others hold the data, and it has a vote when one of them is away."""
+
+    async def scenario(control):
+        ring = (await open_rings(control, [await add_node(control, 2, roles=(WITNESS,))])).current
+        held = {ring.members[place].node for place, load in enumerate(ring.loads()) if load}
+        assert (held, ring.width) == ({"n0", "n1"}, 2)
+        assert shares(await changes(control).carry_out(ChangeRequest(add="all"))) == {
+            "n0": 50,
+            "n1": 50,
+        }
+
+    play(scenario, 2)
+
+
+@pytest.mark.parametrize(
+    ("wish", "why"),
+    [
+        (ChangeRequest(drain="10.0.0.9"), "10.0.0.9 is no node; there are 10.0.0.0:1, 10.0.0.1:1"),
+        (ChangeRequest(drain="n1", is_gone=True), "10.0.0.1:1 answers: drain it"),
+    ],
+)
+def test_a_mistake_is_told_and_changes_nothing(play, wish, why) -> None:
+    """The wrong machine would be emptied."""
+
+    async def scenario(control):
+        before = (await read_rings(control)).version
+        with pytest.raises(InvalidArgument, match=why):
+            await changes(control).carry_out(wish)
+        assert (await read_rings(control)).version == before
+
+    play(scenario, 2)
+
+
+def test_a_node_is_removed_with_its_etcd_or_not_at_all(play) -> None:
+    """One that is gone would go on counting for the majority, and the next failure would stop all changes."""
+
+    async def forget_etcd(address):
+        if address == address_of(2):
+            raise InvalidArgument("too few would be left")
+        return (address_of(0), address_of(1))
+
+    async def scenario(control):
+        ask = changes(control, down=[2, 3], forget_etcd=forget_etcd).carry_out
+        with pytest.raises(InvalidArgument, match="too few"):
+            await ask(ChangeRequest(drain="n2", is_gone=True))
+        outlook = await ask(ChangeRequest(drain="n3", is_gone=True))
+        assert {node.node_id: node.out for node in outlook.nodes if node.out} == {"n3": REMOVED}
+        assert any("10.0.0.1:1: it needs all of them" in line for line in plan_lines(outlook))
+        waiting = await ask(ChangeRequest(add="all"))
+        assert {node.out for node in waiting.nodes} == {"", REMOVED}
+        shorter = await changes(control, count=3).carry_out(ChangeRequest(is_trial=True))
+        assert set(shares(shorter)) == {"n0", "n1", "n2"}  # it is of no interest any more
+
+    play(scenario, 4)
+
+
+def test_losses_count_by_the_weakest_ring_that_still_has_data(play) -> None:
+    """A store that was on one machine is as safe as that until its data has moved, whatever is promised for new data."""
+
+    async def scenario(control):
+        assert (await changes(control).carry_out(ChangeRequest(is_trial=True))).losses_max == 0
+        await open_rings(control, [await add_node(control, number) for number in (1, 2)])
+        ask = changes(control).carry_out
+        moving = await ask(ChangeRequest(is_trial=True))
+        assert (moving.shards, moving.losses_max, moving.is_in_place) == ("1+2", 0, False)
+        await control.put(mover._IN_PLACE, b"%d" % moving.ring_version)
+        assert (await ask(ChangeRequest(is_trial=True))).losses_max == 2
+
+    play(scenario, 1)
+
+
+def test_the_last_node_with_data_stays(play) -> None:
+    """There would be no place for anything."""
+
+    async def scenario(control):
+        ask = changes(control, down=[0]).carry_out
+        await ask(ChangeRequest(drain="n0", is_gone=True))
+        with pytest.raises(InvalidArgument, match="no node would be left"):
+            await ask(ChangeRequest(drain="n1"))
+
+    play(scenario, 2)
+
+
+def test_the_pace_is_kept_for_whoever_moves(play) -> None:
+    """At noon clients need the drives, at night nobody does."""
+
+    async def scenario(control):
+        ask = changes(control).carry_out
+        assert (await ask(ChangeRequest(is_trial=True))).pace == 50
+        assert (await ask(ChangeRequest(pace=0))).pace == 0
+        assert (await ask(ChangeRequest(is_trial=True))).pace == 0
+
+    play(scenario, 1)

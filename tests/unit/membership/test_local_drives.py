@@ -1,0 +1,205 @@
+"""Directories of one node of several: what a start makes of them."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+from contextlib import asynccontextmanager
+from types import SimpleNamespace
+
+import msgspec
+import pytest
+
+from objstore.clock import SystemClock
+from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME, SqliteControlStore
+from objstore.cluster.drive_records import DRIVES, records_in
+from objstore.cluster.nodes import GATEWAY, NEW, list_nodes
+from objstore.config.settings import build_settings
+from objstore.drives.cluster_drives import SITES
+from objstore.membership.local_drives import (
+    DriveOwner,
+    had_catalog_replica,
+    name_without_disks,
+    open_local_drives,
+    owner_of,
+    record_address,
+    record_gateway,
+)
+from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
+from objstore.model.names import NodeId
+from objstore.model.startup import StartupError
+from objstore.server.offer import register_drives
+from objstore.storage.system import SYSTEM
+from tests.unit.membership.conftest import add_node
+
+STORE = "5" * 32
+
+
+def test_a_node_that_had_a_part_of_the_catalogue_belongs_to_a_cluster(tmp_path):
+    """Where etcd and all copies are lost it would found another one, in which nothing is. A store of its own is none."""
+    assert not had_catalog_replica([tmp_path])
+    (tmp_path / CATALOG_FILE_NAME).touch()
+    assert had_catalog_replica([tmp_path / "new", tmp_path])
+    (tmp_path / CONTROL_FILE_NAME).touch()
+    assert not had_catalog_replica([tmp_path])
+
+
+def test_a_node_without_disks_is_one_node_over_all_its_starts(tmp_path):
+    """It has no place to keep its name: each start would leave one more node that never comes back."""
+    given = {"peer_address": "b:1", "join": ("a", "b"), "cluster_secret_file": tmp_path / "key"}
+    settings = build_settings(given)
+
+    async def scenario():
+        async with SqliteControlStore.open(tmp_path / "control.sqlite") as control:
+            for _ in range(2):
+                owner = DriveOwner(STORE, name_without_disks("b:1"))
+                sites = await record_gateway(
+                    settings, SystemClock(), SYSTEM, control=control, owner=owner
+                )
+                assert sites.sites == []
+            (record,) = (await list_nodes(control)).values()
+            assert (record.address, record.roles, record.out) == ("b:1", (GATEWAY,), "")
+
+    asyncio.run(scenario())
+
+
+@pytest.fixture
+def settings(tmp_path):
+    """Give the settings of the second node of two."""
+    given = {"peer_address": "b:1", "join": ("a", "b"), "dirs": (tmp_path / "d1", tmp_path / "d2")}
+    return build_settings(given | {"cluster_secret_file": tmp_path / "key"})
+
+
+class Start:
+    """Starts of a node, one after the other, beside one control store."""
+
+    def __init__(self, settings, control):
+        self.settings = settings
+        self.control = control
+
+    @asynccontextmanager
+    async def opened(self, *, store=STORE):
+        """Open the directories for the length of a block."""
+        name = owner_of(self.settings.storage.dirs).node or NodeId(f"node-{store}")
+        owner = DriveOwner(store, name)
+        sites = await open_local_drives(
+            self.settings, SystemClock(), SYSTEM, control=self.control, owner=owner
+        )
+        try:
+            yield sites
+        finally:
+            sites.record_clean_shutdown()
+            sites.close()
+
+    async def run(self, *, store=STORE):
+        """Open the directories and close them again; return slots with their drives, who it was, and what is away."""
+        async with self.opened(store=store) as sites:
+            slots = {site.slot: site.drive_id for site in sites.sites}
+            return slots, sites.node_id, dict(sites.away)
+
+
+def serve(settings, scenario):
+    """Play a scenario with a control store of its own."""
+
+    async def run():
+        path = settings.storage.dirs[0].parent / "control.sqlite"
+        async with SqliteControlStore(path, on_fatal=print) as control:
+            await scenario(Start(settings, control))
+
+    asyncio.run(run())
+
+
+def test_drives_stay_the_same_over_restarts(settings) -> None:
+    """Everything that they hold would be copied anew otherwise."""
+
+    async def scenario(start):
+        first = await start.run()
+        assert len(first[0]) == 2
+        assert await start.run() == first
+        assert owner_of(settings.storage.dirs) == DriveOwner(STORE, first[1])
+
+    serve(settings, scenario)
+
+
+def test_a_machine_with_new_disks_is_the_one_at_its_address(settings) -> None:
+    """Nothing in it says who it was; what its drives held has to be made again there, and not to be missed for ever."""
+
+    async def scenario(start):
+        slots, name, _ = await start.run()
+        for directory in settings.storage.dirs:
+            for path in directory.iterdir():
+                shutil.rmtree(path) if path.is_dir() else path.unlink()
+        lives, other_name, away = await start.run(store=STORE)
+        assert not away
+        assert lives.keys() == slots.keys()
+        assert not set(lives.values()) & set(slots.values())
+        wanted = {
+            item.key.removeprefix("rebuild/") for item in await start.control.list("rebuild/")
+        }
+        assert wanted == slots.keys()
+        assert list(await list_nodes(start.control)) == [other_name]
+        records = records_in(await start.control.list(DRIVES))
+        assert {record.node for record in records.values()} == {other_name}
+        assert name == other_name
+
+    serve(settings, scenario)
+
+
+def test_a_missing_mount_is_no_new_disk(settings) -> None:
+    """What is stored below the mount point is lost from sight when the disk is mounted again."""
+
+    async def scenario(start):
+        slots, _, _ = await start.run()
+        gone = settings.storage.dirs[1]
+        gone.rename(gone.with_name("elsewhere"))
+        gone.mkdir()
+        again, _, away = await start.run()
+        assert again == slots
+        assert "is it mounted?" in away[str(gone)]
+
+    serve(settings, scenario)
+
+
+def test_drives_of_another_store_are_refused(settings) -> None:
+    """Somebody mounted the wrong disk, and may want what is on it."""
+
+    async def scenario(start):
+        await start.run()
+        with pytest.raises(StartupError, match=f"belong to store {STORE}, and the nodes serve"):
+            await start.run(store="6" * 32)
+
+    serve(settings, scenario)
+
+
+def test_a_machine_that_comes_later_waits_until_data_is_wanted_there(settings, play) -> None:
+    """It would take its part of all data in the hour in which it was switched on."""
+
+    async def scenario(control):
+        async def waits(name, **more):
+            await record_address(control, NodeId(name), settings.cluster, **more)
+            return (await list_nodes(control))[name].out == NEW
+
+        await add_node(control, 4, address="")
+        assert not await waits("n4")  # nothing is stored yet
+        await control.put("buckets/b", b"")
+        await add_node(control, 5, address="")
+        assert await waits("n5")
+        await add_node(control, 6, address="")
+        assert not await waits("n6", is_known=True)
+        assert not await waits("n0")
+
+    play(scenario, 4)
+
+
+def test_drives_are_told_to_nodes_of_the_same_store_alone(settings) -> None:
+    """Those of another one would put their data there."""
+
+    async def scenario(start):
+        async with start.opened() as sites:
+            peers = SimpleNamespace(methods={}, bulk_methods={})
+            register_drives(peers, sites)
+            for store, count in ((STORE, 2), ("6" * 32, 0)):
+                answer = await peers.methods[SITES](store.encode())
+                assert len(msgspec.msgpack.decode(answer)) == count
+
+    serve(settings, scenario)

@@ -1,0 +1,85 @@
+"""When the data of a node that is away is made anew: not after a reboot, and not because one node does not hear it."""
+
+from __future__ import annotations
+
+import msgspec
+import pytest
+
+from objstore.cluster.nodes import list_nodes
+from objstore.cluster.peers.peer import NodeView
+from objstore.membership.mark_out import ABSENT_S, MarkOutJob
+from objstore.model.errors import Unavailable
+from objstore.replication.data_rings import read_rings
+from tests.kit.fakes.peer_nodes import SetClock
+from tests.unit.membership.conftest import address_of
+
+
+def views(gone):
+    """Return what a node thinks of all, one of which it may miss."""
+    states = {number: "down" if number == gone else "alive" for number in range(5)}
+    return [NodeView(address=address_of(n), state=state) for n, state in states.items()]
+
+
+class FakePeer:
+    """Another node; it says whom it misses."""
+
+    def __init__(self, number, misses=None):
+        self.address = address_of(number)
+        self.misses = misses
+        self.is_there = True
+
+    async def call(self, _method, *, deadline_s):
+        if not self.is_there:
+            raise Unavailable
+        return msgspec.msgpack.encode(views(self.misses))
+
+
+class Watched:
+    """Node 0 with its watch, and the others."""
+
+    def __init__(self, control, nodes):
+        self.control = control
+        self.clock = SetClock()
+        self.gone = None
+        self.peers = [FakePeer(number) for number in range(1, nodes)]
+        self.watch = MarkOutJob(control, self.peers, lambda: views(self.gone), self.clock)
+
+    async def out(self, after_s=0.0):
+        """Look after some time; return who is given up, and which drives get nothing."""
+        await self.watch.work()
+        self.clock.now_ms += int(after_s * 1000)
+        await self.watch.work()
+        out = [node for node, record in (await list_nodes(self.control)).items() if record.out]
+        return out, sorted((await read_rings(self.control)).leaving)
+
+
+def test_a_node_that_does_not_come_back_is_given_up_and_welcomed_later(play) -> None:
+    """Its data has one copy less as long as nobody makes it anew."""
+
+    async def scenario(control):
+        watched = Watched(control, 4)
+        assert await watched.out(10 * ABSENT_S) == ([], [])
+        watched.gone = 3
+        for peer in watched.peers:
+            peer.misses = 3
+        watched.peers[-1].is_there = False
+        assert await watched.out(ABSENT_S - 1) == ([], [])
+        assert await watched.out(2) == (["n3"], ["d3"])
+        watched.gone = None
+        assert await watched.out() == ([], [])
+
+    play(scenario, 4)
+
+
+@pytest.mark.parametrize(("nodes", "misses"), [(4, None), (3, 2)])
+def test_nothing_moves_where_that_is_wrong_or_does_not_help(play, nodes, misses) -> None:
+    """The others hear it, or are too few for as many copies: moving would cost safety."""
+
+    async def scenario(control):
+        watched = Watched(control, nodes)
+        watched.gone = 2
+        for peer in watched.peers:
+            peer.misses = misses
+        assert await watched.out(2 * ABSENT_S) == ([], [])
+
+    play(scenario, nodes)

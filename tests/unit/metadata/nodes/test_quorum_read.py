@@ -1,0 +1,132 @@
+"""Whom a leader asks before it answers a read, and how often."""
+
+from __future__ import annotations
+
+import asyncio
+
+from objstore.metadata.nodes import quorum_read as leader_proof
+from objstore.metadata.nodes.quorum_read import CONFIRM, Claim, QuorumReadCheck
+from objstore.model.errors import Unavailable
+
+CLAIM = Claim(3, 5, "a")
+VOTERS = ("a", "b", "c")
+
+
+class Node:
+    """Another node with one replica, which has promised something."""
+
+    is_connected = True
+
+    def __init__(self, replica, promise):
+        self.proof = QuorumReadCheck(
+            lambda _: None, lambda voter: {3: promise} if voter == replica else None
+        )
+        self.asked = 0
+        self.is_asked = asyncio.Event()
+        self.is_late = False
+        self.waits_for = None
+
+    async def call(self, method, body, *, deadline_s):
+        self.asked += 1
+        self.is_asked.set()
+        if self.waits_for is not None:
+            await self.waits_for.wait()
+        if self.is_late:
+            raise Unavailable("no answer in time")
+        return await self.proof.methods[method](body)
+
+
+def proof_with(nodes, own=(5, "a")):
+    return QuorumReadCheck(nodes.get, lambda voter: {3: own} if voter == "a" else None)
+
+
+def test_reads_of_a_moment_share_a_question_to_one_node():
+    """Each read would cost a call otherwise, and each call 100 us on both sides."""
+
+    async def scenario():
+        nodes = {"b": Node("b", (5, "a")), "c": Node("c", (5, "a"))}
+        proof = proof_with(nodes)
+        assert all(await asyncio.gather(*(proof.prove(CLAIM, VOTERS) for _ in range(50))))
+        assert [node.asked for node in nodes.values()] == [1, 0]
+        assert CONFIRM in proof.methods
+
+    asyncio.run(scenario())
+
+
+def test_one_that_is_late_is_asked_last():
+    """A node that hangs must not hold up every read until somebody takes it for down."""
+
+    async def scenario():
+        nodes = {"b": Node("b", (5, "a")), "c": Node("c", (5, "a"))}
+        nodes["b"].is_late = True
+        proof = proof_with(nodes)
+        assert await proof.prove(CLAIM, VOTERS)
+        assert await proof.prove(CLAIM, VOTERS)
+        assert [node.asked for node in nodes.values()] == [1, 2]
+
+    asyncio.run(scenario())
+
+
+def test_a_promise_to_another_one_is_no_proof():
+    """Neither a later epoch nor the same one of somebody else says that this leader is still one."""
+
+    async def scenario():
+        for promise in ((6, "b"), (5, "b"), (4, "a")):
+            nodes = {"b": Node("b", promise), "c": Node("c", promise)}
+            assert not await proof_with(nodes).prove(CLAIM, VOTERS)
+        obedient = {"b": Node("b", (5, "a")), "c": Node("c", (6, "c"))}
+        assert await proof_with(obedient).prove(CLAIM, VOTERS)
+        assert not await proof_with(obedient, own=(6, "c")).prove(CLAIM, VOTERS)
+
+    asyncio.run(scenario())
+
+
+def test_an_answer_that_takes_long_counts_where_no_other_one_comes():
+    """A machine behind a full line could be heard, led on and never prove it: its keys could not be read for as long as that."""
+
+    async def scenario():
+        nodes = {"b": Node("b", (5, "a")), "c": Node("c", (5, "a"))}
+        for node in nodes.values():
+            node.waits_for = asyncio.Event()
+        proof = proof_with(nodes)
+        async with asyncio.TaskGroup() as group:
+            reads = [group.create_task(proof.prove(CLAIM, VOTERS)) for _ in range(5)]
+            await asyncio.gather(*(node.is_asked.wait() for node in nodes.values()))
+            reads += [group.create_task(proof.prove(CLAIM, VOTERS)) for _ in range(5)]
+            await asyncio.sleep(0)
+            nodes["c"].waits_for.set()
+        assert all(read.result() for read in reads)
+
+    asyncio.run(scenario())
+
+
+def test_nobody_waits_for_the_late_when_another_leader_was_named():
+    """Whoever asked has to go to that one at once."""
+
+    async def scenario():
+        nodes = {"b": Node("b", (5, "a")), "c": Node("c", (5, "a"))}
+        for node in nodes.values():
+            node.waits_for = asyncio.Event()
+        assert not await proof_with(nodes).prove(CLAIM, VOTERS, lambda: False)
+
+    asyncio.run(scenario())
+
+
+def test_an_answer_counts_that_comes_when_others_are_to_be_asked(monkeypatch):
+    """Of two things at one moment the later one is the answer, or a leader that was confirmed would refuse a read."""
+    monkeypatch.setattr(leader_proof, "ANSWER_S", 0.0)
+
+    async def scenario(turns):
+        node = Node("b", (5, "a"))
+        call = node.call
+
+        async def late(*question, **options):
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            return await call(*question, **options)
+
+        node.call = late
+        assert await proof_with({"b": node}).prove(CLAIM, VOTERS), turns
+
+    for turns in range(5):
+        asyncio.run(scenario(turns))

@@ -1,0 +1,76 @@
+"""Whether a node may empty a drive of which it cannot see who else has what is on it."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from objstore.metadata.nodes.replication_status import (
+    Holders,
+    ReplicationStatus,
+    can_spare,
+    surviving,
+)
+from tests.kit.catalogues.node_group import make_small, open_nodes
+
+VOTERS = ("a", "b", "c")
+
+
+@pytest.mark.parametrize(
+    ("usable", "complete", "is_spare"),
+    [
+        ("abc", "abc", True),
+        ("bc", "bc", True),
+        ("ab", "abc", False),  # the third one has everything, and is away: it may be lost
+        ("abc", "ab", False),  # the third one is behind
+    ],
+)
+def test_a_replica_is_spare_where_a_majority_of_others_has_everything(usable, complete, is_spare):
+    """Emptying it otherwise would leave one copy of what was acknowledged, or none."""
+    told = [
+        ReplicationStatus(tuple(usable), {0: Holders(VOTERS, tuple(complete))}),
+        ReplicationStatus((), {}),
+    ]
+    assert can_spare("a", 1, told) is is_spare
+    assert can_spare("elsewhere", 1, told)
+
+
+@pytest.mark.parametrize(
+    ("usable", "complete", "survives"),
+    [
+        ("abc", "abc", True),
+        ("abc", "ab", False),  # the third one is on a new drive, and does not have everything yet
+        ("ab", "abc", False),  # its drive failed, and nothing was written since
+    ],
+)
+def test_a_machine_can_be_lost_where_all_others_have_everything(usable, complete, survives):
+    """People switch one off when they are told so: a voter that cannot vote does not count."""
+    elsewhere = ReplicationStatus(tuple(usable[1:]), {})
+    told = [ReplicationStatus(("a",), {0: Holders(VOTERS, tuple(complete))}), elsewhere]
+    assert surviving(told, told) == 0  # both others are on one node
+    told = [told[0], *(ReplicationStatus((other,), {}) for other in usable[1:])]
+    assert surviving(told, told) == survives
+
+
+def test_a_partition_that_nobody_leads_may_need_every_replica():
+    """Its leader is away, and with him everybody who knows."""
+    assert not can_spare("a", 2, [ReplicationStatus(VOTERS, {0: Holders(VOTERS, VOTERS)})])
+
+
+@pytest.mark.usefixtures("steady")
+def test_nodes_tell_each_other_who_has_what(tmp_path, monkeypatch):
+    """Leaders are spread over the nodes, and none of them sees more than its own."""
+    make_small(monkeypatch)
+
+    async def scenario():
+        async with open_nodes(tmp_path) as group:
+            first, second, _ = group.nodes
+            holdings = first.node.holdings
+            assert await holdings.can_do_without(first.replica, retry_timeout_s=300.0)
+            assert await holdings.surviving() == holdings.partitions_count
+            assert 0 < await holdings.surviving(is_own=True) < holdings.partitions_count
+            second.cut()
+            assert not await first.node.holdings.can_do_without(first.replica, retry_timeout_s=0.0)
+
+    asyncio.run(scenario())

@@ -1,0 +1,81 @@
+"""Connections that somebody gives up before they are open."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import struct
+import threading
+
+import pytest
+import uvloop
+
+from objstore.cluster.peers.credentials import credentials_of
+from objstore.cluster.peers.handshake import NAME_FOR_TLS
+from objstore.cluster.peers.secret import new_secret
+from objstore.rpc.tcp import connect, open_streams
+
+CREDENTIALS = credentials_of(new_secret(bytes(32)))
+
+
+def test_a_handshake_that_is_given_up_comes_to_its_end(tmp_path):
+    """Cut off in the middle, each connection to a machine that is late leaves a traceback in the log of a node with uvloop."""
+    may_answer, seen = threading.Event(), []
+
+    def answer(listening):
+        connected, _ = listening.accept()
+        may_answer.wait()
+        with CREDENTIALS.answering.wrap_socket(connected, server_side=True) as secured:
+            seen.append("verified")
+            try:
+                seen.append(secured.recv(1))
+            except OSError:  # which one depends on who is quicker
+                seen.append(b"")
+
+    async def scenario(port):
+        connected = await connect("127.0.0.1", port)
+        opening = asyncio.create_task(  # noqa: TID251 - awaited below
+            open_streams(connected, CREDENTIALS.calling, NAME_FOR_TLS)
+        )
+        await asyncio.sleep(0)
+        opening.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await opening
+        may_answer.set()
+        await asyncio.to_thread(answering.join)
+
+    with socket.create_server(("127.0.0.1", 0)) as listening:
+        answering = threading.Thread(target=answer, args=[listening])
+        answering.start()
+        asyncio.run(scenario(listening.getsockname()[1]))
+    assert seen == ["verified", b""]
+
+
+def test_a_connection_that_is_reset_leaves_no_number_behind():
+    """The Python object of a socket that uvloop has closed would close, when it is collected, what others have opened since."""
+    reset = struct.pack("ii", 1, 0)  # SO_LINGER: no good-bye
+
+    def answer(listening):
+        for _ in range(200):
+            connected, _ = listening.accept()
+            connected.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, reset)
+            connected.close()
+
+    async def scenario(port):
+        numbers = set()
+        for _ in range(200):
+            try:
+                connected = await connect("127.0.0.1", port)
+            except OSError:
+                continue
+            with pytest.raises(OSError):
+                await open_streams(connected, CREDENTIALS.calling, NAME_FOR_TLS)
+            numbers.add(connected.fileno())
+        assert numbers == {-1}
+
+    with socket.create_server(("127.0.0.1", 0)) as listening:
+        answering = threading.Thread(target=answer, args=[listening])
+        answering.start()
+        with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
+            runner.run(scenario(listening.getsockname()[1]))
+        answering.join()

@@ -1,0 +1,167 @@
+"""Installs the wheel of dist/ into environments of its own, serves with it and takes a tour of the server (`tools/tour.py`).
+
+    python tools/smoke.py                            with the oldest and the newest Python that the package names
+    python tools/smoke.py 3.12 /opt/bin/python3.14   with these
+
+The first of them gets the oldest libraries that the package takes: somebody may have them already.
+
+What this catches: files missing from the wheel, a dependency that only the development environment has, an entry point
+that does not start, an interpreter on which it works differently. A Python that the machine lacks is told, and the next older one
+taken. Ends with 0, or says what failed and ends with 1.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+import tomllib
+from http import HTTPStatus
+from pathlib import Path
+from urllib.error import HTTPError
+from urllib.request import Request, urlopen
+
+ROOT = Path(__file__).resolve().parent.parent
+sys.path.insert(0, str(ROOT / "tools"))
+from uv_program import Uv  # noqa: E402 - found through the line above, as a script has no package
+
+READY_S_MAX = 20.0
+
+
+def main(arguments: list[str]) -> int:
+    """Run the smoke test; return the exit code."""
+    wheels = sorted((ROOT / "dist").glob("objstore-*.whl"))
+    if len(wheels) != 1:
+        print(
+            f"smoke: expected one wheel in dist/, found {len(wheels)}: run `make build`",
+            file=sys.stderr,
+        )
+        return 1
+    if arguments:
+        interpreters = [find_python(name) for name in arguments]
+    else:
+        names = named_versions()
+        interpreters = [first_found(names), first_found(names[::-1])]
+    for interpreter in dict.fromkeys(interpreters):
+        if interpreter is None:
+            return 1
+        try_out(wheels[0], interpreter, has_oldest=interpreter == interpreters[0])
+    return 0
+
+
+def named_versions() -> list[str]:
+    """Return the versions of Python that the package names, oldest first."""
+    with (ROOT / "pyproject.toml").open("rb") as file:
+        classifiers = tomllib.load(file)["project"]["classifiers"]
+    found = (
+        re.fullmatch(r"Programming Language :: Python :: (3\.\d+)", line) for line in classifiers
+    )
+    return [match[1] for match in found if match]
+
+
+def first_found(names: list[str]) -> str | None:
+    """Return the interpreter of the first version that this machine has."""
+    return next(filter(None, map(find_python, names)), None)
+
+
+def find_python(name: str) -> str | None:
+    """Return the interpreter of a version, or the one at a path; say so where there is none."""
+    if name == "{}.{}".format(*sys.version_info):
+        return sys.executable
+    pyenv = Path(os.environ.get("PYENV_ROOT") or Path.home() / ".pyenv")
+    places = [shutil.which(name), shutil.which(f"python{name}")]
+    places += sorted(map(str, pyenv.glob(f"versions/{name}.*/bin/python{name}")))
+    for place in filter(None, places):
+        # A stand-in of pyenv is there for versions, too, that are not chosen.
+        if subprocess.run([place, "-c", ""], capture_output=True, check=False).returncode == 0:
+            return place
+    print(f"smoke: no Python {name} on this machine: NOT tested with it")
+    return None
+
+
+def try_out(wheel: Path, interpreter: str, *, has_oldest: bool) -> None:
+    """Install the wheel for an interpreter, and use it; with the oldest libraries that it takes, or with those of the lock."""
+    folder = Path(tempfile.mkdtemp(prefix="objstore-smoke-"))
+    try:
+        install(wheel, folder / "venv", interpreter, has_oldest=has_oldest)
+        seconds = serve_once(folder / "venv" / "bin" / "objstore-node")
+        print(f"smoke: {wheel.name} serves, ready after {seconds:.2f} s", flush=True)
+        # In a folder of its own: Python would take the checkout for the package.
+        tour = [str(folder / "venv" / "bin" / "python"), str(ROOT / "tools" / "tour.py")]
+        shutil.copytree(ROOT / "tests" / "kit", folder / "tests" / "kit")  # its clients
+        # Each of its processes would compile everything anew where none may keep what it compiled.
+        environment = {**os.environ, "PYTHONDONTWRITEBYTECODE": "", "PYTHONPATH": str(folder)}
+        subprocess.run(tour, check=True, cwd=folder, env=environment)
+    finally:
+        shutil.rmtree(folder, ignore_errors=True)
+
+
+def install(wheel: Path, folder: Path, interpreter: str, *, has_oldest: bool) -> None:
+    """Make a clean environment from the wheel, with run.lock or the lower bounds of pyproject.toml."""
+    uv, failed = Uv(), "the wheel cannot be installed"
+    python = ["--python", folder / "bin" / "python"]
+    uv.run(failed, "venv", "--python", interpreter, folder)
+    if has_oldest:
+        how = ("--resolution", "lowest-direct", "--only-binary", ":all:")
+        uv.run(failed, "pip", "install", *how, *python, wheel)
+        return
+    lock = ROOT / "requirements" / "run.lock"
+    uv.run(failed, "pip", "sync", "--require-hashes", *python, lock)
+    uv.run(failed, "pip", "install", "--no-deps", *python, wheel)
+
+
+def serve_once(program: Path) -> float:
+    """Start the server, wait until it says that it is ready, stop it; return the seconds to readiness."""
+    environment = {
+        name: value for name, value in os.environ.items() if not name.startswith("OBJSTORE_")
+    }
+    command = [str(program), "serve", "--dev", "--address", "127.0.0.1:0"]
+    command += ["--console-address", "127.0.0.1:0"]
+    started = time.monotonic()
+    with subprocess.Popen(
+        command, stdout=subprocess.PIPE, text=True, cwd="/", env=environment
+    ) as server:
+        try:
+            url, console = _address(server, "S3 endpoint"), _address(server, "Console")
+            seconds = time.monotonic() - started
+            subprocess.run([str(program), "healthcheck", "--url", url], check=True, env=environment)
+            _see_console(console)
+        finally:
+            server.terminate()
+        if server.wait(timeout=READY_S_MAX) != 0:
+            raise SystemExit(f"smoke: the server ended with exit code {server.returncode}")
+    return seconds
+
+
+def _see_console(url: str) -> None:
+    """Fetch the page of the web console and all that it names: it comes out of the wheel, and nothing was built for it."""
+    with urlopen(url, timeout=READY_S_MAX) as page:
+        named = re.findall(r'(?:src|href)="([^"]+)"', page.read().decode())
+    modules = [name for name in named if name.endswith(".js")]
+    if not modules:
+        raise SystemExit("smoke: the web console has no page")
+    for name in [*named, f"{modules[0].rpartition('/')[0]}/texts/en.json"]:
+        with urlopen(f"{url}/{name}", timeout=READY_S_MAX):
+            pass
+    try:
+        urlopen(Request(url, headers={"Host": "pages.example"}), timeout=READY_S_MAX).close()
+    except HTTPError as refusal:
+        if refusal.code == HTTPStatus.MISDIRECTED_REQUEST:
+            return
+    raise SystemExit("smoke: with --dev any page on the web could sign in")
+
+
+def _address(server: subprocess.Popen[str], what: str) -> str:
+    """Return an address that the server tells; they come in the order of the banner."""
+    for line in server.stdout or ():
+        if found := re.search(rf"{what}\s+(\S+)", line):
+            return found[1]
+    raise SystemExit("smoke: the server ended before it was ready")
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))
