@@ -29,7 +29,7 @@ from objstore.cluster.control.store import ControlStore
 from objstore.jobs.maintenance import NO_BUCKET, MoveGuard, WorkerState
 from objstore.jobs.rebalance_progress import (
     THROTTLE_DEFAULT,
-    RebalanceProgress,
+    MoveProgress,
     note_progress,
     read_throttle,
 )
@@ -180,7 +180,7 @@ class Rebalancer:
         self._pace = THROTTLE_DEFAULT
         self.moved_bytes = 0
         """Of objects, since the start."""
-        self.progress = RebalanceProgress(ring_version=0)
+        self.progress = MoveProgress(ring_version=0)
         """Of the move that is under way, or of the last one."""
 
     @property
@@ -198,7 +198,7 @@ class Rebalancer:
         version = self._ring_version()
         if not await is_in_place(self._control, version):
             if self.progress.ring_version != version:
-                self.progress = RebalanceProgress(ring_version=version, partitions=PARTITIONS_COUNT)
+                self.progress = MoveProgress(ring_version=version, partitions=PARTITIONS_COUNT)
             waits, left = 0, Urgency.LAST
             while left is not Urgency.NONE:
                 waits, left = await self._move_all(left)

@@ -16,7 +16,7 @@ from objstore.model.names import NodeId
 
 __all__ = [
     "THROTTLE_DEFAULT",
-    "RebalanceProgress",
+    "MoveProgress",
     "note_progress",
     "read_progress",
     "read_throttle",
@@ -28,7 +28,7 @@ THROTTLE_DEFAULT: Final = 50
 _PACE: Final = "data/pace"
 
 
-class RebalanceProgress(msgspec.Struct, frozen=True, kw_only=True):
+class MoveProgress(msgspec.Struct, frozen=True, kw_only=True):
     """How far the data is on its way to where a ring has it."""
 
     ring_version: int
@@ -46,18 +46,18 @@ class RebalanceProgress(msgspec.Struct, frozen=True, kw_only=True):
     is_done: bool = False
 
 
-async def note_progress(control: ControlStore, node: NodeId, progress: RebalanceProgress) -> None:
+async def note_progress(control: ControlStore, node: NodeId, progress: MoveProgress) -> None:
     """Write down how far a move is."""
     job = JobRecord(KIND, node, msgspec.json.encode(progress), progress.is_done)
     await control.put(f"{JOBS}{KIND}-{progress.ring_version:08d}", encode_job(job))
 
 
-async def read_progress(control: ControlStore) -> RebalanceProgress | None:
+async def read_progress(control: ControlStore) -> MoveProgress | None:
     """Return how far the latest move is; None where there was none."""
     items = await control.list(f"{JOBS}{KIND}-")
     if not items:
         return None
-    return msgspec.json.decode(decode_job(items[-1]).position, type=RebalanceProgress)
+    return msgspec.json.decode(decode_job(items[-1]).position, type=MoveProgress)
 
 
 async def read_throttle(control: ControlStore) -> int:

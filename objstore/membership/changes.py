@@ -20,7 +20,7 @@ from objstore.cluster.peers.peer import NodeView
 from objstore.cluster.rings import DATA_RINGS, read_rings
 from objstore.jobs.rebalance import is_in_place
 from objstore.jobs.rebalance_progress import (
-    RebalanceProgress,
+    MoveProgress,
     read_progress,
     read_throttle,
     set_throttle,
@@ -83,7 +83,7 @@ class Outlook(msgspec.Struct, frozen=True, kw_only=True):
     takes_s: int
     """How long that takes, by a rule of thumb."""
     pace: int
-    move: RebalanceProgress | None
+    move: MoveProgress | None
     """The move that is under way, or the last one."""
     etcd: tuple[str, ...] = ()
     """Whose etcd counts, where a removal has changed that."""

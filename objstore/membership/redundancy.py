@@ -12,7 +12,7 @@ from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_records import nodes_of, slot_of
 from objstore.cluster.rings import DATA_RINGS, read_rings
 from objstore.jobs.rebalance import Urgency, is_in_place
-from objstore.jobs.rebalance_progress import RebalanceProgress, read_progress
+from objstore.jobs.rebalance_progress import MoveProgress, read_progress
 from objstore.model.errors import ObjstoreError
 from objstore.model.names import DriveId
 from objstore.placement.ring import Ring
@@ -132,7 +132,7 @@ def _needed(ring: Ring) -> int:
     return max(scheme.durable_shards_min, scheme_of_small(scheme).durable_shards_min)
 
 
-def surviving_data(ring_version: int, progress: RebalanceProgress | None) -> float:
+def surviving_data(ring_version: int, progress: MoveProgress | None) -> float:
     """Return which part of the data a move has made safe: it begins with what the next loss would take. Pure."""
     if progress is None or progress.ring_version != ring_version or not progress.partitions:
         return 0.0

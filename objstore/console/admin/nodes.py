@@ -6,7 +6,7 @@ from typing import Literal, TypeAlias
 
 import msgspec
 
-from objstore.jobs.rebalance_progress import RebalanceProgress
+from objstore.jobs.rebalance_progress import MoveProgress
 
 __all__ = ["NextLoss", "Node", "Nodes"]
 
@@ -44,5 +44,5 @@ class Nodes(msgspec.Struct, frozen=True, kw_only=True):
     """All data is where it belongs."""
     pace: int
     """How many hundredths of the time a move may take; 0 stops it."""
-    move: RebalanceProgress | None
+    move: MoveProgress | None
     """Of the present ring; null where none has begun."""

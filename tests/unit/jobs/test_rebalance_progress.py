@@ -5,7 +5,7 @@ from __future__ import annotations
 import anyio
 
 from objstore.cluster.control.sqlite_store import SqliteControlStore
-from objstore.jobs.rebalance_progress import RebalanceProgress, note_progress, read_progress
+from objstore.jobs.rebalance_progress import MoveProgress, note_progress, read_progress
 from objstore.model.names import NodeId
 
 
@@ -17,7 +17,7 @@ def test_progress_is_read_as_it_was_written_by_the_first_version(tmp_path) -> No
         "226d6f766564223a322c226d6f7665645f6279746573223a392c2277616974696e67223a312c2269735f73746f70"
         "706564223a66616c73652c2269735f646f6e65223a66616c73657dc2"
     )
-    expected = RebalanceProgress(
+    expected = MoveProgress(
         ring_version=7,
         partitions_done=3,
         partitions=256,
@@ -32,7 +32,7 @@ def test_progress_is_read_as_it_was_written_by_the_first_version(tmp_path) -> No
             assert await read_progress(control) is None
             await control.put("jobs/move-00000007", old)
             assert await read_progress(control) == expected
-            later = RebalanceProgress(ring_version=12, is_done=True)
+            later = MoveProgress(ring_version=12, is_done=True)
             await note_progress(control, NodeId("n2"), later)
             assert await read_progress(control) == later
 

@@ -10,7 +10,7 @@ import pytest
 
 from objstore.cluster.nodes import DRAINED, record_node
 from objstore.cluster.rings import DATA_RINGS, read_rings
-from objstore.jobs.rebalance_progress import RebalanceProgress
+from objstore.jobs.rebalance_progress import MoveProgress
 from objstore.membership.redundancy import (
     SAFETY,
     Redundancy,
@@ -68,7 +68,7 @@ def test_the_catalogue_is_as_safe_as_its_replicas(play):
 def test_data_is_safe_when_what_the_next_loss_would_take_has_moved(progress, data):
     """That goes first; what follows is about order and room, and may take hours."""
     said = {"ring_version": 2, "partitions": 10} | (progress or {})
-    assert surviving_data(2, progress and RebalanceProgress(**said)) == data
+    assert surviving_data(2, progress and MoveProgress(**said)) == data
 
 
 def test_one_machine_alone_is_not_safe(play):
