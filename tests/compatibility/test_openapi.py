@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from urllib.error import HTTPError
+
 import pytest
 
 from tests.compatibility.released import differences, load_sample
@@ -59,3 +61,18 @@ def test_released_requests_need_no_new_input(document):
         for method, operation in methods.items():
             now = required(document["paths"][path][method], document["components"]["schemas"])
             assert now <= required(operation, RELEASED["schemas"]), (method, path)
+
+
+def test_released_operations_are_routed(current_cluster):
+    """Each operation reaches its handler, which may reject the empty request."""
+    unrouted = []
+    for path, methods in RELEASED["paths"].items():
+        for method in methods:
+            body = {} if method == "post" else None
+            try:
+                current_cluster.admin(0, path[1:].format(id="none"), method.upper(), body)
+            except HTTPError as error:
+                (text,) = error.__notes__
+                if error.code == 405 or '"code"' not in text or "NoSuchPath" in text:
+                    unrouted.append((method, path, error.code))
+    assert unrouted == []

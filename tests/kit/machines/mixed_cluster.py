@@ -54,7 +54,9 @@ _PORTS_PER_NODE: Final = 5
 """S3, console, peer listener, and the two ports of the node's etcd member."""
 _TIMEOUT_S: Final = 180.0
 _LAUNCHER: Final = """
-import sys, time
+import os, sys, time
+import objstore
+assert objstore.__path__ == [os.environ["PYTHONPATH"] + "/objstore"], objstore.__path__
 offset_ns, real_time_ns = int(sys.argv.pop(1)) * 10**9, time.time_ns
 if offset_ns:
     time.time_ns = lambda: real_time_ns() + offset_ns
@@ -73,9 +75,11 @@ def extract_release(directory: Path, commit: str = RELEASE) -> Path:
     return directory
 
 
-def wait_until(condition: Callable[[], object], subject: str) -> None:
+def wait_until(
+    condition: Callable[[], object], subject: str, timeout_s: float = _TIMEOUT_S
+) -> None:
     """Poll until a condition is true. Raises `TimeoutError`."""
-    deadline = time.monotonic() + _TIMEOUT_S
+    deadline = time.monotonic() + timeout_s
     while not condition():
         if time.monotonic() > deadline:
             raise TimeoutError(f"timed out waiting for {subject}")
@@ -291,7 +295,7 @@ def _environment(code: Path) -> dict[str, str]:
     if etcd := find_etcd():
         kept["PATH"] = f"{etcd.parent}{os.pathsep}{kept.get('PATH', '')}"
     return kept | {
-        "PYTHONPATH": str(code),
+        "PYTHONPATH": str(code.resolve()),
         "OBJSTORE_ROOT_ACCESS_KEY": ROOT_KEYS[0],
         "OBJSTORE_ROOT_SECRET_KEY": ROOT_KEYS[1],
     }
