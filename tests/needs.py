@@ -87,6 +87,14 @@ def _why_no_etcd() -> str:
     return "" if find_etcd() else "no etcd of 3.5.6 or later"
 
 
+def _why_no_release() -> str:
+    if missing := programs("git", "tar")():
+        return missing
+    command = ["git", "cat-file", "-e", "fadf873:objstore"]
+    found = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
+    return "the Git history lacks commit fadf873" if found.returncode else ""
+
+
 def _why_no_drives() -> str:
     from tests.kit.machines.loop_drives import why_not
 
@@ -141,6 +149,11 @@ NEEDS = {
         "put etcd on PATH, or run `make etcd` where there is apt-get",
         fetched_with="apt-get",
         must_in_ci=True,
+    ),
+    "release": Need(
+        "a rolling upgrade from the previous release",
+        _why_no_release,
+        "use a full clone, or run `git fetch --unshallow`",
     ),
     "drives": Need(
         "faults of real filesystems",

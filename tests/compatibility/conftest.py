@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.kit.machines.mixed_cluster import MixedCluster
+from tests.kit.machines.mixed_cluster import MixedCluster, extract_release
 from tests.needs import require
 
 
@@ -15,3 +15,10 @@ def current_cluster(tmp_path_factory):
     with MixedCluster(tmp_path_factory.mktemp("cluster")) as cluster:
         cluster.start_all()
         yield cluster
+
+
+@pytest.fixture(scope="session")
+def release(tmp_path_factory):
+    """A directory with the `objstore` package of fadf873, to pass to `MixedCluster`."""
+    require("release")
+    return extract_release(tmp_path_factory.mktemp("release"))

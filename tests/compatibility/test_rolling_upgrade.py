@@ -1,0 +1,223 @@
+"""A cluster of the release fadf873 is upgraded to the current code, node by node and under load."""
+
+from __future__ import annotations
+
+import itertools
+import json
+import random
+import threading
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+
+import pytest
+from botocore.exceptions import ClientError
+
+from tests.kit.clients.processes import scatter
+from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster, http_get, wait_until
+from tests.needs import require
+
+BUCKET = "upgrade"
+OPTIONS = {0: (), 1: ("--workers", "2"), 2: ()}
+SIZES = {"inline": 1_000, "extent": 300_000, "multipart": 200_000}
+PART_BYTES_MIN = 5 * 2**20
+ATTEMPTS = 8
+"""SDK attempts per request. Nodes may respond with 503 while leadership moves."""
+
+
+def body_of(key):
+    """Return the contents that an object with this key must have."""
+    kind = key.rpartition("/")[2]
+    return random.Random(key).randbytes(SIZES.get(kind, PART_BYTES_MIN + 1_000))
+
+
+def put(s3, key):
+    body, target = body_of(key), {"Bucket": BUCKET, "Key": key}
+    if "multipart" not in key:
+        s3.put_object(**target, Body=body)
+        return
+    target["UploadId"] = s3.create_multipart_upload(**target)["UploadId"]
+    parts = []
+    for number, start in enumerate(range(0, len(body), PART_BYTES_MIN), 1):
+        part = s3.upload_part(
+            **target, PartNumber=number, Body=body[start : start + PART_BYTES_MIN]
+        )
+        parts.append({"PartNumber": number, "ETag": part["ETag"]})
+    assert len(s3.list_parts(**target)["Parts"]) == len(parts)
+    s3.complete_multipart_upload(**target, MultipartUpload={"Parts": parts})
+
+
+def verify(s3, key):
+    is_intact = s3.get_object(Bucket=BUCKET, Key=key)["Body"].read() == body_of(key)
+    assert is_intact, key
+
+
+def listed(s3, prefix=""):
+    pages = s3.get_paginator("list_objects_v2").paginate(Bucket=BUCKET, Prefix=prefix)
+    return {item["Key"] for page in pages for item in page.get("Contents", ())}
+
+
+class Workload:
+    """A client that writes through each node in turn and reads through another, like one behind a load balancer.
+
+    Any request that fails after the SDK's retries fails the test.
+    """
+
+    def __init__(self, cluster):
+        self.clients = {n: scatter(cluster.client(n, attempts=ATTEMPTS)) for n in cluster.nodes}
+        self.acknowledged = set()
+        self._in_rotation = set(cluster.nodes)
+        self._in_use = ()
+        self._rounds = Counter()
+        self._lock = threading.Lock()
+        self._stopping = threading.Event()
+        self._future = None
+
+    @contextmanager
+    def running(self):
+        with ThreadPoolExecutor(1) as pool:
+            self._future = pool.submit(self._run)
+            try:
+                yield
+            finally:
+                self._stopping.set()
+            self._future.result()
+
+    @contextmanager
+    def without(self, node):
+        """Take a node out of rotation for the duration of the block."""
+        with self._lock:
+            self._in_rotation.remove(node)
+        self._wait(lambda: node not in self._in_use)
+        yield
+        with self._lock:
+            self._in_rotation.add(node)
+
+    def wait_for_progress(self):
+        """Wait until each node in rotation has taken more writes of every kind."""
+        before = self._rounds.copy()
+        self._wait(lambda: all(self._rounds[node] > before[node] for node in self._in_rotation))
+
+    def _wait(self, condition):
+        wait_until(lambda: self._future.done() or condition(), "the workload")
+        if self._future.done():
+            self._future.result()
+
+    def _run(self):
+        for number in itertools.count():
+            if self._stopping.wait(0.05):
+                return
+            with self._lock:
+                nodes = sorted(self._in_rotation)
+                writer, reader = (nodes[(number + step) % len(nodes)] for step in (0, 1))
+                self._in_use = (writer, reader)
+            self._round(f"{number}/", self.clients[writer], self.clients[reader])
+            self._in_use = ()
+            self._rounds[writer] += 1
+
+    def _round(self, prefix, writer, reader):
+        keys = {prefix + kind for kind in SIZES}
+        for key in keys:
+            put(writer, key)
+            self.acknowledged.add(key)
+            verify(reader, key)
+        writer.put_object(Bucket=BUCKET, Key=f"{prefix}deleted", Body=b"deleted")
+        reader.delete_object(Bucket=BUCKET, Key=f"{prefix}deleted")
+        assert listed(writer, prefix) == listed(reader, prefix) == keys
+        verify(reader, random.choice(sorted(self.acknowledged)))
+
+
+def may_read(cluster, node, keys, key):
+    try:
+        verify(cluster.client(node, keys=keys, attempts=ATTEMPTS), key)
+    except ClientError as error:
+        if error.response["ResponseMetadata"]["HTTPStatusCode"] != 403:
+            raise
+        return False
+    return True
+
+
+def check_iam(cluster, node, name, key):
+    """Grant access through one node and revoke it through the next. All nodes must follow both changes."""
+    iam = cluster.client(node, "iam", attempts=ATTEMPTS)
+    iam.create_user(UserName=name)
+    iam.attach_user_policy(UserName=name, PolicyArn="arn:aws:iam::aws:policy/readwrite")
+    created = iam.create_access_key(UserName=name)["AccessKey"]
+    keys = created["AccessKeyId"], created["SecretAccessKey"]
+
+    def access():
+        return {may_read(cluster, other, keys, key) for other in cluster.nodes}
+
+    wait_until(lambda: access() == {True}, "all nodes to accept a new key")
+    link = cluster.admin(node, "shares", "POST", {"bucket": BUCKET, "key": key}, keys)["url"]
+    assert http_get(link) == body_of(key)
+    iam = cluster.client((node + 1) % len(cluster.nodes), "iam", attempts=ATTEMPTS)
+    iam.update_access_key(UserName=name, AccessKeyId=keys[0], Status="Inactive")
+    wait_until(lambda: access() == {False}, "all nodes to reject a revoked key")
+
+
+def check_views(cluster):
+    """Check the admin views that every node assembles from RPC calls to the others."""
+
+    def sees_all(node):
+        states = {one["state"] for one in cluster.admin(node, "nodes")["nodes"]}
+        return states <= {"self", "alive"} and not cluster.admin(node, "activity")["silent"]
+
+    for node in cluster.nodes:
+        wait_until(lambda node=node: sees_all(node), f"node {node} to reach all nodes")
+        assert len(cluster.admin(node, "nodes")["nodes"]) == len(cluster.nodes)
+        assert {"repair", "move"} <= {
+            job["name"] for job in cluster.admin(node, "activity")["jobs"]
+        }
+        assert all(drive["is_up"] for drive in cluster.admin(node, "cluster")["drives"])
+
+
+def check_commands(cluster, node, code):
+    """Run `cluster status` and `cluster check` of one version against a node, while the workload runs."""
+    status = cluster.cluster_command(node, "status", "--json", code=code)
+    assert status.returncode == 0, status.stdout + status.stderr
+    assert json.loads(status.stdout)
+    check = cluster.cluster_command(node, "check", "--json", code=code)
+    # Exit code 1 is expected while a restarted node still lacks the shards that it missed.
+    assert check.returncode in {0, 1}, check.stdout + check.stderr
+    assert json.loads(check.stdout)
+
+
+@pytest.mark.slow
+def test_rolling_upgrade_serves_requests_and_keeps_all_data(release, tmp_path):
+    """Every mix of versions serves S3, IAM, admin views and cluster commands, and no acknowledged write is lost."""
+    require("etcd")
+    with MixedCluster(tmp_path) as cluster:
+        for node in cluster.nodes:
+            cluster.start(node, release, OPTIONS[node])
+        for node in cluster.nodes:
+            cluster.wait_ready(node)
+        workload = Workload(cluster)
+        workload.clients[0].create_bucket(Bucket=BUCKET)
+        large = {f"large-{node}/multipart-of-two" for node in cluster.nodes}
+        with workload.running():
+            workload.wait_for_progress()
+            for node in cluster.nodes:
+                with workload.without(node):
+                    cluster.stop(node)
+                    workload.wait_for_progress()
+                    cluster.start(node, CURRENT, OPTIONS[node])
+                    cluster.wait_ready(node)
+                check_views(cluster)
+                workload.wait_for_progress()
+                put(workload.clients[node], f"large-{node}/multipart-of-two")
+                check_iam(cluster, node, f"user-{node}", "0/extent")
+                check_commands(cluster, node, release)
+                check_commands(cluster, (node + 1) % len(cluster.nodes), CURRENT)
+
+        written = workload.acknowledged | large
+        for s3 in workload.clients.values():
+            assert listed(s3) == written
+        for key, s3 in zip(written, itertools.cycle(workload.clients.values())):
+            verify(s3, key)
+        with suppress(TimeoutError):
+            wait_until(lambda: cluster.cluster_command(0, "check").returncode == 0, "repairs")
+        check = cluster.cluster_command(0, "check")
+        assert check.returncode == 0, check.stdout + check.stderr
+        for node in cluster.nodes:
+            assert "Traceback" not in cluster.log(node)
