@@ -1,4 +1,4 @@
-"""The nouns of the store: buckets, object versions, bodies, uploads and parts.
+"""Core records of the store: buckets, object versions, bodies, uploads and parts.
 
 These are the records that the catalogue keeps (see `objstore.model.versioned` for their envelope) and that services hand
 around. They are immutable; a change makes a new record.
@@ -15,7 +15,7 @@ homes follow from the ring at `ring_version`, and `Extent.misplaced` lists the e
 from __future__ import annotations
 
 from enum import Enum
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 import msgspec
 
@@ -42,6 +42,7 @@ __all__ = [
     "Identity",
     "InlineBody",
     "Misplaced",
+    "ObjectAttributes",
     "ObjectVersion",
     "Part",
     "PartRun",
@@ -55,6 +56,8 @@ __all__ = [
     "Usage",
     "UserMetadata",
     "Versioning",
+    "new_upload",
+    "new_version",
 ]
 
 UserMetadata: TypeAlias = tuple[tuple[str, str], ...]
@@ -179,6 +182,20 @@ class SystemMetadata(msgspec.Struct, frozen=True, array_like=True):
     website_redirect_location: str | None = None
 
 
+class ObjectAttributes(msgspec.Struct, frozen=True, gc=False):
+    """The attributes that a write gives an object, apart from its data. This value is never stored.
+
+    `ObjectVersion` and `Upload` store each attribute in a field of the same name.
+    """
+
+    system: SystemMetadata = SystemMetadata()
+    user: UserMetadata = ()
+    tags: Tags = ()
+    storage_class: str = ""
+    acl: str = ""
+    owner: CanonicalId = CanonicalId("")
+
+
 class ObjectVersion(msgspec.Struct, frozen=True, array_like=True):
     """One version of a key: an object or a delete marker."""
 
@@ -229,6 +246,65 @@ class Upload(msgspec.Struct, frozen=True, array_like=True):
     checksum_algorithm: ChecksumAlgorithm | None = None
     checksum_type: ChecksumType | None = None
     acl: str = ""
+
+    @property
+    def attributes(self) -> ObjectAttributes:
+        """The attributes of the object that completing the upload creates."""
+        return ObjectAttributes(*(getattr(self, name) for name in _ATTRIBUTES))
+
+
+_ATTRIBUTES: Final = ObjectAttributes.__struct_fields__
+
+
+def new_version(  # noqa: PLR0913 - the fields of the record
+    key: ObjectKey,
+    version_id: VersionId,
+    at: Instant,
+    attributes: ObjectAttributes,
+    *,
+    size: int,
+    etag: str,
+    body: Body,
+    checksum: Checksum | None,
+) -> ObjectVersion:
+    """Return the record of a new object. The attributes are listed by hand because every small PUT runs this."""
+    return ObjectVersion(
+        key,
+        version_id,
+        at,
+        owner=attributes.owner,
+        size=size,
+        etag=etag,
+        body=body,
+        checksum=checksum,
+        system=attributes.system,
+        user=attributes.user,
+        tags=attributes.tags,
+        storage_class=attributes.storage_class,
+        acl=attributes.acl,
+    )
+
+
+def new_upload(  # noqa: PLR0913 - the fields of the record
+    key: ObjectKey,
+    upload_id: UploadId,
+    at: Instant,
+    attributes: ObjectAttributes,
+    *,
+    initiator: CanonicalId,
+    checksum_algorithm: ChecksumAlgorithm | None,
+    checksum_type: ChecksumType | None,
+) -> Upload:
+    """Return the record of a new multipart upload."""
+    return Upload(
+        upload_id=upload_id,
+        key=key,
+        initiated=at,
+        initiator=initiator,
+        checksum_algorithm=checksum_algorithm,
+        checksum_type=checksum_type,
+        **{name: getattr(attributes, name) for name in _ATTRIBUTES},
+    )
 
 
 class Conditions(msgspec.Struct, frozen=True, array_like=True):

@@ -15,11 +15,10 @@ from objstore.model.cors import CorsConfiguration
 from objstore.model.names import BucketName, ObjectKey, UploadId, VersionId
 from objstore.model.objects import (
     Conditions,
+    ObjectAttributes,
     PublicAccessBlock,
     Quota,
-    SystemMetadata,
     Tags,
-    UserMetadata,
     Versioning,
 )
 from objstore.s3.cors import Question
@@ -67,7 +66,6 @@ __all__ = [
 ]
 
 _NO_CONDITIONS: Final = Conditions()
-_NO_METADATA: Final = SystemMetadata()
 
 
 class ReadConditions(msgspec.Struct, frozen=True, gc=False):
@@ -87,17 +85,11 @@ class RangeSpec(msgspec.Struct, frozen=True, gc=False):
     text: str
 
 
-class NewObject(msgspec.Struct, frozen=True, gc=False):
-    """What a new object carries beside its bytes (s3 rule 4.4.1)."""
+class NewObject(ObjectAttributes, frozen=True, gc=False):
+    """The attributes that a request asks for (s3 rule 4.4.1). `owner` is empty, and so is an unspecified `storage_class`."""
 
-    system: SystemMetadata = _NO_METADATA
-    user: UserMetadata = ()
-    tags: Tags = ()
-    storage_class: str = ""
-    """Empty where nobody said; then it is the store's default."""
-    acl: str = ""
     for_owner: str = ""
-    """What a canned list grants to the owner of the bucket, where the object is not his."""
+    """The permission that a canned ACL grants to the bucket owner if another account owns the object."""
 
 
 class BucketInput(msgspec.Struct, frozen=True, gc=False):

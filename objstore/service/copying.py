@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from concurrent.futures import Executor
 
-import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from objstore.metadata.catalog import Catalog
 from objstore.model.checksum import ChecksumAlgorithm
@@ -23,23 +23,14 @@ from objstore.model.errors import (
 )
 from objstore.model.limits import COPY_SOURCE_BYTES_MAX
 from objstore.model.names import NULL_VERSION, VersionId
-from objstore.model.objects import (
-    BucketRecord,
-    Conditions,
-    ObjectVersion,
-    SystemMetadata,
-    Tags,
-    UserMetadata,
-    Versioning,
-)
+from objstore.model.objects import BucketRecord, Conditions, ObjectVersion, Versioning
 from objstore.s3 import conditional
 from objstore.s3.access import check_expected_owner
-from objstore.s3.inputs import CopyObjectInput, CopySource
+from objstore.s3.inputs import CopyDestination, CopyObjectInput, CopySource, NewObject
 from objstore.s3.outputs import CopyObjectOutput
 from objstore.service.hashing import RunningDigests
 from objstore.service.ingest import Ingest
-from objstore.service.objects import judge_early, store_version
-from objstore.service.ownership import owned
+from objstore.service.objects import ObjectWriter, judge_early
 from objstore.service.ports import BodyDigests, Buffer, Call, Ids
 from objstore.service.reading import ObjectReader
 from objstore.service.registry import BucketRegistry
@@ -200,9 +191,8 @@ class CopyService:
 
     def __init__(self, catalog: Catalog, ingest: Ingest, sources: CopySources, ids: Ids) -> None:
         self._catalog = catalog
-        self._ingest = ingest
+        self._writer = ObjectWriter(catalog, ingest, ids)
         self._sources = sources
-        self._ids = ids
 
     async def copy_object(self, call: Call, request: CopyObjectInput) -> CopyObjectOutput:
         """Write a new object with the bytes of another (s3 rule 4.9)."""
@@ -216,29 +206,10 @@ class CopyService:
             judge_early(state, request.key, request.conditions)
         algorithm = _algorithm(request, source)
         body = await self._sources.stream(opened, 0, source.size)
-        body.require(algorithm)
-        storage_class = request.destination.new.storage_class or self._ingest.default_class
-        data_id = self._ids.data(call.now)
-        async with self._ingest.taken(body, data_id, storage_class=storage_class) as taken:
-            owner, acl = owned(call, request.destination.new)
-            version = ObjectVersion(
-                key=request.key,
-                version_id=self._ids.version(),
-                last_modified=call.now,
-                owner=owner,
-                size=taken.digests.size,
-                etag=taken.digests.md5.hex(),
-                body=taken.body,
-                checksum=taken.digests.full_object(algorithm),
-                system=_system(request, source),
-                user=_user(request, source),
-                tags=_tags(request, source),
-                storage_class=storage_class,
-                acl=acl,
-            )
-            result = await store_version(
-                self._catalog, self._ids, call, version, request.conditions
-            )
+        new = _copied_attributes(request.destination, source)
+        version, result = await self._writer.write(
+            call, request.key, new, body, algorithm, request.conditions
+        )
         # A suspended bucket shows `null` here although PutObject shows nothing (s3 rule 4.9.6).
         is_shown = result.versioning is not Versioning.UNSET
         return CopyObjectOutput(
@@ -284,22 +255,17 @@ def _algorithm(request: CopyObjectInput, source: ObjectVersion) -> ChecksumAlgor
     return ChecksumAlgorithm.CRC64NVME
 
 
-def _system(request: CopyObjectInput, source: ObjectVersion) -> SystemMetadata:
-    """Take metadata by directive; the website redirect always comes from the request (s3 rule 4.9.4)."""
-    new = request.destination.new.system
-    if request.destination.replaces_metadata:
-        return new
-    return msgspec.structs.replace(
-        source.system, website_redirect_location=new.website_redirect_location
-    )
+def _copied_attributes(destination: CopyDestination, source: ObjectVersion) -> NewObject:
+    """Take metadata and tags from the source unless a directive replaces them (s3 rule 4.9.4).
 
-
-def _user(request: CopyObjectInput, source: ObjectVersion) -> UserMetadata:
-    return request.destination.new.user if request.destination.replaces_metadata else source.user
-
-
-def _tags(request: CopyObjectInput, source: ObjectVersion) -> Tags:
-    return request.destination.new.tags if request.destination.replaces_tags else source.tags
+    All other attributes, including the website redirect, come from the request.
+    """
+    new = destination.new
+    if not destination.replaces_metadata:
+        redirect = new.system.website_redirect_location
+        system = replace(source.system, website_redirect_location=redirect)
+        new = replace(new, system=system, user=source.user)
+    return new if destination.replaces_tags else replace(new, tags=source.tags)
 
 
 async def _once(data: Buffer) -> AsyncIterator[Buffer]:

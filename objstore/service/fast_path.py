@@ -1,14 +1,21 @@
-"""Small objects without waiting: a look-up and its answer, or a write up to the moment when only the commit is left.
+"""Fast-path reads and writes of small objects, without awaiting anything before the commit.
 
-For requests that were recognised (`objstore.s3.repeated_head`). What `ObjectService` would do for them it does here with the
-same records and commands, and with nothing in between; whatever takes more is None and goes the usual way.
+These serve requests whose head was recognized (`objstore.s3.repeated_head`), with the same records and commands as
+`ObjectService`. A result of None sends the request to the full pipeline.
+
+Eligibility is an allowlist of fields. A bucket, request or object version that sets any other field takes the full pipeline, so
+a new bucket configuration or object attribute cannot be bypassed here.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
+from operator import attrgetter
+from types import SimpleNamespace
 from typing import Final, Protocol, runtime_checkable
+
+from msgspec import Struct
 
 from objstore.metadata.catalog import VersionState
 from objstore.metadata.state_machine.commands import Command, CommandResult, PutVersion
@@ -17,17 +24,54 @@ from objstore.model.digests import put_digests
 from objstore.model.errors import check
 from objstore.model.instant import Instant
 from objstore.model.names import CanonicalId, ObjectKey
-from objstore.model.objects import BucketRecord, ExtentBody, InlineBody, ObjectVersion, Quota
+from objstore.model.objects import (
+    BucketRecord,
+    ExtentBody,
+    InlineBody,
+    ObjectVersion,
+    Quota,
+    new_version,
+)
 from objstore.s3.inputs import NewObject
 from objstore.s3.outputs import ObjectHead
 from objstore.s3.storage_class import STANDARD
+from objstore.service.attributes import resolve_attributes
 from objstore.service.ports import Buffer, DataStore, Ids
 from objstore.service.versions import shown_id
 
-__all__ = ["FastObjectService", "ImmediateCatalog"]
+__all__ = ["ALLOWED_FIELDS", "FastObjectService", "ImmediateCatalog"]
 
 BODY_BYTES_MAX: Final = 32 * 1024
 """Digests of a longer body would hold the event loop up for more than a tenth of a millisecond."""
+
+_ATTRIBUTES: Final = frozenset({"system", "user", "tags", "storage_class", "acl", "owner"})
+ALLOWED_FIELDS: Final[Mapping[type[Struct], frozenset[str]]] = {
+    NewObject: _ATTRIBUTES | {"for_owner"},
+    ObjectVersion: _ATTRIBUTES
+    | {"key", "version_id", "last_modified", "is_delete_marker", "sequence"}
+    | {"size", "etag", "body", "checksum"},
+    BucketRecord: frozenset(
+        {"name", "bucket_id", "owner", "owner_account", "created", "region", "spread"}
+        | {"tags", "is_deleting", "cors", "quota"}
+        | {"policy", "policy_ids", "public_access_block", "ownership", "acl"}
+    ),
+}
+"""The fields for which the fast path behaves like the full pipeline, whatever their value."""
+
+
+def _allowlist_check(kind: type[Struct]) -> Callable[[Struct], bool]:
+    """Return a predicate that is true if every field outside the allowlist has its default value."""
+    defaults = zip(kind.__struct_fields__[::-1], kind.__struct_defaults__[::-1], strict=False)
+    others = {name: value for name, value in defaults if name not in ALLOWED_FIELDS[kind]}
+    if not others:
+        return bool  # Every struct is true, and this is cheaper than calling a Python function.
+    read, expected = attrgetter(*others), attrgetter(*others)(SimpleNamespace(**others))
+    return lambda value: read(value) == expected
+
+
+_is_plain_bucket: Final = _allowlist_check(BucketRecord)
+_is_plain_request: Final = _allowlist_check(NewObject)
+_is_plain_version: Final = _allowlist_check(ObjectVersion)
 
 
 @runtime_checkable
@@ -74,6 +118,8 @@ class FastObjectService:
         version = state.version
         if version is None or version.is_delete_marker or version.last_modified > now:
             return None
+        if not (_is_plain_bucket(bucket) and _is_plain_version(version)):
+            return None
         return ObjectHead(
             version=version,
             version_id=shown_id(state.versioning, version.version_id),
@@ -108,25 +154,22 @@ class FastObjectService:
 
         None, too, where the owner has a quota. The object is the bucket's owner's.
         """
+        if not (_is_plain_bucket(bucket) and _is_plain_request(new)):
+            return None
         if self._quota_of(bucket.owner) is not None:
             return None
         md5, payload, crc = put_digests(data, with_sha256=bool(sha256))
         if payload.hex().encode("ascii") != sha256:
             return None
-        version = ObjectVersion(
-            key=key,
-            version_id=self._ids.version(),
-            last_modified=at,
-            owner=bucket.owner,
+        version = new_version(
+            key,
+            self._ids.version(),
+            at,
+            resolve_attributes(new, bucket, bucket.owner, self._default_class),
             size=len(data),
             etag=md5.hex(),
             body=InlineBody(data),
             checksum=Checksum(ChecksumAlgorithm.CRC64NVME, ChecksumType.FULL_OBJECT, crc),
-            system=new.system,
-            user=new.user,
-            tags=new.tags,
-            storage_class=new.storage_class or self._default_class,
-            acl=new.acl,
         )
         command = PutVersion(
             op_id=self._ids.op(),

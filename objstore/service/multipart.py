@@ -14,7 +14,7 @@ from objstore.metadata.state_machine.commands import (
 from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
 from objstore.model.errors import BadRequestError, InvariantError, NoSuchUpload
 from objstore.model.limits import COPY_SOURCE_BYTES_MAX
-from objstore.model.objects import Conditions, Part, Upload
+from objstore.model.objects import Conditions, Part, Upload, new_upload
 from objstore.s3.copy_source import check_source_range
 from objstore.s3.inputs import (
     AbortMultipartUploadInput,
@@ -35,10 +35,10 @@ from objstore.s3.outputs import (
     UploadPartOutput,
 )
 from objstore.s3.uris import encode_key
+from objstore.service.attributes import resolve_attributes
 from objstore.service.copying import CopySources
 from objstore.service.ingest import Ingest
 from objstore.service.objects import judge_early
-from objstore.service.ownership import owned
 from objstore.service.ports import BodyDigests, BodySource, Call, Ids
 from objstore.service.quota import judge_room_for_part
 from objstore.service.versions import written_id
@@ -62,18 +62,13 @@ class MultipartService:
         if request.conditions != Conditions():
             state = await self._catalog.find(call.bucket, request.key)
             judge_early(state, request.key, request.conditions)
-        owner, acl = owned(call, request.new)
-        upload = Upload(
-            upload_id=self._ids.upload(call.now),
-            key=request.key,
-            initiated=call.now,
-            owner=owner,
-            initiator=call.identity.canonical_id,
-            system=request.new.system,
-            user=request.new.user,
-            tags=request.new.tags,
-            storage_class=request.new.storage_class or self._ingest.default_class,
-            acl=acl,
+        writer = call.identity.canonical_id
+        upload = new_upload(
+            request.key,
+            self._ids.upload(call.now),
+            call.now,
+            resolve_attributes(request.new, call.bucket, writer, self._ingest.default_class),
+            initiator=writer,
             checksum_algorithm=request.checksum_algorithm,
             checksum_type=request.checksum_type,
         )

@@ -33,6 +33,7 @@ from objstore.model.objects import (
     ObjectVersion,
     Part,
     PartsBody,
+    new_version,
 )
 from objstore.s3 import conditional, ranges
 from objstore.s3.errors import error_code
@@ -42,6 +43,7 @@ from objstore.s3.inputs import (
     DeleteObjectsInput,
     GetObjectAttributesInput,
     GetObjectInput,
+    NewObject,
     PostObjectInput,
     PutObjectInput,
 )
@@ -54,14 +56,14 @@ from objstore.s3.outputs import (
     PostObjectOutput,
     PutObjectOutput,
 )
-from objstore.service.ingest import Ingest, Ingested
-from objstore.service.ownership import owned
-from objstore.service.ports import Buffer, Call, Ids
+from objstore.service.attributes import resolve_attributes
+from objstore.service.ingest import Ingest
+from objstore.service.ports import BodySource, Buffer, Call, Ids
 from objstore.service.quota import judge_room
 from objstore.service.reading import ObjectReader, part_span
 from objstore.service.versions import key_text, shown_id, visible, written_id
 
-__all__ = ["ObjectService", "ObjectStream", "judge_early", "store_version"]
+__all__ = ["ObjectService", "ObjectStream", "ObjectWriter", "judge_early"]
 
 _DELETES_AT_ONCE = 64
 _SINGLE_PART = 1
@@ -75,22 +77,52 @@ class ObjectStream(msgspec.Struct, frozen=True):
     chunks: AsyncGenerator[Buffer, None] | None = None
 
 
-async def store_version(
-    catalog: Catalog, ids: Ids, call: Call, version: ObjectVersion, conditions: Conditions
-) -> Written:
-    """Make a version, whose bytes are durable, the current one of its key, unless the conditions speak against it."""
-    command = PutVersion(
-        op_id=ids.op(),
-        at=call.now,
-        bucket_id=call.bucket.bucket_id,
-        version=version,
-        conditions=conditions,
-        quota=call.bucket.quota,
-    )
-    result = await catalog.submit(call.bucket, version.key, command)
-    if not isinstance(result, Written):
-        raise InvariantError("a write was answered with something else")
-    return result
+class ObjectWriter:
+    """Stores a body and commits it as the current version of a key, for PUT, form upload and copy."""
+
+    def __init__(self, catalog: Catalog, ingest: Ingest, ids: Ids) -> None:
+        self._catalog = catalog
+        self._ingest = ingest
+        self._ids = ids
+
+    async def write(
+        self,
+        call: Call,
+        key: ObjectKey,
+        new: NewObject,
+        source: BodySource,
+        algorithm: ChecksumAlgorithm,
+        conditions: Conditions,
+    ) -> tuple[ObjectVersion, Written]:
+        """Return the proposed version and the catalog's result. The catalog evaluates the conditions at commit."""
+        bucket, ingest = call.bucket, self._ingest
+        writer = call.identity.canonical_id
+        attributes = resolve_attributes(new, bucket, writer, ingest.default_class)
+        source.require(algorithm)
+        data_id = self._ids.data(call.now)
+        async with ingest.taken(source, data_id, storage_class=attributes.storage_class) as taken:
+            version = new_version(
+                key,
+                self._ids.version(),
+                call.now,
+                attributes,
+                size=taken.digests.size,
+                etag=taken.digests.md5.hex(),
+                body=taken.body,
+                checksum=taken.digests.full_object(algorithm),
+            )
+            command = PutVersion(
+                op_id=self._ids.op(),
+                at=call.now,
+                bucket_id=bucket.bucket_id,
+                version=version,
+                conditions=conditions,
+                quota=bucket.quota,
+            )
+            result = await self._catalog.submit(bucket, key, command)
+        if not isinstance(result, Written):
+            raise InvariantError("PutVersion returned an unexpected result")
+        return version, result
 
 
 def judge_early(state: VersionState, key: ObjectKey, conditions: Conditions) -> None:
@@ -114,7 +146,7 @@ class ObjectService:
 
     def __init__(self, catalog: Catalog, ingest: Ingest, reader: ObjectReader, ids: Ids) -> None:
         self._catalog = catalog
-        self._ingest = ingest
+        self._writer = ObjectWriter(catalog, ingest, ids)
         self._reader = reader
         self._ids = ids
 
@@ -126,14 +158,9 @@ class ObjectService:
         if call.bucket.quota is not None:
             await judge_room(self._catalog, call.bucket, request.key, call.body.size)
         algorithm = call.body.claimed or ChecksumAlgorithm.CRC64NVME
-        call.body.require(algorithm)
-        data_id = self._ids.data(call.now)
-        storage_class = request.new.storage_class or self._ingest.default_class
-        async with self._ingest.taken(call.body, data_id, storage_class=storage_class) as ingested:
-            version = self._new_version(call, request, ingested, algorithm)
-            result = await store_version(
-                self._catalog, self._ids, call, version, request.conditions
-            )
+        version, result = await self._writer.write(
+            call, request.key, request.new, call.body, algorithm, request.conditions
+        )
         shown = written_id(result.versioning, result.version_id)
         return PutObjectOutput(version.etag, version.checksum, shown)
 
@@ -214,26 +241,6 @@ class ObjectService:
             max_parts=request.max_parts,
             part_number_marker=request.part_number_marker,
             is_truncated=is_truncated,
-        )
-
-    def _new_version(
-        self, call: Call, request: PutObjectInput, taken: Ingested, algorithm: ChecksumAlgorithm
-    ) -> ObjectVersion:
-        owner, acl = owned(call, request.new)
-        return ObjectVersion(
-            key=request.key,
-            version_id=self._ids.version(),
-            last_modified=call.now,
-            owner=owner,
-            size=taken.digests.size,
-            etag=taken.digests.md5.hex(),
-            body=taken.body,
-            checksum=taken.digests.full_object(algorithm),
-            system=request.new.system,
-            user=request.new.user,
-            tags=request.new.tags,
-            storage_class=request.new.storage_class or self._ingest.default_class,
-            acl=acl,
         )
 
     async def _head(self, call: Call, request: GetObjectInput, *, method: str) -> ObjectHead:

@@ -22,7 +22,7 @@ from objstore.metadata.state_machine.commands import (
     Done,
     PutPart,
 )
-from objstore.metadata.state_machine.completion import Completion, judge_completion
+from objstore.metadata.state_machine.completion import judge_completion
 from objstore.metadata.state_machine.objects import (
     check_fence,
     has_lost_shards,
@@ -37,7 +37,7 @@ from objstore.metadata.state_machine.state import BucketPartition, CatalogState
 from objstore.model.errors import ConditionalRequestConflict, NoSuchUpload, QuotaExceeded
 from objstore.model.instant import Instant
 from objstore.model.limits import DONE_UPLOAD_KEPT_MS
-from objstore.model.objects import Conditions, ExtentBody, InlineBody, ObjectVersion, Upload
+from objstore.model.objects import Conditions, ExtentBody, InlineBody, Upload, new_version
 
 __all__ = ["abort_upload", "complete_upload", "create_upload", "put_part"]
 
@@ -127,7 +127,16 @@ def complete_upload(
     if completion.unlisted:
         state.remove_parts(shard, command.upload_id, numbers=completion.unlisted, since=command.at)
     _close(state, shard, row.upload, sum(head.size for head in heads))
-    version = _version(row.upload, command, completion)
+    version = new_version(
+        command.key,
+        command.version_id,
+        command.at,
+        row.upload.attributes,
+        size=completion.size,
+        etag=completion.etag,
+        body=completion.body,
+        checksum=completion.checksum,
+    )
     written = install(state, shard, version, current=current, at=command.at)
     result = CompletedUpload(
         etag=completion.etag,
@@ -156,24 +165,6 @@ def _close(state: CatalogState, shard: BucketPartition, upload: Upload, part_byt
     state.remove_upload(shard, upload)
     shard.usage.uploads -= 1
     shard.usage.part_bytes -= part_bytes
-
-
-def _version(upload: Upload, command: CompleteUpload, completion: Completion) -> ObjectVersion:
-    return ObjectVersion(
-        key=upload.key,
-        version_id=command.version_id,
-        last_modified=command.at,
-        owner=upload.owner,
-        size=completion.size,
-        etag=completion.etag,
-        body=completion.body,
-        checksum=completion.checksum,
-        system=upload.system,
-        user=upload.user,
-        tags=upload.tags,
-        storage_class=upload.storage_class,
-        acl=upload.acl,
-    )
 
 
 def _digest(parts: tuple[CompletePart, ...]) -> bytes:

@@ -1,4 +1,4 @@
-"""What a new object carries beside its bytes, from the headers of Put, Copy and Create (s3 rules 4.4 to 4.8)."""
+"""Decoder of object attributes in the headers of PutObject, CopyObject and CreateMultipartUpload (s3 rules 4.4 to 4.8)."""
 
 from __future__ import annotations
 
@@ -36,5 +36,11 @@ def new_object(
     tags: Tags = ()
     if takes_tags and "x-amz-tagging" in headers:
         tags = parse_tagging_header(headers["x-amz-tagging"])
-    for_owner = FOR_OWNER_OF_BUCKET.get(headers.get("x-amz-acl", ""), "")
-    return NewObject(system, user, tags, storage_class_of(headers), acl_of(headers), for_owner)
+    return NewObject(
+        system=system,
+        user=user,
+        tags=tags,
+        storage_class=storage_class_of(headers),
+        acl=acl_of(headers),
+        for_owner=FOR_OWNER_OF_BUCKET.get(headers.get("x-amz-acl", ""), ""),
+    )

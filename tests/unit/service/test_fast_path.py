@@ -9,11 +9,15 @@ import pytest
 
 from objstore.model.instant import Instant
 from objstore.model.names import ObjectKey
-from objstore.model.objects import SystemMetadata, Versioning
+from objstore.model.objects import BucketRecord, ObjectVersion, SystemMetadata, Versioning
 from objstore.s3.inputs import GetObjectInput, NewObject, PutObjectInput
-from objstore.service.fast_path import BODY_BYTES_MAX, FastObjectService
+from objstore.service import fast_path
+from objstore.service.fast_path import ALLOWED_FIELDS, BODY_BYTES_MAX, FastObjectService
 
 NEW = NewObject(SystemMetadata(content_type="text/plain"), (("a", "b"),), (("t", "1"),))
+
+FULL_PIPELINE_FIELDS = {BucketRecord: set(), NewObject: set(), ObjectVersion: set()}
+"""Fields that are deliberately missing from the fast path's allowlist."""
 
 
 def at_once(world):
@@ -106,5 +110,41 @@ def test_content_never_waits(run):
         found = at_once(world).find(bucket, ObjectKey(b"k"), wants_checksum=False, now=now)
         longer = msgspec.structs.replace(found.version, size=6)
         assert at_once(world).content(longer) is None, "GetObject says what is wrong with it"
+
+    run(story)
+
+
+@pytest.mark.parametrize("kind", ALLOWED_FIELDS)
+def test_every_field_has_a_fast_path_decision(kind):
+    """Add a new field to `FULL_PIPELINE_FIELDS`, or to `ALLOWED_FIELDS` once the fast path implements it."""
+    decided = [*ALLOWED_FIELDS[kind], *FULL_PIPELINE_FIELDS[kind]]
+    assert sorted(decided) == sorted(kind.__struct_fields__)
+
+
+@pytest.mark.parametrize(
+    ("kind", "check", "reads", "writes"),
+    [
+        (BucketRecord, "_is_plain_bucket", False, False),
+        (NewObject, "_is_plain_request", True, False),
+        (ObjectVersion, "_is_plain_version", False, True),
+    ],
+)
+def test_field_outside_the_allowlist_takes_the_full_pipeline(
+    run, monkeypatch, kind, check, reads, writes
+):
+    """`tags` stands in for a new field."""
+    monkeypatch.setitem(ALLOWED_FIELDS, kind, ALLOWED_FIELDS[kind] - {"tags"})
+    monkeypatch.setattr(fast_path, check, fast_path._allowlist_check(kind))
+
+    async def story(world):
+        service, now, plain = at_once(world), world.clock.now(), await world.bucket()
+        for tags, expected in (((), (True, True)), (NEW.tags, (reads, writes))):
+            bucket = msgspec.structs.replace(plain, tags=tags)
+            await world.put(bucket, b"k", tags=tags)
+            found = service.find(bucket, b"k", wants_checksum=False, now=now + 1000)
+            put = service.put(bucket, b"k", NewObject(tags=tags), b"", sha256=b"", at=now)
+            if put is not None:
+                await put[1]
+            assert (found is not None, put is not None) == expected
 
     run(story)

@@ -454,7 +454,7 @@ def test_unexpected_answer_of_the_catalogue_is_a_bug(run):
     async def story(world):
         bucket = await world.bucket()
         await world.put(bucket, b"k", b"v")
-        world.objects._catalog = Answering(world.catalog, None)
+        world.objects._catalog = world.objects._writer._catalog = Answering(world.catalog, None)
         with pytest.raises(InvariantError):
             await world.put(bucket, b"k", b"v")
         with pytest.raises(InvariantError):

@@ -1,11 +1,11 @@
-"""Whose new objects are."""
+"""Owner and ACL of new objects."""
 
 from types import SimpleNamespace
 
 import pytest
 
 from objstore.s3.inputs import NewObject
-from objstore.service.ownership import owned
+from objstore.service.attributes import resolve_attributes
 
 
 @pytest.mark.parametrize(
@@ -23,12 +23,11 @@ from objstore.service.ownership import owned
 def test_the_bucket_says_whose_an_object_is(ownership, writer, new, expected):
     """An owner who cannot read what lies in his bucket has chosen that."""
     bucket = SimpleNamespace(owner="o", ownership=ownership)
-    call = SimpleNamespace(bucket=bucket, identity=SimpleNamespace(canonical_id=writer))
-    assert owned(call, new) == expected
+    resolved = resolve_attributes(new, bucket, writer, "STANDARD")
+    assert (resolved.owner, resolved.acl) == expected
 
 
 def test_what_nobody_signed_for_has_an_owner():
     """An empty id in a list of access would be everybody without a key (s3 rule 6.12.2)."""
     bucket = SimpleNamespace(owner="o", ownership="ObjectWriter")
-    call = SimpleNamespace(bucket=bucket, identity=SimpleNamespace(canonical_id=""))
-    assert len(owned(call, NewObject()).owner) == 32
+    assert len(resolve_attributes(NewObject(), bucket, "", "STANDARD").owner) == 32
