@@ -8,7 +8,7 @@ import random
 import threading
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 
 import pytest
 from botocore.exceptions import ClientError
@@ -21,6 +21,8 @@ BUCKET = "upgrade"
 OPTIONS = {0: (), 1: ("--workers", "2"), 2: ()}
 SIZES = {"inline": 1_000, "extent": 300_000, "multipart": 200_000}
 PART_BYTES_MIN = 5 * 2**20
+PAUSE_S = 0.25
+"""Between rounds of the workload. It limits the data that each `cluster check` has to read."""
 ATTEMPTS = 8
 """SDK attempts per request. Nodes may respond with 503 while leadership moves."""
 
@@ -105,7 +107,7 @@ class Workload:
 
     def _run(self):
         for number in itertools.count():
-            if self._stopping.wait(0.05):
+            if self._stopping.wait(PAUSE_S):
                 return
             with self._lock:
                 nodes = sorted(self._in_rotation)
@@ -180,7 +182,11 @@ def check_commands(cluster, node, code):
     check = cluster.cluster_command(node, "check", "--json", code=code)
     # Exit code 1 is expected while a restarted node still lacks the shards that it missed.
     assert check.returncode in {0, 1}, check.stdout + check.stderr
-    assert json.loads(check.stdout)
+    report = json.loads(check.stdout)
+    assert report["unreadable"] == []
+    assert report["partitions"]["different"] == report["partitions"]["damaged"] == 0
+    assert len(report["drives"]) >= len(cluster.nodes)  # Unplaced shards get a row of their own.
+    assert [one for one in report["drives"] if one["problem"] or one["damaged"]] == []
 
 
 @pytest.mark.slow
@@ -215,9 +221,6 @@ def test_rolling_upgrade_serves_requests_and_keeps_all_data(release, tmp_path):
             assert listed(s3) == written
         for key, s3 in zip(written, itertools.cycle(workload.clients.values())):
             verify(s3, key)
-        with suppress(TimeoutError):
-            wait_until(lambda: cluster.cluster_command(0, "check").returncode == 0, "repairs")
-        check = cluster.cluster_command(0, "check")
-        assert check.returncode == 0, check.stdout + check.stderr
+        wait_until(lambda: cluster.cluster_command(0, "check").returncode == 0, "a clean check")
         for node in cluster.nodes:
             assert "Traceback" not in cluster.log(node)

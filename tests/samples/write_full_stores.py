@@ -7,6 +7,7 @@ Run it from the repository root, with the release's package first on the import 
 
 Each archive also holds `expected.json`: what clients read from the release, and the credentials that it issued. The keys in
 the archives protect nothing else. `tests/compatibility/test_stores.py` opens the stores with the current code.
+The cluster sample of fadf873 contains data directories of etcd 3.4.23.
 """
 
 import fcntl
