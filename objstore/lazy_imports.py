@@ -1,7 +1,7 @@
-"""What a server imports when somebody first needs it: loaded soon after the start, before an upgrade can replace the files.
+"""Lazy imports: slow modules that a server imports on first use or soon after its start.
 
-A thread loads it while the first requests come. Modules that import each other in a circle give the second of two threads a half
-of them, so whoever imports one holds the lock of its package.
+A background thread preloads them before an upgrade can replace their files. If two threads import modules with circular imports,
+one can see a partly initialized module, so every importer holds the lock of the package.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ LAZY_IMPORTS: Final = (
     "prometheus_client.exposition",
     "starlette.routing",
 )
-"""They take up to a fifth of a second each, for which a start does not wait."""
+"""Each takes up to 0.2 seconds to import."""
 
 _LOCKS: Final = {name.partition(".")[0]: Lock() for name in LAZY_IMPORTS}
 
 
 def importing(package: str) -> Lock:
-    """Return what to hold while a module of a package is imported."""
+    """Return the lock to hold while importing from a package."""
     return _LOCKS[package]
 
 
@@ -38,5 +38,5 @@ def preload_lazy_imports() -> None:
         with (
             suppress(ImportError),
             importing(name.partition(".")[0]),
-        ):  # whoever needs it says what is missing
+        ):  # the first real use reports a missing package
             import_module(name)

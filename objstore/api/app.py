@@ -1,8 +1,8 @@
-"""The application that the server runs: S3, and the server's own pages under `/_/`.
+"""The ASGI application of the S3 port: dispatches to S3, to IAM and STS, or to the node's endpoints below `/_/`.
 
-`_` is never a bucket, so the first two characters of the path decide, unless the host names the bucket.
-`OPTIONS /` is how HAProxy looks whether a server is well, unless told otherwise. S3 has no such request: a browser's preflight
-names its origin, and a bucket. So it is answered like the page that says whether requests are taken.
+`_` is not a valid bucket name, so the path prefix decides, unless the Host header names a bucket. This is not a Starlette router
+because it is on the S3 hot path. `OPTIONS /` without an Origin header is HAProxy's default health check and not an S3 request, so
+it is served as `/_/health/ready`.
 """
 
 from __future__ import annotations
@@ -23,15 +23,15 @@ _READY: Final = "/_/health/ready"
 
 
 class NodeApp:
-    """Hands a connection's requests to S3, to the own pages, or to IAM and STS where those are served."""
+    """Dispatches each request by its raw path."""
 
     def __init__(
-        self, s3: Asgi, own_pages: Asgi, names: HostNames, queries: Asgi | None = None
+        self, s3: Asgi, endpoints: Asgi, names: HostNames, queries: Asgi | None = None
     ) -> None:
         self.s3 = s3
-        """S3 alone, for whoever knows what the request is and who sends it."""
+        """The S3 pipeline alone, for callers that have already routed the request."""
         self._queries = queries or s3
-        self._own_pages = own_pages
+        self._endpoints = endpoints
         self._names = names
 
     async def __call__(self, scope: MutableMapping[str, Any], receive: Receive, send: Send) -> None:
@@ -40,12 +40,12 @@ class NodeApp:
             raise RuntimeError(f"unexpected scope {scope['type']}")
         raw_path: bytes = scope["raw_path"]
         if (raw_path == b"/_" or raw_path.startswith(b"/_/")) and not self._has_bucket(scope):
-            await self._own_pages(scope, receive, send)
+            await self._endpoints(scope, receive, send)
         elif raw_path == b"/" and is_query_request(scope) and not self._has_bucket(scope):
             await self._queries(scope, receive, send)
-        elif raw_path == b"/" and _is_check(scope) and not self._has_bucket(scope):
-            page = {"method": "GET", "path": _READY, "raw_path": _READY.encode()}
-            await self._own_pages({**scope, **page}, receive, send)
+        elif raw_path == b"/" and _is_health_check(scope) and not self._has_bucket(scope):
+            ready = {"method": "GET", "path": _READY, "raw_path": _READY.encode()}
+            await self._endpoints({**scope, **ready}, receive, send)
         else:
             await self.s3(scope, receive, send)
 
@@ -55,8 +55,7 @@ class NodeApp:
         return read_host(host, self._names).bucket is not None
 
 
-def _is_check(scope: MutableMapping[str, Any]) -> bool:
-    """Tell whether a request for `/` only wants to know whether somebody is there."""
+def _is_health_check(scope: MutableMapping[str, Any]) -> bool:
     if scope["method"] != "OPTIONS" or scope["query_string"]:
         return False
     return all(name != b"origin" for name, _ in scope["headers"])

@@ -1,4 +1,4 @@
-"""The web console and the admin API: plain ASGI in, plain ASGI out. DESIGN.md has the contract of its routes."""
+"""The web console and the admin API, built on Starlette. DESIGN.md documents their routes."""
 
 from __future__ import annotations
 

@@ -1,80 +1,83 @@
-"""The console's application: the page, and the routes that it asks.
+"""The ASGI application of the console port: routes and the checks that precede them.
 
-Nothing that it does not know is answered with the page: a script that asks for something that is gone must see that.
+An unknown path gets a 404 and never the page, so that a script can tell when a module is gone.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
-from typing import Final
+from starlette.middleware.gzip import GZipMiddleware
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import Mount, Router, request_response
+from starlette.types import ASGIApp, Receive, Scope, Send
 
-from objstore.console.admin.api import told
-from objstore.console.answers import Receive, Refusal, Scope, Send, send_reply
+from objstore.console.admin.api import AdminApi
 from objstore.console.assets import Assets
-from objstore.console.origin_checks import require_known_host
-from objstore.console.request import Request
-from objstore.model.errors import ObjstoreError
-from objstore.s3.reply import Reply
+from objstore.console.connection import host_name, last_header
+from objstore.console.middleware import ConsoleMiddleware
+from objstore.console.origin_checks import require_known_host, require_own_origin, require_page
+from objstore.console.preview import ViewRoute
+from objstore.console.principal import AdminPrincipal
+from objstore.console.routing import MethodRoute, strict_router
+from objstore.console.s3_route import AsCaller, S3Route
+from objstore.console.session import Sessions
+from objstore.console.zip_route import ZipRoute
+from objstore.s3.signature import is_presigned
 from objstore.s3.xml import escape_text
 
-__all__ = ["Console", "Route"]
-
-Route = Callable[[Request], Awaitable[Reply | None]]
-"""Answers what begins with its name; None where it has sent the answer itself."""
-
-_READS: Final = frozenset({"GET", "HEAD"})
+__all__ = ["console_app"]
 
 
-class Console:
-    """Plain ASGI."""
+def console_app(
+    sessions: Sessions, api: AdminApi, s3: AsCaller, zips: ZipRoute, *, s3_port: int, is_dev: bool
+) -> ASGIApp:
+    """Return the application."""
 
-    def __init__(
-        self, assets: Assets, routes: Mapping[str, Route], *, s3_port: int, is_dev: bool
-    ) -> None:
-        self._assets = assets
-        self._routes = routes
-        self._s3_port = s3_port
-        self._is_dev = is_dev
+    async def authenticate(request: Request) -> AdminPrincipal:
+        require_own_origin(request)
+        require_page(request)
+        return (await sessions.require(request)).principal
 
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer one request."""
-        request = Request(scope, receive, send)
-        try:
-            reply = await self._answer(request)
-        except Refusal as refusal:
-            reply = refusal.reply()
-        except ObjstoreError as error:
-            if request.is_answered:
-                raise
-            reply = told(error)
-        if reply is not None:
-            await send_reply(request.send, reply, is_head=request.method == "HEAD")
+    openid = [
+        MethodRoute("GET", "/start", sessions.openid_start),
+        MethodRoute("GET", "/callback", sessions.openid_callback),
+    ]
+    router = Router(
+        [
+            Mount("/session/openid", strict_router(openid, "There is no such step of signing in.")),
+            Mount("/session", request_response(sessions.endpoint)),
+            Mount("/api", api.app(authenticate)),
+            Mount("/s3", S3Route(sessions, s3)),
+            Mount("/view", ViewRoute(sessions, s3)),
+            Mount("/zip", zips),
+        ],
+        redirect_slashes=False,
+        default=GZipMiddleware(Assets(reload=is_dev), minimum_size=200),
+    )
 
-    async def _answer(self, request: Request) -> Reply | None:
-        if self._is_dev:
+    async def app(scope: Scope, receive: Receive, send: Send) -> None:
+        request = Request(scope)
+        if is_dev:
             require_known_host(request)
-        if request.is_signed:
-            return self._tell_port(request)
-        route = self._routes.get(request.route)
-        if route is not None:
-            return await route(request)
-        if request.method not in _READS:
-            raise Refusal(405, "MethodNotAllowed", "This can only be read.")
-        if request.path == "/":
-            return self._assets.page(request.headers)
-        if request.route == "assets":
-            module = self._assets.module(request.rest, request.headers)
-            if module is not None:
-                return module
-        raise Refusal(404, "NoSuchPath", "The console has no page of this name.")
+        target = _wrong_port(request, s3_port) if _is_signed(request) else router
+        await target(scope, receive, send)
 
-    def _tell_port(self, request: Request) -> Reply:
-        """Say where S3 is: clients show the text of an error in S3's form, and nothing else."""
-        host = f"[{request.host_name}]" if ":" in request.host_name else request.host_name
-        place = f"{request.scope['scheme']}://{host}:{self._s3_port}"
-        text = escape_text(f"This is the web console. S3 is served at {place}")
-        document = (
-            '<?xml version="1.0" encoding="UTF-8"?>\n'
-            f"<Error><Code>InvalidRequest</Code><Message>{text}</Message></Error>"
-        )
-        return Reply(400, [(b"Content-Type", b"application/xml")], document.encode())
+    return ConsoleMiddleware(app)
+
+
+def _is_signed(request: Request) -> bool:
+    authorization = last_header(request, "authorization") or ""
+    return authorization.startswith(("AWS4-", "AWS ")) or is_presigned(request.query_params)
+
+
+def _wrong_port(request: Request, s3_port: int) -> Response:
+    """Point an S3 client to the S3 port. Clients display a message only if it comes as an S3 error."""
+    name = host_name(request)
+    host = f"[{name}]" if ":" in name else name
+    url = f"{request.scope['scheme']}://{host}:{s3_port}"
+    message = escape_text(f"This is the web console. S3 is served at {url}")
+    document = (
+        '<?xml version="1.0" encoding="UTF-8"?>\n'
+        f"<Error><Code>InvalidRequest</Code><Message>{message}</Message></Error>"
+    )
+    return Response(document, 400, media_type="application/xml")

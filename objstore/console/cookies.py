@@ -1,4 +1,4 @@
-"""The session as a cookie: a signed record of who signed in and when, which every gateway of the store can judge.
+"""The session cookie: a signed record of the login, which every gateway of the store can verify.
 
 The signature also covers a secret of the access key, so the session ends when that key is deleted, deactivated or replaced.
 """
@@ -7,12 +7,15 @@ from __future__ import annotations
 
 import base64
 import hmac
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Final
 
 import msgspec
+from starlette.requests import Request
 
-from objstore.console.answers import Refusal
+from objstore.console.connection import cookie_values, is_tls
+from objstore.console.errors import ConsoleError
+from objstore.console.middleware import response_cookies
 from objstore.model.instant import Instant
 
 __all__ = ["Cookies", "Session"]
@@ -22,81 +25,74 @@ _VERSION: Final = b"\x01"
 
 
 class Session(msgspec.Struct, frozen=True, array_like=True):
-    """Who signed in, and when he was seen."""
+    """A login, with the times of its start and its last use."""
 
     session_id: str
     access_key: str
     begun: Instant
     seen: Instant
     token: str = ""
-    """Of temporary credentials; empty for a key that lasts."""
+    """The session token of temporary credentials; empty for a long-term key."""
 
 
 class Cookies:
-    """Writes and reads them."""
+    """Signs and verifies session cookies."""
 
     def __init__(self, key: str, secret_of: Callable[[str], str | None]) -> None:
-        """Take the store's key for sessions, and what tells the secret of an access key that may be used now."""
+        """`key` is the store's session key. `secret_of` returns the secret of an active access key."""
         self._key = key.encode()
         self._secret_of = secret_of
-        # Cookies know no ports: two stores on one machine must not end each other's sessions.
+        # Cookies are shared between ports, so two stores on one machine need different names.
         self._name = f"objstore-{hmac.digest(self._key, b'name', 'sha256').hex()[:8]}"
 
-    def name(self, *, is_tls: bool) -> str:
-        """Return the name; browsers let nobody plant one with this prefix over plain http."""
-        return f"__Host-{self._name}" if is_tls else self._name
+    def set(self, request: Request, session: Session) -> None:
+        """Add the session cookie to the response."""
+        value = base64.urlsafe_b64encode(self._signed(session)).decode().rstrip("=")
+        self._set(request, value, None)
 
-    def written(self, session: Session, *, is_tls: bool) -> bytes:
-        """Return the header that gives a session to a browser."""
-        text = base64.urlsafe_b64encode(self._signed(session)).decode().rstrip("=")
-        return self._header(text, is_tls=is_tls)
+    def delete(self, request: Request) -> None:
+        """Make the response remove the cookie from the browser."""
+        self._set(request, "", 0)
 
-    def removed(self, *, is_tls: bool) -> bytes:
-        """Return the header that takes it away."""
-        return self._header("; Max-Age=0", is_tls=is_tls)
+    def read(self, request: Request) -> Session | None:
+        """Return the request's session, ignoring invalid cookies of the same name.
 
-    def _header(self, text: str, *, is_tls: bool) -> bytes:
-        secure = "; Secure" if is_tls else ""
-        name = self.name(is_tls=is_tls)
-        return f"{name}={text}; Path=/; HttpOnly; SameSite=Strict{secure}".encode()
-
-    def read(self, header: bytes, *, is_tls: bool) -> Session | None:
-        """Return the session that a request names; others may have planted cookies beside it, which count for nothing.
-
-        Raises `Refusal` where two sessions are good: one of them is somebody else's, and nobody knows which.
+        Raises `ConsoleError` for two valid sessions: one was planted, and the server cannot tell which.
         """
-        found: dict[str, Session] = {}
-        for text in self._texts(header.decode("latin-1"), self.name(is_tls=is_tls)):
-            session = self._verified(text)
-            if session is not None:
-                other = found.get(session.session_id, session)
-                found[session.session_id] = max(session, other, key=lambda one: one.seen)
-        if len(found) > 1:
-            raise Refusal(
+        sessions = self.all(request)
+        if len({session.session_id for session in sessions}) > 1:
+            raise ConsoleError(
                 400, "TwoSessions", "The browser sent two sessions: sign out, and in again."
             )
-        return next(iter(found.values()), None)
+        return max(sessions, key=lambda session: session.seen, default=None)
 
-    def all(self, header: bytes, *, is_tls: bool) -> list[Session]:
-        """Return every good session that a request names."""
-        texts = self._texts(header.decode("latin-1"), self.name(is_tls=is_tls))
-        return [session for text in texts if (session := self._verified(text)) is not None]
+    def all(self, request: Request) -> list[Session]:
+        """Return every valid session in the request."""
+        values = cookie_values(request, self._name_for(request))
+        return [session for value in values if (session := self._verified(value)) is not None]
 
     def token(self, session: Session) -> str:
-        """Return what forms of a session carry, which cannot carry a header."""
+        """Return the CSRF token for forms, which cannot send a custom header."""
         return hmac.digest(self._key, f"form {session.session_id}".encode(), "sha256").hex()
 
-    @staticmethod
-    def _texts(header: str, name: str) -> Iterator[str]:
-        for part in header.split(";"):
-            found, _, text = part.strip().partition("=")
-            if found == name:
-                yield text
+    def _name_for(self, request: Request) -> str:
+        # Browsers reject a cookie with this prefix if it is set over plain HTTP.
+        return f"__Host-{self._name}" if is_tls(request) else self._name
+
+    def _set(self, request: Request, value: str, max_age_s: int | None) -> None:
+        response_cookies(request).set_cookie(
+            self._name_for(request),
+            value,
+            max_age_s,
+            secure=is_tls(request),
+            httponly=True,
+            samesite="Strict",  # type: ignore[arg-type]  # the spelling of RFC 6265bis
+        )
 
     def _signed(self, session: Session) -> bytes:
         secret = self._secret_of(session.access_key)
         if secret is None:
-            raise Refusal(401, "SessionEnded", "The access key is gone.")
+            raise ConsoleError(401, "SessionEnded", "The access key is gone.")
         content = _VERSION + msgspec.msgpack.encode(session)
         return self._signature(content, secret) + content
 

@@ -1,4 +1,4 @@
-"""Ends long work whose client has gone: whoever leaves a page must not have it counted to the end."""
+"""Cancellation of long-running requests when the client disconnects."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
 import anyio
+from starlette.types import Receive
 
-from objstore.console.answers import Receive
 from objstore.model.errors import ClientDisconnected
 
 __all__ = ["until_disconnect"]
@@ -15,11 +15,11 @@ __all__ = ["until_disconnect"]
 T = TypeVar("T")
 
 _GONE: Final = "gone"
-"""What our server says of a client that closed its connection."""
+"""The `cause` that the HTTP server reports in `http.disconnect` for a closed connection."""
 
 
 async def until_disconnect(receive: Receive, work: Callable[[], Awaitable[T]]) -> T:
-    """Return what the work returns, for a request whose body is read. Raises `ClientDisconnected` when nobody waits any more."""
+    """Run `work` after the request body has been read. If the client disconnects, cancel it and raise `ClientDisconnected`."""
     results: list[T] = []
     errors: list[Exception] = []
 

@@ -1,4 +1,4 @@
-"""Wrong secrets are answered later and later; a right one is never kept waiting, so that nobody can lock somebody else out."""
+"""Login throttle: delays failed logins exponentially. A correct secret is never delayed, so accounts cannot be locked out."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Looks through all objects below a prefix for the newest, the largest, or those with a word in their name.
+"""Object search: scans a prefix for the newest or largest objects, or for keys that contain a word.
 
 It reads the catalogue page by page and keeps the best: memory depends on what is shown, not on what is there, and between pages
 everybody else is served. One search a key pair runs at a time; the next one waits.
@@ -15,7 +15,7 @@ import anyio
 import anyio.lowlevel
 import msgspec
 
-from objstore.console.answers import Refusal
+from objstore.console.errors import ConsoleError
 from objstore.console.principal import AdminPrincipal
 from objstore.metadata.catalog import Catalog
 from objstore.model.instant import Instant
@@ -105,16 +105,16 @@ class ObjectSearch:
         self._catalog = catalog
         self._running: WeakValueDictionary[str, anyio.Lock] = WeakValueDictionary()
 
-    async def search(self, asker: AdminPrincipal, asked: SearchAsked) -> Found:
-        """Look through a folder. Raises `Refusal` for somebody who may not list it."""
+    async def search(self, principal: AdminPrincipal, asked: SearchAsked) -> Found:
+        """Look through a folder. Raises `ConsoleError` for somebody who may not list it."""
         bucket = await self._registry.find(asked.bucket)
         if bucket is None:
-            raise Refusal(404, "NoSuchBucket", "There is no such bucket.")
-        asker.require("ListObjectsV2", bucket, query={"list-type": "2", "prefix": asked.prefix})
+            raise ConsoleError(404, "NoSuchBucket", "There is no such bucket.")
+        principal.require("ListObjectsV2", bucket, query={"list-type": "2", "prefix": asked.prefix})
         prefix, word = asked.prefix.encode(), asked.contains.casefold()
         best = Best(asked.order, asked.limit)
         scanned, after = 0, b""
-        lock = self._running.setdefault(asker.caller.identity.access_key, anyio.Lock())
+        lock = self._running.setdefault(principal.caller.identity.access_key, anyio.Lock())
         async with lock:
             while True:
                 page = await self._catalog.list_current(

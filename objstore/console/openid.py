@@ -1,11 +1,10 @@
-"""Signing in with an account that somebody else keeps: the code flow of OpenID Connect with PKCE, done by the server.
+"""OIDC login for the console: the authorization code flow with PKCE, run by the server.
 
-Which issuers are offered, an administrator says: providers of IAM in root's account with a tag `console`, whose value stands on
-the button. The browser is sent to the issuer and comes back with a code. The server redeems it, at the issuer itself or at hosts
-that the settings name, and takes with the token the first role that trusts it, as any job with such a token would. What has to be
-known until then is sealed in a cookie: the answer may arrive at another gateway.
+The login page offers each IAM OIDC provider of root's account that has a `console` tag; the tag's value labels the button. The
+server redeems the code at the provider, or at a host that the settings allow, and assumes the first role that trusts the token.
+The state of a pending login is sealed in a cookie, because the callback may reach another gateway.
 
-Anybody may press the button, so an issuer is asked where its endpoints are once an hour, and every ten seconds where it is away.
+Starting a login needs no credentials, so discovery documents are cached for 1 hour and discovery failures for 10 seconds.
 """
 
 from __future__ import annotations
@@ -16,16 +15,18 @@ import re
 import secrets
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from hashlib import sha256
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 from urllib.parse import quote_plus, urlencode, urlsplit
 
 import msgspec
 import structlog
+from starlette.requests import Request
+from starlette.responses import Response
 
-from objstore.console.answers import Refusal
+from objstore.console.connection import cookie_values, is_tls, peer_address
+from objstore.console.errors import ConsoleError
 from objstore.console.origin_checks import own_hosts, require_own_origin
 from objstore.console.principal import AdminPrincipal
-from objstore.console.request import Request
 from objstore.model.errors import CorruptRecord, ObjstoreError
 from objstore.model.instant import MS_PER_SECOND, Clock, Instant
 from objstore.model.names import CanonicalId
@@ -36,10 +37,8 @@ from objstore.service.iam.issuer_keys import DISCOVERY, may_ask
 from objstore.service.iam.records import Entity, Kind, Provider, account_id_of
 from objstore.service.identities import NOBODY
 
-__all__ = ["PATH", "Arrival", "Exchange", "OpenId", "SecretFor"]
+__all__ = ["Exchange", "OpenId", "SecretFor"]
 
-PATH: Final = "openid/"
-"""Of its requests, behind `/session/`."""
 Exchange = Callable[[str, Mapping[str, str] | None, str], Awaitable[bytes]]
 """Returns the document at a URL, or the answer to a form with an `Authorization`, following no redirection. Raises `OSError`."""
 SecretFor = Callable[[str], Awaitable[str]]
@@ -61,16 +60,8 @@ _TOKEN_CHARACTERS_MAX: Final = 2850
 _HOME: Final = "../../"
 """The page, seen from here: a proxy may serve it below any path."""
 _NOT_IN_NAMES: Final = re.compile(r"[^\w+=,.@-]+", re.ASCII)
+_LOGIN_ERRORS: Final = (ConsoleError, ObjstoreError, OSError, ValueError)
 _log = structlog.get_logger("objstore.console")
-
-
-class Arrival(NamedTuple):
-    """Where the browser goes next, and who has come back."""
-
-    location: bytes
-    cookie: bytes
-    access_key: str = ""
-    token: str = ""
 
 
 class _Discovery(msgspec.Struct):
@@ -93,7 +84,7 @@ class _Claims(msgspec.Struct):
 
 
 class _Pending(msgspec.Struct, frozen=True):
-    """Somebody who is at an issuer."""
+    """A login that waits for the provider's callback."""
 
     issuer: str
     state: str
@@ -105,9 +96,9 @@ class _Pending(msgspec.Struct, frozen=True):
 
 
 class OpenId:
-    """Sends people to issuers, and judges with what they come back."""
+    """Redirects browsers to OIDC providers and validates the callbacks."""
 
-    def __init__(  # noqa: PLR0913 - what it works with, each named
+    def __init__(  # noqa: PLR0913 - keyword-only dependencies
         self,
         directory: Directory,
         account: CanonicalId,
@@ -136,71 +127,67 @@ class OpenId:
         named = ((one.name, dict(one.tags).get(_TAG)) for one in providers)
         return [{"id": issuer, "name": name} for issuer, name in named if name]
 
-    async def answer(self, request: Request) -> Arrival:
-        """Answer `start` and `callback`. What fails leads back to the page, which says it."""
-        steps = {f"{PATH}start": self._start, f"{PATH}callback": self._finish}
-        step = steps.get(request.rest)
-        if request.method != "GET" or step is None:
-            raise Refusal(404, "NoSuchPath", "There is no such step of signing in.")
+    async def start(self, request: Request) -> Response:
+        """Return a redirect to the provider. A failure redirects to the page, which displays it."""
         try:
-            return await step(request)
-        except (Refusal, ObjstoreError, OSError, ValueError) as error:
-            code = error.code if isinstance(error, Refusal) else "OpenIdFailed"
-            reason = str(error) or type(error).__name__
-            _log.warning("sign_in_refused", peer=request.peer, openid=code, reason=reason)
-            return Arrival(f"{_HOME}#/?problem={code}".encode(), _cookie("", request))
+            return await self._start(request)
+        except _LOGIN_ERRORS as error:
+            return _failure(request, error)
 
-    async def _start(self, request: Request) -> Arrival:
+    async def callback(self, request: Request) -> tuple[Response, Mapping[str, Any] | None]:
+        """Return a redirect to the page, with the temporary credentials if the login succeeded."""
+        try:
+            return await self._finish(request)
+        except _LOGIN_ERRORS as error:
+            return _failure(request, error), None
+
+    async def _start(self, request: Request) -> Response:
         require_own_origin(request)
-        page, place = request.query.get("page", ""), request.query.get("place", "")
+        page, place = request.query_params.get("page", ""), request.query_params.get("place", "")
         parts = urlsplit(page)
         is_page = parts.scheme in {"http", "https"} and parts.netloc.lower() in own_hosts(request)
         if not is_page or parts.query or not parts.path.endswith("/"):
-            raise Refusal(400, "OpenIdFailed", "This is not the address of the page.")
+            raise ConsoleError(400, "OpenIdFailed", "This is not the address of the page.")
         is_place = place.startswith("#/") and place.isascii() and place.isprintable()
-        provider = await self._provider(request.query.get("issuer", ""))
+        provider = await self._provider(request.query_params.get("issuer", ""))
         found = await self._discover(provider)
         pending = _Pending(
             issuer=provider.name,
             state=secrets.token_urlsafe(24),
             nonce=secrets.token_urlsafe(24),
             verifier=secrets.token_urlsafe(48),
-            callback=f"{page}session/{PATH}callback",
+            callback=f"{page}session/openid/callback",
             place=place if is_place and len(place) <= _PLACE_CHARACTERS_MAX else "#/",
             expires=Instant(self._clock.now() + _LASTS_S * MS_PER_SECOND),
         )
         sealed = self._directory.sealer.seal(msgspec.json.encode(pending).decode(), _COOKIE)
-        return Arrival(
-            _with_query(found.authorization_endpoint, _question(provider, pending)),
-            _cookie(base64.urlsafe_b64encode(sealed).decode(), request),
+        location = _with_query(
+            found.authorization_endpoint, _authorization_query(provider, pending)
         )
+        return _redirect(request, location, base64.urlsafe_b64encode(sealed).decode())
 
-    async def _finish(self, request: Request) -> Arrival:
+    async def _finish(self, request: Request) -> tuple[Response, Mapping[str, Any]]:
         pending = self._pending(request)
-        state = request.query.get("state", "")
+        state = request.query_params.get("state", "")
         if pending is None or not hmac.compare_digest(state.encode(), pending.state.encode()):
-            raise Refusal(400, "OpenIdExpired", "Nobody was sent from here, or too long ago.")
-        code = request.query.get("code")
+            raise ConsoleError(400, "OpenIdExpired", "Nobody was sent from here, or too long ago.")
+        code = request.query_params.get("code")
         if not code:
-            said = request.query.get("error", "no code")
-            raise Refusal(403, "OpenIdRefused", f"The issuer let nobody in: {said[:100]!r}")
+            said = request.query_params.get("error", "no code")
+            raise ConsoleError(403, "OpenIdRefused", f"The issuer let nobody in: {said[:100]!r}")
         provider = await self._provider(pending.issuer)
         token = await self._redeem(provider, pending, code)
         claims = _claims_of(token)
         if not hmac.compare_digest(claims.nonce.encode(), pending.nonce.encode()):
-            raise Refusal(403, "OpenIdRefused", "The token was made for somebody else's visit.")
-        held = await self._take_role(provider, token, claims, request)
-        location = (_HOME + pending.place).encode()
-        return Arrival(location, _cookie("", request), held["AccessKeyId"], held["SessionToken"])
+            raise ConsoleError(
+                403, "OpenIdRefused", "The token was made for somebody else's visit."
+            )
+        credentials = await self._take_role(provider, token, claims, request)
+        return _redirect(request, _HOME + pending.place), credentials
 
     def _pending(self, request: Request) -> _Pending | None:
-        """Return who was sent away in this browser, unless it was long ago."""
-        texts = request.headers.get(b"cookie", b"").decode("latin-1").split(";")
-        found = [
-            text.strip().partition("=")[2]
-            for text in texts
-            if text.strip().startswith(f"{_COOKIE}=")
-        ]
+        """Return this browser's pending login, unless it has expired."""
+        found = cookie_values(request, _COOKIE)
         try:
             text = self._directory.sealer.open(base64.urlsafe_b64decode(found[0]), _COOKIE)
         except (IndexError, ValueError, CorruptRecord):
@@ -211,7 +198,7 @@ class OpenId:
     async def _provider(self, name: str) -> Provider:
         held = await self._directory.load_provider(self._account, name) if name else None
         if held is None or not dict(held.record.tags).get(_TAG) or not held.record.client_ids:
-            raise Refusal(404, "OpenIdFailed", "This issuer is not offered here.")
+            raise ConsoleError(404, "OpenIdFailed", "This issuer is not offered here.")
         return held.record
 
     async def _discover(self, provider: Provider) -> _Discovery:
@@ -220,13 +207,13 @@ class OpenId:
         at, known = self._asked.get(provider.url, (Instant(0), None))
         if now - at < (_ASKED_AGAIN_MS if known is None else _KEPT_MS):
             if known is None:
-                raise Refusal(503, "OpenIdFailed", f"{provider.url} has just not answered.")
+                raise ConsoleError(503, "OpenIdFailed", f"{provider.url} has just not answered.")
             return known
         self._asked[provider.url] = now, None
         document = await self._exchange(provider.url.rstrip("/") + DISCOVERY, None, "")
         found = msgspec.json.decode(document, type=_Discovery)
         if not may_ask(found.token_endpoint, provider.url, self._hosts):
-            raise Refusal(
+            raise ConsoleError(
                 403,
                 "OpenIdFailed",
                 f"Codes of {provider.url} are redeemed at another host, which issuer_key_hosts does not name.",
@@ -257,22 +244,22 @@ class OpenId:
         self, provider: Provider, token: str, claims: _Claims, request: Request
     ) -> Mapping[str, Any]:
         """Return credentials of the first role, by name, that trusts the token."""
-        asker = AdminPrincipal(NOBODY, self._clock.now(), request.scope, self._region)
+        principal = AdminPrincipal(NOBODY, self._clock.now(), request.scope, self._region)
         roles = await self._directory.list(self._account, Kind.ROLE)
         for role in sorted(roles, key=lambda one: one.name):
             if provider.name not in role.trust:
                 continue
             try:
-                answer = await self._assume(asker.to_iam(self._parameters(role, token, claims)))
+                answer = await self._assume(principal.to_iam(self._parameters(role, token, claims)))
             except Denied:
                 continue
             held: Mapping[str, Any] = answer["Credentials"]
             if len(held["SessionToken"]) > _TOKEN_CHARACTERS_MAX:
-                raise Refusal(
+                raise ConsoleError(
                     400, "OpenIdFailed", "The token's claims and tags do not fit into a cookie."
                 )
             return held
-        raise Refusal(403, "OpenIdNoRole", f"No role trusts {claims.sub!r} of {provider.url}")
+        raise ConsoleError(403, "OpenIdNoRole", f"No role trusts {claims.sub!r} of {provider.url}")
 
     def _parameters(self, role: Entity, token: str, claims: _Claims) -> dict[str, str]:
         name = _NOT_IN_NAMES.sub("-", claims.preferred_username or claims.email or claims.sub)
@@ -284,8 +271,7 @@ class OpenId:
         }
 
 
-def _question(provider: Provider, pending: _Pending) -> dict[str, str]:
-    """Return what an issuer is asked."""
+def _authorization_query(provider: Provider, pending: _Pending) -> dict[str, str]:
     scopes = ("openid", "profile", "email", *dict(provider.tags).get(_SCOPES_TAG, "").split())
     challenge = base64.urlsafe_b64encode(sha256(pending.verifier.encode()).digest())
     return {
@@ -300,12 +286,12 @@ def _question(provider: Provider, pending: _Pending) -> dict[str, str]:
     }
 
 
-def _with_query(url: str, query: Mapping[str, str]) -> bytes:
-    """Return the address to which the browser goes. Raises `ValueError` for what is none."""
+def _with_query(url: str, query: Mapping[str, str]) -> str:
+    """Append a query to a URL. Raises `ValueError` unless it is a plain HTTP or HTTPS URL."""
     is_plain = url.isascii() and url.isprintable() and " " not in url
     if urlsplit(url).scheme not in {"http", "https"} or not is_plain:
         raise ValueError("the issuer names no address to sign in at")
-    return f"{url}{'&' if '?' in url else '?'}{urlencode(query)}".encode()
+    return f"{url}{'&' if '?' in url else '?'}{urlencode(query)}"
 
 
 def _claims_of(token: str) -> _Claims:
@@ -316,8 +302,22 @@ def _claims_of(token: str) -> _Claims:
     )
 
 
-def _cookie(text: str, request: Request) -> bytes:
-    """Return the header that keeps a visit in mind, or forgets it. Lax: the browser comes back from another site."""
-    seconds = _LASTS_S if text else 0
-    secure = "; Secure" if request.is_tls else ""
-    return f"{_COOKIE}={text}; Max-Age={seconds}; Path=/; HttpOnly; SameSite=Lax{secure}".encode()
+def _failure(request: Request, error: Exception) -> Response:
+    code = error.code if isinstance(error, ConsoleError) else "OpenIdFailed"
+    reason = str(error) or type(error).__name__
+    _log.warning("sign_in_refused", peer=peer_address(request), openid=code, reason=reason)
+    return _redirect(request, f"{_HOME}#/?problem={code}")
+
+
+def _redirect(request: Request, location: str, pending: str = "") -> Response:
+    """Return a redirect that stores or clears the pending login. `RedirectResponse` would re-encode the fragment."""
+    response = Response(None, 303, {"Location": location, "Cache-Control": "no-store"})
+    response.set_cookie(
+        _COOKIE,
+        pending,
+        _LASTS_S if pending else 0,
+        secure=is_tls(request),
+        httponly=True,
+        samesite="Lax",  # type: ignore[arg-type]  # not Strict: the callback is a cross-site navigation
+    )
+    return response

@@ -1,7 +1,7 @@
-"""Who may ask anything at all: requests of the page itself, and links that cannot say more than a browser lets them.
+"""Host, origin and CSRF checks of the console.
 
-Ports do not separate cookies: a page on the S3 port can send requests here, and the session goes with them. What tells them apart
-is a header that other origins may not send without asking first, and nobody here ever says yes.
+Cookies are shared between ports, so a page on the S3 port can send requests here with the session. The console's own requests
+carry a custom header. Another origin can send it only after a CORS preflight, which the console never grants.
 """
 
 from __future__ import annotations
@@ -9,24 +9,26 @@ from __future__ import annotations
 import ipaddress
 from typing import Final
 
-from objstore.console.answers import Refusal
-from objstore.console.request import Request
+from starlette.requests import Request
+
+from objstore.console.connection import host_name, is_tls, last_header
+from objstore.console.errors import ConsoleError
 
 __all__ = ["HEADER", "own_hosts", "require_known_host", "require_own_origin", "require_page"]
 
-HEADER: Final = b"x-objstore-console"
-_OWN_SITES: Final = frozenset({b"same-origin", b"none"})
-"""What `Sec-Fetch-Site` says of the page's own requests, and of an address that somebody typed."""
+HEADER: Final = "x-objstore-console"
+_OWN_SITES: Final = frozenset({"same-origin", "none"})
+"""`Sec-Fetch-Site` values of the page's own requests and of a URL that the user typed."""
 
 
 def require_known_host(request: Request) -> None:
-    """Refuse, in development mode, a name that a stranger may have pointed to this machine: everybody knows the keys."""
-    if request.host_name == "localhost":
+    """Prevent DNS rebinding in development mode, where the keys are public."""
+    if host_name(request) == "localhost":
         return
     try:
-        ipaddress.ip_address(request.host_name)
+        ipaddress.ip_address(host_name(request))
     except ValueError:
-        raise Refusal(
+        raise ConsoleError(
             421,
             "WrongHost",
             "With --dev the console answers at localhost and at IP addresses only.",
@@ -34,29 +36,31 @@ def require_known_host(request: Request) -> None:
 
 
 def own_hosts(request: Request) -> set[str]:
-    """Return what the browser may call this server, with the port."""
-    forwarded = request.headers.get(b"x-forwarded-host", b"").decode("latin-1").lower()
-    return {request.host, forwarded} - {""}
+    """Return the host names, with ports, under which the browser may reach this server."""
+    hosts = (last_header(request, name) for name in ("host", "x-forwarded-host"))
+    return {host.lower() for host in hosts if host}
 
 
 def require_own_origin(request: Request, *, is_form: bool = False) -> None:
-    """Refuse a request that a page of another origin has sent.
+    """Reject a cross-origin request.
 
-    Forms of a page that tells no addresses name no origin (`null`): they have to carry a token.
+    Under `Referrer-Policy: no-referrer` a form sends `Origin: null`, so forms must also carry a CSRF token.
     """
-    site = request.headers.get(b"sec-fetch-site")
+    site = last_header(request, "sec-fetch-site")
     if site is not None:
         if site not in _OWN_SITES:
-            raise Refusal(403, "WrongOrigin", "This request comes from a page of another origin.")
+            raise ConsoleError(
+                403, "WrongOrigin", "This request comes from a page of another origin."
+            )
         return
-    origin = request.headers.get(b"origin")
-    if origin is None or (is_form and origin == b"null"):
+    origin = last_header(request, "origin")
+    if origin is None or (is_form and origin == "null"):
         return
-    scheme, _, host = origin.decode("latin-1").lower().partition("://")
+    scheme, _, host = origin.lower().partition("://")
     # The reverse is allowed: behind a proxy that is not trusted, an HTTPS page arrives over plain HTTP.
-    is_downgraded = request.is_tls and scheme != "https"
+    is_downgraded = is_tls(request) and scheme != "https"
     if is_downgraded or host not in own_hosts(request):
-        raise Refusal(
+        raise ConsoleError(
             403,
             "WrongOrigin",
             "This request comes from a page of another origin, or through a proxy that does not pass on the Host header.",
@@ -64,6 +68,8 @@ def require_own_origin(request: Request, *, is_form: bool = False) -> None:
 
 
 def require_page(request: Request) -> None:
-    """Refuse what only a script of the page may ask, where the header is missing that other origins cannot send."""
-    if request.headers.get(HEADER) != b"1":
-        raise Refusal(403, "NotFromPage", "This request needs the header X-Objstore-Console: 1.")
+    """Require the custom header that only the page's own scripts can send."""
+    if last_header(request, HEADER) != "1":
+        raise ConsoleError(
+            403, "NotFromPage", "This request needs the header X-Objstore-Console: 1."
+        )

@@ -1,4 +1,4 @@
-"""What somebody may, by the same decision as everywhere: for menus and buttons, and for what S3 has no operation for."""
+"""Permission checks for the console's menus and for admin actions that have no S3 operation."""
 
 from __future__ import annotations
 
@@ -27,44 +27,44 @@ _OF_ROOT: Final = frozenset({"iam:ListAccounts", "iam:CreateAccount", "objstore:
 """What no policy can give to others."""
 
 
-def menu_of(asker: AdminPrincipal) -> list[str]:
+def menu_of(principal: AdminPrincipal) -> list[str]:
     """Return those actions that menus depend on and that the caller may do with everything; or create, under some names."""
-    found = [action for action in _MENU if may(asker, action)]
-    if _CREATE not in found and _may_create_some(asker):
+    found = [action for action in _MENU if may(principal, action)]
+    if _CREATE not in found and _may_create_some(principal):
         found.append(_CREATE)
     return found
 
 
-def _may_create_some(asker: AdminPrincipal) -> bool:
+def _may_create_some(principal: AdminPrincipal) -> bool:
     """Tell whether there are names that buckets may have: an open end in a policy, and one of them is allowed."""
-    lookup = asker.caller.facts.get
+    lookup = principal.caller.facts.get
     beginnings = [
         beginning
-        for policy in asker.caller.policies
+        for policy in principal.caller.policies
         for statement in policy.on(_CREATE.lower())
         if statement.is_allow
         for beginning in statement.resources.beginnings(lookup)
     ]
     return any(
-        asker.may(_CREATE, f"{beginning.removeprefix(_BUCKETS)}x")
+        principal.may(_CREATE, f"{beginning.removeprefix(_BUCKETS)}x")
         for beginning in beginnings
         if beginning.startswith(_BUCKETS) and "/" not in beginning
     )
 
 
-def may(asker: AdminPrincipal, action: str) -> bool:
+def may(principal: AdminPrincipal, action: str) -> bool:
     """Tell whether an action is allowed on all resources. The `objstore:` actions belong to root's account."""
-    caller = asker.caller
+    caller = principal.caller
     if action in _OF_ROOT and not caller.principal.is_administrator:
         return False
     if action.startswith("s3:"):
-        return asker.may(action, "*")
+        return principal.may(action, "*")
     owner = account_named(ROOT) if action.startswith("objstore:") else caller.principal.account
-    question = question_of(asker.to_iam(), action, ANY_RESOURCE)
+    question = question_of(principal.to_iam(), action, ANY_RESOURCE)
     return decide(question, caller.rights(owner)).is_allowed
 
 
-def require(asker: AdminPrincipal, action: str) -> None:
-    """Raise `Refusal` unless an action is allowed on all resources."""
-    if not may(asker, action):
+def require(principal: AdminPrincipal, action: str) -> None:
+    """Raise `ConsoleError` unless an action is allowed on all resources."""
+    if not may(principal, action):
         raise denial(action)

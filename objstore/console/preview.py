@@ -1,20 +1,21 @@
-"""Objects to look at, within the page: what browsers show by themselves, with nothing in it that could act.
+"""The console's `/view/` route: sandboxed inline previews of objects.
 
-The stored type decides, and only if it is one of a list: never the name, and never what the content looks like.
+Only the stored content type decides, checked against an allowlist. The name and the content are never used to guess it.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import MutableMapping
-from typing import Any, Final
+from typing import Final
 from urllib.parse import quote
 
-from objstore.console.answers import Refusal
+from starlette.requests import Request
+from starlette.types import Message, Receive, Scope, Send
+
+from objstore.console.errors import ConsoleError
 from objstore.console.origin_checks import require_own_origin
-from objstore.console.request import Request
-from objstore.console.s3_route import DEAD, AsCaller, scope_for, with_headers
-from objstore.console.session import SessionRoute
+from objstore.console.s3_route import SANDBOX, AsCaller, s3_scope, with_headers
+from objstore.console.session import Sessions
 
 __all__ = ["ViewRoute", "shown_type"]
 
@@ -29,7 +30,7 @@ _AS_TEXT: Final = re.compile(
 
 
 def shown_type(stored: bytes) -> bytes | None:
-    """Return the type that a browser is told; None for what is not shown."""
+    """Return the content type to send, or None if the object has no preview."""
     kind = stored.partition(b";")[0].strip().lower()
     if _AS_IT_IS.fullmatch(kind):
         return stored if kind == b"text/html" else kind
@@ -37,35 +38,36 @@ def shown_type(stored: bytes) -> bytes | None:
 
 
 class ViewRoute:
-    """Answers `/view/BUCKET/KEY`."""
+    """ASGI application for `/view/BUCKET/KEY`."""
 
-    def __init__(self, sessions: SessionRoute, s3: AsCaller) -> None:
+    def __init__(self, sessions: Sessions, s3: AsCaller) -> None:
         self._sessions = sessions
         self._s3 = s3
 
-    async def __call__(self, request: Request) -> None:
-        """Answer a request, which may be for a part: videos are read so."""
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Serve an object or a range of it, after an internal HEAD request for its content type."""
+        request = Request(scope)
         require_own_origin(request)
         if request.method not in {"GET", "HEAD"}:
-            raise Refusal(405, "MethodNotAllowed", "This can only be read.")
+            raise ConsoleError(405, "MethodNotAllowed", "This can only be read.")
         signed_in = await self._sessions.require(request)
-        version = request.query.get("versionId")
+        version = request.query_params.get("versionId")
         query = b"" if version is None else f"versionId={quote(version)}".encode()
-        scope = {**scope_for(request), "query_string": query}
-        looked_at: list[MutableMapping[str, Any]] = []
+        scope = {**s3_scope(scope), "query_string": query}
+        head: list[Message] = []
 
-        async def keep(message: MutableMapping[str, Any]) -> None:
-            looked_at.append(message)
+        async def keep(message: Message) -> None:
+            head.append(message)
 
         bare = [pair for pair in scope["headers"] if pair[0] == b"host"]
-        look = {**scope, "method": "HEAD", "headers": bare}
-        await self._s3(signed_in.caller, look, request.receive, keep)
-        headers = {name.lower(): value for name, value in looked_at[0]["headers"]}
+        head_scope = {**scope, "method": "HEAD", "headers": bare}
+        await self._s3(signed_in.caller, head_scope, receive, keep)
+        headers = {name.lower(): value for name, value in head[0]["headers"]}
         kind = shown_type(headers.get(b"content-type", b""))
-        if looked_at[0]["status"] < 300 and kind is None:
-            raise Refusal(415, "NoPreview", "Browsers do not show objects of this type.")
-        shown = [DEAD, (b"Cache-Control", b"no-store"), (b"Content-Disposition", b"inline")]
-        if kind is not None and looked_at[0]["status"] < 300:
+        if head[0]["status"] < 300 and kind is None:
+            raise ConsoleError(415, "NoPreview", "Browsers do not show objects of this type.")
+        shown = [SANDBOX, (b"Cache-Control", b"no-store"), (b"Content-Disposition", b"inline")]
+        if kind is not None and head[0]["status"] < 300:
             shown.append((b"Content-Type", kind))
-        send = with_headers(request.send, shown)
-        await self._s3(signed_in.caller, scope, request.receive, send)
+        send = with_headers(send, shown)
+        await self._s3(signed_in.caller, scope, receive, send)

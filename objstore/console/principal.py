@@ -1,4 +1,4 @@
-"""The caller of the admin API or the console, authorized by the same rules and condition keys as a request to S3."""
+"""The principal of an admin API or console request, authorized by the same rules and condition keys as an S3 request."""
 
 from __future__ import annotations
 
@@ -7,8 +7,9 @@ from dataclasses import dataclass
 from urllib.parse import urlencode
 
 import msgspec
+from starlette.types import Scope
 
-from objstore.console.answers import Refusal, Scope
+from objstore.console.errors import ConsoleError
 from objstore.model.errors import AccessDenied, NoSuchKey
 from objstore.model.instant import Instant
 from objstore.model.objects import BucketRecord
@@ -28,7 +29,7 @@ __all__ = ["AdminPrincipal", "client_headers", "denial"]
 
 @dataclass(frozen=True, slots=True)
 class AdminPrincipal:
-    """Who asks, when, and with which request."""
+    """An authenticated caller, with the request that supplies the condition keys."""
 
     caller: Caller
     now: Instant
@@ -45,7 +46,7 @@ class AdminPrincipal:
         """Tell whether an S3 action is allowed on a bucket, or on the name of a bucket that does not exist."""
         try:
             return decision_on(
-                self._asked(_operation_of(action), bucket), action.lower()
+                self._context(_operation_of(action), bucket), action.lower()
             ).is_allowed
         except FactAway:
             return False
@@ -59,8 +60,8 @@ class AdminPrincipal:
         version_id: str | None = None,
     ) -> bool:
         """Tell whether an S3 action is allowed on an object. Its owner, ACL and tags are read if a policy depends on them."""
-        asked = self._asked(_operation_of(action, "GetObject"), bucket)
-        permits = Permits(asked._replace(key=key, version_id=version_id), find_version)
+        context = self._context(_operation_of(action, "GetObject"), bucket)
+        permits = Permits(context._replace(key=key, version_id=version_id), find_version)
         try:
             await permits.to_perform(action.lower())
         except (AccessDenied, FactAway, NoSuchKey):
@@ -70,13 +71,13 @@ class AdminPrincipal:
     def require(
         self, operation: str, bucket: BucketRecord, *, query: Mapping[str, str] | None = None
     ) -> None:
-        """Raise `Refusal` unless an S3 operation on a bucket would be allowed."""
+        """Raise `ConsoleError` unless an S3 operation on a bucket would be allowed."""
         try:
-            judge(self._asked(operation, bucket, query))
+            judge(self._context(operation, bucket, query))
         except (AccessDenied, FactAway) as error:
             raise denial(OPERATIONS_BY_NAME[operation].action) from error
 
-    def _asked(
+    def _context(
         self, operation: str, bucket: BucketRecord | str, query: Mapping[str, str] | None = None
     ) -> AuthorizationContext:
         raw = RawRequest(
@@ -107,9 +108,9 @@ def client_headers(scope: Scope) -> list[tuple[bytes, bytes]]:
     return [pair for pair in scope["headers"] if pair[0] in {b"referer", b"user-agent"}]
 
 
-def denial(action: str) -> Refusal:
+def denial(action: str) -> ConsoleError:
     """Return the response for a missing permission."""
-    return Refusal(403, "AccessDenied", f"This needs {action}.", action=action)
+    return ConsoleError(403, "AccessDenied", f"This needs {action}.", action=action)
 
 
 def _operation_of(action: str, default: str = "HeadBucket") -> str:

@@ -1,4 +1,4 @@
-"""Sessions that somebody ended before their time: kept in the control store, so that no gateway takes them any more."""
+"""Revoked console sessions, kept in the control store so that every gateway rejects them."""
 
 from __future__ import annotations
 

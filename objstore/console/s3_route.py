@@ -1,75 +1,81 @@
-"""S3 for the page: requests go to the pipeline of the S3 port, with the caller that the session names in place of a signature.
+"""The console's `/s3/` route: passes requests to the S3 pipeline, authenticated by the session instead of a signature.
 
-What a browser would open by itself is always a download, which runs no script: the console's origin has the session.
+Objects are always sent as sandboxed downloads, because a script at the console's origin could use the session.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable, Callable, MutableMapping
-from typing import Any, Final, TypeAlias
+from collections.abc import Awaitable, Callable
+from typing import Final, TypeAlias
 from urllib.parse import quote, unquote_to_bytes
 
-from objstore.console.answers import Receive, Scope, Send
+from starlette.requests import Request
+from starlette.types import Message, Receive, Scope, Send
+
 from objstore.console.origin_checks import require_own_origin, require_page
-from objstore.console.request import Request
-from objstore.console.session import SessionRoute
+from objstore.console.session import Sessions
 from objstore.policy.caller import Caller
 from objstore.s3.reply import HeaderPairs
 
-__all__ = ["DEAD", "AsCaller", "S3Route", "attachment", "scope_for", "with_headers"]
+__all__ = ["SANDBOX", "AsCaller", "S3Route", "attachment", "s3_scope", "with_headers"]
 
 AsCaller: TypeAlias = Callable[[Caller, Scope, Receive, Send], Awaitable[None]]
-"""The S3 pipeline, for somebody whom the console vouches for."""
+"""The S3 pipeline, for a caller that the console has authenticated."""
 
-DEAD: Final = (
+SANDBOX: Final = (
     b"Content-Security-Policy",
     b"default-src 'none'; style-src 'unsafe-inline'; img-src data:; media-src data:; sandbox; frame-ancestors 'self'",
 )
-"""On everything that people stored: it may look like itself, and do nothing."""
-_KEPT_BACK: Final = frozenset(
+"""Sent with all stored content: it may render, but cannot run scripts or load anything."""
+_NOT_FORWARDED: Final = frozenset(
     {
         *(b"authorization", b"cookie", b"host", b"origin", b"x-objstore-console"),
         *(b"x-amz-content-sha256", b"x-amz-date", b"x-amz-security-token"),
     }
 )
-"""Headers that mean something else to S3, or nothing that it should hear."""
+"""Request headers that S3 would misinterpret or must not see."""
 _READS: Final = frozenset({"GET", "HEAD"})
-_LOOKS: Final = frozenset({b"cache-control", b"content-disposition", b"content-type", b"expires"})
+_REPLACED: Final = frozenset(
+    {b"cache-control", b"content-disposition", b"content-type", b"expires"}
+)
 _PLAIN: Final = re.compile(r"[^ !#-\[\]-~]")
 _SLASH: Final = re.compile(r"[/\\]")
 
 
 class S3Route:
-    """Answers `/s3/...`."""
+    """ASGI application for `/s3/`."""
 
-    def __init__(self, sessions: SessionRoute, s3: AsCaller) -> None:
+    def __init__(self, sessions: Sessions, s3: AsCaller) -> None:
         self._sessions = sessions
         self._s3 = s3
 
-    async def __call__(self, request: Request) -> None:
-        """Answer a request; links to objects need no header of the page."""
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Serve a request. Links to objects do not need the page's custom header."""
+        request, forwarded = Request(scope), s3_scope(scope)
         require_own_origin(request)
-        key = request.rest.partition("/")[2]
+        key = forwarded["path"][1:].partition("/")[2]
         is_read = request.method in _READS
         if not (is_read and key):
             require_page(request)
         signed_in = await self._sessions.require(request)
-        headers = [DEAD]
+        headers = [SANDBOX]
         if request.method == "GET":
             headers.append((b"Cache-Control", b"no-store"))
             if key:
                 headers.append((b"Content-Disposition", attachment(key)))
-        send = with_headers(request.send, headers)
-        await self._s3(signed_in.caller, scope_for(request), request.receive, send)
+        await self._s3(signed_in.caller, forwarded, receive, with_headers(send, headers))
 
 
-def scope_for(request: Request) -> Scope:
-    """Return the request as it would stand on the S3 port; a host names no bucket here."""
-    headers = [pair for pair in request.scope["headers"] if pair[0] not in _KEPT_BACK]
-    path = f"/{request.rest}"
+def s3_scope(scope: Scope) -> Scope:
+    """Return a request below a mount as a path-style S3 request, with the key exactly as it was sent."""
+    headers = [pair for pair in scope["headers"] if pair[0] not in _NOT_FORWARDED]
+    path = scope["path"].removeprefix(scope["root_path"])
+    if "/" not in path[1:]:
+        # Browsers resolve `..` in a path. For such keys the page encodes every slash, including the one after the bucket.
+        path = path.replace("%2F", "/", 1)
     return {
-        **request.scope,
+        **scope,
         "path": path,
         "raw_path": path.encode("latin-1"),
         "headers": [(b"host", b"localhost"), *headers],
@@ -77,20 +83,20 @@ def scope_for(request: Request) -> Scope:
 
 
 def with_headers(send: Send, headers: HeaderPairs) -> Send:
-    """Return what sends an answer with some headers of ours in place of those that say how it looks."""
+    """Wrap `send` to add response headers. They replace the object's own presentation headers, in any letter case."""
 
-    async def send_so(message: MutableMapping[str, Any]) -> None:
+    async def send_with_headers(message: Message) -> None:
         if message["type"] == "http.response.start":
-            replaced = {name.lower() for name, _ in headers} & _LOOKS
+            replaced = {name.lower() for name, _ in headers} & _REPLACED
             kept = [pair for pair in message["headers"] if pair[0].lower() not in replaced]
             message = {**message, "headers": [*kept, *headers]}
         await send(message)
 
-    return send_so
+    return send_with_headers
 
 
 def attachment(key: str) -> bytes:
-    """Return the header that has a browser save an object under the last part of its key, which is percent-encoded."""
+    """Return the Content-Disposition that saves an object under the last segment of its percent-encoded key."""
     name = unquote_to_bytes(key.rstrip("/").rpartition("/")[2]).decode("utf-8", "replace")
     name = _SLASH.sub("_", name)
     plain = _PLAIN.sub("_", name) or "object"

@@ -1,4 +1,4 @@
-"""Signing in and out, and who it is that asks."""
+"""Console sessions: login, logout and authentication of requests."""
 
 from __future__ import annotations
 
@@ -9,88 +9,90 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 import structlog
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.types import Scope
 
-from objstore.console.answers import Refusal, Scope, json_reply
+from objstore.console.body import read_json
+from objstore.console.connection import peer_address
 from objstore.console.cookies import Cookies, Session
+from objstore.console.errors import ConsoleError
 from objstore.console.login_throttle import LoginThrottle
-from objstore.console.openid import PATH as OPENID_PATH
 from objstore.console.openid import OpenId
 from objstore.console.origin_checks import require_own_origin, require_page
 from objstore.console.permissions import menu_of
 from objstore.console.principal import AdminPrincipal
-from objstore.console.request import Request
+from objstore.console.responses import JsonResponse
 from objstore.console.revoked_sessions import RevokedSessions
 from objstore.model.errors import ExpiredToken, InvalidAccessKeyId, InvalidToken
 from objstore.model.instant import Clock, Instant
 from objstore.policy.caller import Caller
 from objstore.s3.dates import iso_date
-from objstore.s3.reply import Reply
 from objstore.service.identities import Identities
 
-__all__ = ["LASTS_MS", "SessionRoute", "SignedIn"]
+__all__ = ["LASTS_MS", "Sessions", "SignedIn"]
 
 LASTS_MS: Final = 12 * 3_600_000
 _IDLE_MS: Final = 3_600_000
 _RENEWED_MS: Final = 300_000
-"""A cookie says to so much when its owner was seen last; a new one with each answer would be of no more use."""
+"""The cookie's time of last use is renewed at most this often."""
 _log = structlog.get_logger("objstore.console")
 _WRONG: Final = "The access key or its secret is not right."
 
 
 class SignedIn(NamedTuple):
-    """Who asks."""
+    """An authenticated session."""
 
     session: Session
-    asker: AdminPrincipal
+    principal: AdminPrincipal
 
     @property
     def caller(self) -> Caller:
-        """Return who it is."""
-        return self.asker.caller
+        """The identity and its policies."""
+        return self.principal.caller
 
 
-class SessionRoute:
-    """Answers `/session`, and tells other routes who asks."""
+class Sessions:
+    """Serves `/session` and authenticates the requests of the other routes."""
 
-    def __init__(  # noqa: PLR0913 - what it asks, each by its name
+    def __init__(  # noqa: PLR0913 - keyword-only dependencies
         self,
         *,
         cookies: Cookies,
-        ended: RevokedSessions,
+        revoked: RevokedSessions,
         identities: Identities,
         clock: Clock,
         server: Callable[[Scope], Mapping[str, Any]],
         sleep: Callable[[float], Awaitable[None]],
         openid: OpenId,
     ) -> None:
-        """Take what the page is told of the server, and how a wrong secret is kept waiting."""
+        """`server` returns the server description for the page. `sleep` delays the response to a failed login."""
         self._cookies = cookies
-        self._ended = ended
+        self._revoked = revoked
         self._identities = identities
         self._clock = clock
         self._server = server
         self._sleep = sleep
         self._openid = openid
-        self._patience = LoginThrottle()
+        self._throttle = LoginThrottle()
 
     async def find(self, request: Request) -> SignedIn | None:
-        """Return who asks, or None where nobody is signed in; a session that is used goes on."""
-        header = request.headers.get(b"cookie", b"")
-        session = self._cookies.read(header, is_tls=request.is_tls)
+        """Return the request's session, if it has a valid one, and renew its cookie when that is due."""
+        session = self._cookies.read(request)
         if session is None:
             return None
         now = self._clock.now()
         if now >= min(session.begun + LASTS_MS, session.seen + _IDLE_MS):
             return None
-        if await self._ended.has(session.session_id):
+        if await self._revoked.has(session.session_id):
             return None
         try:
             caller = self._holder(session, now)
         except (InvalidAccessKeyId, InvalidToken, ExpiredToken):
             return None
         if now - session.seen >= _RENEWED_MS:
-            self._give(request, msgspec.structs.replace(session, seen=now))
-        return SignedIn(session, self._asker(caller, request))
+            self._cookies.set(request, msgspec.structs.replace(session, seen=now))
+        return SignedIn(session, self._principal(caller, request))
 
     def current(self, signed_in: SignedIn) -> Caller:
         """Return the caller with the permissions that it has now, for requests that take long. Raises if it was revoked."""
@@ -101,108 +103,107 @@ class SessionRoute:
             return self._identities.session_of(session.access_key, session.token, now)
         return self._identities.caller_of(session.access_key)
 
-    def _asker(self, caller: Caller, request: Request) -> AdminPrincipal:
+    def _principal(self, caller: Caller, request: Request) -> AdminPrincipal:
         return AdminPrincipal(
             caller, self._clock.now(), request.scope, self._server(request.scope)["region"]
         )
 
     async def require(self, request: Request) -> SignedIn:
-        """Return who asks. Raises `Refusal` where nobody is signed in."""
+        """Return the request's session. Raises `ConsoleError` if it has none."""
         signed_in = await self.find(request)
         if signed_in is None:
-            raise Refusal(401, "SessionEnded", "Nobody is signed in, or the session has ended.")
+            raise ConsoleError(
+                401, "SessionEnded", "Nobody is signed in, or the session has ended."
+            )
         return signed_in
 
     def is_form_of(self, signed_in: SignedIn, token: str) -> bool:
-        """Tell whether a form comes from the page of the session, and not from one elsewhere."""
+        """Return whether a form's CSRF token belongs to the session."""
         return hmac.compare_digest(self._cookies.token(signed_in.session).encode(), token.encode())
 
-    async def __call__(self, request: Request) -> Reply:
-        """Answer a request about the session itself."""
-        if request.rest.startswith(OPENID_PATH):
-            return await self._come_from_issuer(request)
+    async def endpoint(self, request: Request) -> Response:
+        """Serve `/session`. The origin checks come first for every method."""
         require_own_origin(request)
         require_page(request)
         match request.method:
             case "GET":
                 signed_in = await self.find(request)
-                return json_reply(
-                    self._nobody(request) if signed_in is None else self._tell(signed_in)
+                return JsonResponse(
+                    self._describe_anonymous(request)
+                    if signed_in is None
+                    else self._describe(signed_in)
                 )
             case "POST":
-                return json_reply(self._tell(await self._sign_in(request)))
+                return JsonResponse(self._describe(await self._sign_in(request)))
             case "DELETE":
                 await self._sign_out(request)
-                return Reply(204, [(b"Cache-Control", b"no-store")])
-        raise Refusal(405, "MethodNotAllowed", "A session is read, begun or ended.")
+                return Response(None, 204, {"Cache-Control": "no-store"})
+        raise ConsoleError(405, "MethodNotAllowed", "A session is read, begun or ended.")
 
     async def _sign_in(self, request: Request) -> SignedIn:
-        document = await request.document()
+        document = await read_json(request)
         access_key, secret_key = document.get("access_key"), document.get("secret_key")
         if not isinstance(access_key, str) or not isinstance(secret_key, str):
-            raise Refusal(400, "MissingKeys", "Send access_key and secret_key.")
+            raise ConsoleError(400, "MissingKeys", "Send access_key and secret_key.")
         caller = self._caller(access_key, secret_key)
         now = self._clock.now()
         if caller is None:
-            # Not what was typed: it may be the secret, in the wrong field.
+            # The access key is not logged: the user may have typed the secret into its field.
             is_known = self._identities.secret_of(access_key) is not None
-            _log.warning("sign_in_refused", peer=request.peer, user_is_known=is_known)
-            await self._sleep(self._patience.failed(access_key, request.peer, now))
-            raise Refusal(403, "InvalidCredentials", _WRONG)
-        self._patience.succeeded(access_key, request.peer)
+            _log.warning("sign_in_refused", peer=peer_address(request), user_is_known=is_known)
+            await self._sleep(self._throttle.failed(access_key, peer_address(request), now))
+            raise ConsoleError(403, "InvalidCredentials", _WRONG)
+        self._throttle.succeeded(access_key, peer_address(request))
         session = Session(secrets.token_urlsafe(16), access_key, now, now)
         return self._begin(request, session, caller)
 
     def _begin(self, request: Request, session: Session, caller: Caller) -> SignedIn:
-        self._give(request, session)
+        self._cookies.set(request, session)
         user = caller.facts["aws:principalarn"][0]
-        _log.info("signed_in", user=user, session=session.session_id, peer=request.peer)
-        return SignedIn(session, self._asker(caller, request))
+        _log.info("signed_in", user=user, session=session.session_id, peer=peer_address(request))
+        return SignedIn(session, self._principal(caller, request))
 
-    async def _come_from_issuer(self, request: Request) -> Reply:
-        """Send somebody to an issuer of tokens, or let him in who comes back from there."""
-        arrival = await self._openid.answer(request)
-        if arrival.access_key:
+    async def openid_start(self, request: Request) -> Response:
+        """Redirect the browser to an OIDC provider."""
+        return await self._openid.start(request)
+
+    async def openid_callback(self, request: Request) -> Response:
+        """Begin a session for a user who returns from an OIDC provider."""
+        response, credentials = await self._openid.callback(request)
+        if credentials is not None:
             now = self._clock.now()
-            name = secrets.token_urlsafe(16)
-            session = Session(name, arrival.access_key, now, now, arrival.token)
+            access_key, token = credentials["AccessKeyId"], credentials["SessionToken"]
+            session = Session(secrets.token_urlsafe(16), access_key, now, now, token)
             self._begin(request, session, self._holder(session, now))
-        request.cookies = [(b"Set-Cookie", arrival.cookie), *request.cookies]
-        return Reply(303, [(b"Location", arrival.location), (b"Cache-Control", b"no-store")])
+        return response
 
     def _caller(self, access_key: str, secret_key: str) -> Caller | None:
-        """Return the holder of a key pair; the same work is done for a key that nobody has."""
+        """Return the owner of a key pair. An unknown key takes the same time as a wrong secret."""
         secret = self._identities.secret_of(access_key)
         expected = secrets.token_hex() if secret is None else secret
         if not hmac.compare_digest(expected.encode(), secret_key.encode("utf-8", "replace")):
             return None
         try:
             return self._identities.caller_of(access_key)
-        except InvalidAccessKeyId:  # temporary credentials, which are nothing without their token
+        except InvalidAccessKeyId:  # temporary credentials need their session token
             return None
 
     async def _sign_out(self, request: Request) -> None:
         """End every session that the browser has sent, on all gateways."""
-        header = request.headers.get(b"cookie", b"")
-        for session in self._cookies.all(header, is_tls=request.is_tls):
+        for session in self._cookies.all(request):
             expires = Instant(session.begun + LASTS_MS)
-            await self._ended.add(session.session_id, expires=expires, now=self._clock.now())
-            _log.info("signed_out", session=session.session_id, peer=request.peer)
-        removed = self._cookies.removed(is_tls=request.is_tls)
-        request.cookies = [(b"Set-Cookie", removed)]
+            await self._revoked.add(session.session_id, expires=expires, now=self._clock.now())
+            _log.info("signed_out", session=session.session_id, peer=peer_address(request))
+        self._cookies.delete(request)
 
-    def _give(self, request: Request, session: Session) -> None:
-        written = self._cookies.written(session, is_tls=request.is_tls)
-        request.cookies = [(b"Set-Cookie", written)]
-
-    def _nobody(self, request: Request) -> dict[str, Any]:
+    def _describe_anonymous(self, request: Request) -> dict[str, Any]:
         server = self._server(request.scope)
         shown = {name: server[name] for name in ("version", "is_tls", "is_dev")}
         return {"signed_in": False, "server": shown, "issuers": self._openid.offered()}
 
-    def _tell(self, signed_in: SignedIn) -> dict[str, Any]:
+    def _describe(self, signed_in: SignedIn) -> dict[str, Any]:
         session, caller = signed_in.session, signed_in.caller
-        identity, server = caller.identity, self._server(signed_in.asker.scope)
+        identity, server = caller.identity, self._server(signed_in.principal.scope)
         return {
             "signed_in": True,
             "user": {
@@ -214,6 +215,6 @@ class SessionRoute:
             },
             "expires": iso_date(Instant(session.begun + LASTS_MS)),
             "token": self._cookies.token(session),
-            "may": [one for one in menu_of(signed_in.asker) if one not in server["lacks"]],
+            "may": [one for one in menu_of(signed_in.principal) if one not in server["lacks"]],
             "server": server,
         }

@@ -1,4 +1,4 @@
-"""The address of a shared object: presigned, so that it works at the S3 port for whoever has it, without the console."""
+"""Presigned URLs for share links, which work on the S3 port without the console."""
 
 from __future__ import annotations
 

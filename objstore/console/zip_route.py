@@ -1,21 +1,23 @@
-"""A folder, or what somebody has selected, as one download. Nothing is kept: bytes go from the drives to the browser."""
+"""The console's `/zip` route: streams a folder or a selection of objects as one ZIP download."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, MutableMapping
+from collections.abc import AsyncIterator
 from typing import Any, Final, NamedTuple
 from urllib.parse import parse_qs, quote
 from weakref import WeakValueDictionary
 
 import anyio
 import anyio.lowlevel
+from starlette.requests import Request
+from starlette.types import Message, Receive, Scope, Send
 
-from objstore.console.answers import Refusal
+from objstore.console.body import read_body
+from objstore.console.errors import ConsoleError
 from objstore.console.origin_checks import require_own_origin
 from objstore.console.principal import client_headers
-from objstore.console.request import Request
 from objstore.console.s3_route import AsCaller, attachment
-from objstore.console.session import SessionRoute, SignedIn
+from objstore.console.session import Sessions, SignedIn
 from objstore.console.zip_stream import Entry, SafeNames, ZipWriter, zip_bytes
 from objstore.metadata.catalog import Catalog
 from objstore.model.instant import Instant
@@ -51,11 +53,11 @@ class _Selection(NamedTuple):
 
 
 class ZipRoute:
-    """Answers `/zip`."""
+    """ASGI application for `/zip`. It is not a `StreamingResponse`, because the S3 pipeline pushes its output to `send`."""
 
     def __init__(
         self,
-        sessions: SessionRoute,
+        sessions: Sessions,
         s3: AsCaller,
         registry: BucketRegistry,
         catalog: Catalog,
@@ -68,26 +70,29 @@ class ZipRoute:
         self._catalog = catalog
         self._running: WeakValueDictionary[str, anyio.Semaphore] = WeakValueDictionary()
 
-    async def __call__(self, request: Request) -> None:
-        """Answer a form."""
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Serve the page's download form."""
+        request = Request(scope, receive)
         require_own_origin(request, is_form=True)
         if request.method != "POST":
-            raise Refusal(405, "MethodNotAllowed", "Send the form of the page.")
+            raise ConsoleError(405, "MethodNotAllowed", "Send the form of the page.")
         signed_in = await self._sessions.require(request)
         selection = await self._read(request, signed_in)
         wanted = await self._wanted(selection, signed_in)
         place = self._running.setdefault(signed_in.session.access_key, anyio.Semaphore(_AT_ONCE))
         async with place:
-            await self._send(request, signed_in, selection, wanted)
+            await self._send(request, send, signed_in, selection, wanted)
 
     async def _read(self, request: Request, signed_in: SignedIn) -> _Selection:
-        """Return what is wanted. Raises `Refusal` for a form of somebody else's page."""
-        form = parse_qs((await request.body()).decode("utf-8", "replace"), keep_blank_values=True)
+        """Parse the form and check its CSRF token."""
+        form = parse_qs(
+            (await read_body(request)).decode("utf-8", "replace"), keep_blank_values=True
+        )
         if not self._sessions.is_form_of(signed_in, form.get("token", [""])[0]):
-            raise Refusal(403, "NotFromPage", "This form was not sent by the page.")
+            raise ConsoleError(403, "NotFromPage", "This form was not sent by the page.")
         bucket = await self._registry.find(form.get("bucket", [""])[0])
         if bucket is None:
-            raise Refusal(404, "NoSuchBucket", "There is no such bucket.")
+            raise ConsoleError(404, "NoSuchBucket", "There is no such bucket.")
         prefix = form.get("prefix", [""])[0]
         return _Selection(bucket, prefix, form.get("key", [prefix]))
 
@@ -103,7 +108,7 @@ class ZipRoute:
             entry = Entry(names.name(shown), size, Instant(modified))
             found.append(_Wanted(ObjectKey(key), etag, entry))
             if len(found) > _OBJECTS_MAX:
-                raise Refusal(
+                raise ConsoleError(
                     413,
                     "TooManyObjects",
                     f"At most {_OBJECTS_MAX} objects fit: take a folder in it.",
@@ -123,7 +128,7 @@ class ZipRoute:
                     yield version.key, version.last_modified, version.etag, version.size
                 continue
             query = {"list-type": "2", "prefix": key}
-            signed_in.asker.require("ListObjectsV2", bucket, query=query)
+            signed_in.principal.require("ListObjectsV2", bucket, query=query)
             after: bytes | None = b""
             while after is not None:
                 page = await self._catalog.list_current(
@@ -140,12 +145,17 @@ class ZipRoute:
         self, signed_in: SignedIn, bucket: BucketRecord, key: bytes
     ) -> None:
         """Deny before the response starts: its Content-Length would reveal the object's size."""
-        if not await signed_in.asker.may_on_object(_READ, bucket, key, self._find_version):
+        if not await signed_in.principal.may_on_object(_READ, bucket, key, self._find_version):
             name = key.decode("utf-8", "replace")
-            raise Refusal(403, "AccessDenied", f"This needs {_READ} on {name}.", action=_READ)
+            raise ConsoleError(403, "AccessDenied", f"This needs {_READ} on {name}.", action=_READ)
 
     async def _send(
-        self, request: Request, signed_in: SignedIn, selection: _Selection, wanted: list[_Wanted]
+        self,
+        request: Request,
+        send: Send,
+        signed_in: SignedIn,
+        selection: _Selection,
+        wanted: list[_Wanted],
     ) -> None:
         """Send everything; an object that cannot be read whole cuts the connection."""
         name = selection.prefix.rstrip("/").rpartition("/")[2] or selection.bucket.name
@@ -155,18 +165,19 @@ class ZipRoute:
             (b"Content-Length", b"%d" % zip_bytes([one.entry for one in wanted])),
             (b"Cache-Control", b"no-store"),
         ]
-        await request.send({"type": "http.response.start", "status": 200, "headers": headers})
+        await send({"type": "http.response.start", "status": 200, "headers": headers})
         writer = ZipWriter()
         for one in wanted:
-            await _more(request, writer.begin(one.entry))
-            await self._copy(request, signed_in, selection.bucket, one, writer)
-            await _more(request, writer.finish(one.entry))
-        await _more(request, b"".join(writer.end()))
-        await request.send({"type": "http.response.body", "body": b""})
+            await _more(send, writer.begin(one.entry))
+            await self._copy(request, send, signed_in, selection.bucket, one, writer)
+            await _more(send, writer.finish(one.entry))
+        await _more(send, b"".join(writer.end()))
+        await send({"type": "http.response.body", "body": b""})
 
     async def _copy(
         self,
         request: Request,
+        send: Send,
         signed_in: SignedIn,
         bucket: BucketRecord,
         one: _Wanted,
@@ -185,13 +196,13 @@ class ZipRoute:
         }
         status = 0
 
-        async def forward(message: MutableMapping[str, Any]) -> None:
+        async def forward(message: Message) -> None:
             nonlocal status
             if message["type"] == "http.response.start":
                 status = message["status"]
             elif status == 200 and (piece := message.get("body")):
                 writer.take(piece)
-                await _more(request, piece)
+                await _more(send, piece)
 
         await self._s3(self._sessions.current(signed_in), scope, request.receive, forward)
         if status != 200:
@@ -202,5 +213,5 @@ class _Cut(Exception):
     """A download that has begun cannot be completed: the server cuts the connection."""
 
 
-async def _more(request: Request, piece: Any) -> None:
-    await request.send({"type": "http.response.body", "body": piece, "more_body": True})
+async def _more(send: Send, piece: Any) -> None:
+    await send({"type": "http.response.body", "body": piece, "more_body": True})

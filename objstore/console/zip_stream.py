@@ -1,4 +1,4 @@
-"""A ZIP file that is written as it is sent: objects as they are, without compression, with room for any size and number.
+"""Streaming ZIP64 writer for uncompressed entries of any size and number.
 
 Everything but the checksums is known before the first byte, and so is the length of the whole: browsers show how much is left.
 Each entry has its checksum behind it and in the directory at the end. Always ZIP64, so that there is one form to test.

@@ -1,4 +1,4 @@
-"""The server's own pages: what answers below `/_/`. Imported with the first question, for which a start does not wait."""
+"""Starlette routes of the health and metrics endpoints below `/_/`. Imported lazily, on the first request."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from starlette.routing import Router
 
 from objstore.observability.metrics import Metrics
 
-__all__ = ["Pages"]
+__all__ = ["NodeEndpoints"]
 
 _NO_SUCH_PATH = (
     '<?xml version="1.0" encoding="UTF-8"?>\n'
@@ -22,11 +22,11 @@ _JSON = {"Cache-Control": "no-store", "Content-Type": "application/json"}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Pages:
-    """What the pages show."""
+class NodeEndpoints:
+    """The endpoints and their data sources."""
 
     problems: Callable[[], Mapping[str, str]]
-    """What stands against being ready."""
+    """Returns the failing readiness checks."""
     notices: Callable[[], Mapping[str, str]]
     metrics: Metrics
     uptime_s: Callable[[], float]

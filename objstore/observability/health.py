@@ -1,9 +1,8 @@
-"""Health of a node over HTTP: `/_/health/live`, `ready`, `cluster` and `/_/metrics`, on the S3 port.
+"""Node readiness, and the application for `/_/health/live`, `ready`, `cluster` and `/_/metrics` on the S3 port.
 
-`_` can never be a bucket, so these paths shadow nothing. Live answers as long as the event loop turns. Ready says 200 only
-when everything that was promised at start is true, and 503 while a start is on its way and from the first moment of draining,
-so that a load balancer looks elsewhere while requests in flight still finish. None of them needs a signature and none tells a
-name or a key.
+`_` is not a valid bucket name, so these paths shadow nothing. `live` succeeds as long as the event loop runs. `ready` returns 503
+during startup, while a check fails, and from the start of a drain, so that a load balancer moves on while in-flight requests
+finish. The endpoints need no signature and reveal no bucket names or keys.
 """
 
 from __future__ import annotations
@@ -108,8 +107,8 @@ def health_app(
         nonlocal router
         if router is None:
             with importing("starlette"):
-                from objstore.observability.endpoints import Pages  # noqa: PLC0415 - no start waits for it
-            router = Pages(
+                from objstore.observability.endpoints import NodeEndpoints  # noqa: PLC0415 - lazy import
+            router = NodeEndpoints(
                 problems=readiness.problems,
                 notices=readiness.notices,
                 metrics=metrics,

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from dataclasses import replace
 
-from objstore.server.console.signed_api import SignedApi
 from objstore.testing.raw_client import RawCall
 from tests.http.conftest import HOST
 from tests.kit.clients.browser import ANN, Browser
@@ -255,7 +254,6 @@ def test_temporary_credentials_have_their_limits_here_too(run):
     """A job that may only read must not make itself a user through another door."""
 
     async def story(web):
-        assert isinstance((await web.node.console.loaded()).api, SignedApi)
         reads = {"Effect": "Allow", "Action": ["s3:Get*", "s3:List*"], "Resource": "*"}
         limit = json.dumps({"Version": "2012-10-17", "Statement": reads})
         job = Session(web, await Iam(web, service="sts").do("AssumeRole", Policy=limit))

@@ -125,8 +125,9 @@ def test_a_download_is_cut_when_its_access_key_is_revoked(run):
 
         console = web.node.console
         body = urlencode({"token": signed_in["token"], "bucket": "box"}).encode()
-        with pytest.raises(InvalidAccessKeyId):
+        with pytest.raises(RuntimeError, match="already started") as raised:
             await browser.ask("POST", "/zip", headers=FORM, body=body, app=revoking_console)
+        assert isinstance(raised.value.__cause__, InvalidAccessKeyId)
         assert b"content of a" in received
         assert b"content of b" not in received
 

@@ -8,7 +8,6 @@ from urllib.parse import parse_qsl, urlsplit
 
 import pytest
 
-from objstore.console.openid import PATH
 from tests.kit.clients.browser import Browser
 from tests.kit.clients.iam import Iam
 from tests.kit.clients.issuer import running_issuer
@@ -45,7 +44,7 @@ async def offer(web, issuer, subject="ann"):
 async def go_there(browser, issuer):
     """Press the button, and return where the browser is sent."""
     query = (("issuer", issuer.name), ("page", PAGE), ("place", "#/browse/box/"))
-    answer = await browser.ask("GET", f"/session/{PATH}start", headers=(), query=query)
+    answer = await browser.ask("GET", "/session/openid/start", headers=(), query=query)
     assert answer.status == 303
     return answer.headers["location"]
 
@@ -57,7 +56,7 @@ async def come_back(browser, address, **changes):
     line.request("GET", f"{parts.path}?{parts.query}")
     back = urlsplit(line.getresponse().getheader("location"))
     line.close()
-    assert back._replace(query="").geturl() == f"{PAGE}session/{PATH}callback"
+    assert back._replace(query="").geturl() == f"{PAGE}session/openid/callback"
     query = dict(parse_qsl(back.query)) | changes
     site = (("sec-fetch-site", "cross-site"),)
     answer = await browser.ask("GET", back.path, headers=site, query=tuple(query.items()))
@@ -155,7 +154,7 @@ def test_the_way_back_leads_to_the_console_alone(run, issuer, page):
     async def story(web):
         await offer(web, issuer)
         query = (("issuer", issuer.name), ("page", page))
-        answer = await Browser(web).ask("GET", f"/session/{PATH}start", headers=(), query=query)
+        answer = await Browser(web).ask("GET", "/session/openid/start", headers=(), query=query)
         assert answer.headers["location"] == "../../#/?problem=OpenIdFailed"
         assert issuer.asked == []
 

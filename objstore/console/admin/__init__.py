@@ -1,1 +1,1 @@
-"""The admin API: one table of operations behind two doors, with the session of the console or with a signature on the S3 port."""
+"""The admin API: one table of operations, served on the console port with a session and on the S3 port with a signature."""

@@ -1,4 +1,4 @@
-"""Buckets with what S3 does not tell in a list: how much is in them, and who may see it."""
+"""Admin API operations for bucket listings with usage and public access, and for permission queries."""
 
 from __future__ import annotations
 
@@ -122,11 +122,11 @@ class BucketViews:
         self._catalog = catalog
         self._control = control
 
-    async def list(self, asker: AdminPrincipal, asked: BucketsAsked) -> Buckets:
+    async def list(self, principal: AdminPrincipal, asked: BucketsAsked) -> Buckets:
         """List the buckets that `ListBuckets` of S3 shows; for whoever may not ask that, those whose objects he may list."""
-        sees_all = may(asker, "s3:ListAllMyBuckets")
-        call = Call(identity=asker.caller.identity, now=asker.now)
-        samples = await read_samples(self._control, asker.now)
+        sees_all = may(principal, "s3:ListAllMyBuckets")
+        call = Call(identity=principal.caller.identity, now=principal.now)
+        samples = await read_samples(self._control, principal.now)
         shown: list[Bucket] = []
         after: str | None = asked.after
         while after is not None:
@@ -134,8 +134,8 @@ class BucketViews:
             request = ListBucketsInput(wanted, after, asked.prefix, None)
             found = await self._buckets.list_buckets(call, request)
             for record in found.buckets:
-                if sees_all or asker.may("s3:ListBucket", record):
-                    shown.append(await self._shown(asker, record, samples))
+                if sees_all or principal.may("s3:ListBucket", record):
+                    shown.append(await self._shown(principal, record, samples))
                 await anyio.lowlevel.checkpoint()
                 if len(shown) == asked.limit:
                     is_last = record is found.buckets[-1]
@@ -144,7 +144,7 @@ class BucketViews:
         return Buckets(shown, None)
 
     async def _shown(
-        self, asker: AdminPrincipal, record: BucketRecord, samples: Sequence[Sample]
+        self, principal: AdminPrincipal, record: BucketRecord, samples: Sequence[Sample]
     ) -> Bucket:
         quota = record.quota or Quota()
         shown = Bucket(
@@ -157,7 +157,7 @@ class BucketViews:
             is_public=is_public(record),
             honors_object_acls=honors_public_object_acls(record),
         )
-        if not asker.may("s3:ListBucket", record):
+        if not principal.may("s3:ListBucket", record):
             return shown
         usage = await self._catalog.usage(record)
         return msgspec.structs.replace(
@@ -170,18 +170,18 @@ class BucketViews:
             growth=list(_growth(samples, record.bucket_id, usage)),
         )
 
-    async def may(self, asker: AdminPrincipal, asked: MayAsked) -> MayAnswers:
+    async def may(self, principal: AdminPrincipal, asked: MayAsked) -> MayAnswers:
         """Tell which of some actions the caller may do; no for a bucket that is not there."""
-        return MayAnswers([await self._may(asker, question) for question in asked.questions])
+        return MayAnswers([await self._may(principal, question) for question in asked.questions])
 
-    async def _may(self, asker: AdminPrincipal, question: MayQuestion) -> bool:
+    async def _may(self, principal: AdminPrincipal, question: MayQuestion) -> bool:
         bucket = await self._registry.find(question.bucket)
         if bucket is None:
             return False
         if not question.key:
-            return asker.may(question.action, bucket)
+            return principal.may(question.action, bucket)
         key = question.key.encode()
-        return await asker.may_on_object(question.action, bucket, key, self._find_version)
+        return await principal.may_on_object(question.action, bucket, key, self._find_version)
 
 
 def _growth(samples: Sequence[Sample], bucket: BucketId, usage: Usage) -> Iterator[Growth]:

@@ -1,4 +1,4 @@
-"""Where an object lies: from its key to the drives that hold its shards, and whether they are there."""
+"""The admin API's `explain` operation: an object's placement and the state of its shards."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import anyio
 import msgspec
 import xxhash
 
-from objstore.console.answers import Refusal
+from objstore.console.errors import ConsoleError
 from objstore.console.principal import AdminPrincipal
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.partitioning import partition_of
@@ -96,19 +96,19 @@ class Explainer:
         self._ring = ring
         self._drives = drives
 
-    async def explain(self, asker: AdminPrincipal, asked: ExplainAsked) -> Explanation:
-        """Look an object up and ask its drives. Raises `Refusal` for one that is not there."""
+    async def explain(self, principal: AdminPrincipal, asked: ExplainAsked) -> Explanation:
+        """Look an object up and ask its drives. Raises `ConsoleError` for one that is not there."""
         bucket = await self._registry.find(asked.bucket)
         if bucket is None:
-            raise Refusal(404, "NoSuchBucket", "There is no such bucket.")
-        if bucket.owner != asker.caller.identity.canonical_id:
+            raise ConsoleError(404, "NoSuchBucket", "There is no such bucket.")
+        if bucket.owner != principal.caller.identity.canonical_id:
             # The answer shows existence and size, which another tenant has to permit.
-            asker.require("ListObjectsV2", bucket, query={"prefix": asked.key})
+            principal.require("ListObjectsV2", bucket, query={"prefix": asked.key})
         key = ObjectKey(asked.key.encode())
         version_id = None if asked.version_id is None else VersionId(asked.version_id)
         version = (await self._catalog.find(bucket, key, version_id)).version
         if version is None or version.is_delete_marker:
-            raise Refusal(404, "NoSuchKey", "There is no such object.")
+            raise ConsoleError(404, "NoSuchKey", "There is no such object.")
         extents, count = await self._extents(bucket, version)
         blocks = islice(
             ((extent, number) for extent in extents for number in range(extent.blocks_count)),

@@ -1,4 +1,4 @@
-"""Every action of IAM and STS in JSON, with the names of AWS: one row each, made from the handlers that serve their forms."""
+"""Admin API operations for all IAM and STS actions: JSON wrappers around the query API's handlers."""
 
 from __future__ import annotations
 
@@ -40,8 +40,8 @@ def iam_operations(
 def _server(
     action: str, handler: Handler, directory: Directory
 ) -> Callable[[AdminPrincipal, Any], Awaitable[Any]]:
-    async def serve(asker: AdminPrincipal, document: Mapping[str, Any]) -> Any:
-        call = asker.to_iam(dict(flattened(document)))
+    async def serve(principal: AdminPrincipal, document: Mapping[str, Any]) -> Any:
+        call = principal.to_iam(dict(flattened(document)))
         await require(call, directory, action)
         return _readable(await handler(call))
 

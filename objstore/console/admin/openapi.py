@@ -1,4 +1,4 @@
-"""The API described for programs: OpenAPI 3.1, from the table of operations and the types of their parameters and answers."""
+"""The OpenAPI 3.1 document of the admin API, generated from the operation table."""
 
 from __future__ import annotations
 

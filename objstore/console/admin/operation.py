@@ -1,4 +1,4 @@
-"""One operation of the admin API as a row: routing, checks and documentation read the same table."""
+"""The row type of the admin API's operation table, which drives routing, authorization and the OpenAPI document."""
 
 from __future__ import annotations
 

@@ -15,7 +15,7 @@ from objstore.console.admin.public_access import (
     with_public_read,
     without_grants,
 )
-from objstore.console.answers import Refusal
+from objstore.console.errors import ConsoleError
 from objstore.console.principal import AdminPrincipal
 from objstore.policy.document import BUCKET_ARN
 from objstore.s3.access import policy_of
@@ -81,11 +81,13 @@ class PolicyViews:
             is_long=True,
         )
 
-    async def _bucket_access(self, asker: AdminPrincipal, query: BucketAccessQuery) -> BucketAccess:
+    async def _bucket_access(
+        self, principal: AdminPrincipal, query: BucketAccessQuery
+    ) -> BucketAccess:
         bucket = await self._registry.find(query.bucket)
         if bucket is None:
-            raise Refusal(404, "NoSuchBucket", "There is no such bucket.")
-        asker.require("GetBucketPolicy", bucket)
+            raise ConsoleError(404, "NoSuchBucket", "There is no such bucket.")
+        principal.require("GetBucketPolicy", bucket)
         principals = PrincipalIds(self._directory)
         text = await principals.shown(bucket.policy.decode(), bucket.policy_ids, bucket.owner)
         policy, grants = policy_of(bucket), public_grants(bucket)
@@ -98,21 +100,21 @@ class PolicyViews:
             public_policy=with_public_read(text, bucket.name),
         )
 
-    async def _warnings(self, asker: AdminPrincipal, _: Nothing) -> PolicyWarnings:
-        caller = asker.caller
+    async def _warnings(self, principal: AdminPrincipal, _: Nothing) -> PolicyWarnings:
+        caller = principal.caller
         is_root = caller.principal.is_administrator
         account = None if is_root else caller.identity.canonical_id
         found = await find_policy_warnings(self._control, self._registry, account)
         if is_root and not caller.has_limits:
             return PolicyWarnings(found)
         own = [one for one in found if one.account_id == caller.identity.account_id]
-        return PolicyWarnings([one for one in own if await self._may_read(asker, one)])
+        return PolicyWarnings([one for one in own if await self._may_read(principal, one)])
 
-    async def _may_read(self, asker: AdminPrincipal, warning: PolicyWarning) -> bool:
+    async def _may_read(self, principal: AdminPrincipal, warning: PolicyWarning) -> bool:
         """Authorize the request that would return the policy's text."""
         if warning.kind == "bucket":
             bucket = await self._registry.find(warning.arn.removeprefix(BUCKET_ARN))
-            return bucket is not None and asker.may("s3:GetBucketPolicy", bucket)
+            return bucket is not None and principal.may("s3:GetBucketPolicy", bucket)
         resource = warning.arn.split(":", 5)[5]
         kind, name = resource.partition("/")[0].capitalize(), resource.rpartition("/")[2]
         action, parameters = {
@@ -124,7 +126,7 @@ class PolicyViews:
             ),
         }[warning.kind]
         try:
-            await require(asker.to_iam(parameters), self._directory, f"iam:{action}")
+            await require(principal.to_iam(parameters), self._directory, f"iam:{action}")
         except QueryRefusal:
             return False
         return True

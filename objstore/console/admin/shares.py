@@ -12,9 +12,10 @@ from dataclasses import replace
 from typing import Annotated, Final
 
 import msgspec
+from starlette.types import Scope
 
 from objstore.console.admin.operation import Nothing
-from objstore.console.answers import Refusal, Scope
+from objstore.console.errors import ConsoleError
 from objstore.console.principal import AdminPrincipal, denial
 from objstore.console.share_link import presigned_url
 from objstore.model.instant import MS_PER_SECOND, Instant
@@ -89,24 +90,24 @@ class ShareViews:
         self._fetches = fetches
         self._base_of = base_of
 
-    async def create(self, asker: AdminPrincipal, asked: NewShare) -> ShownShare:
+    async def create(self, principal: AdminPrincipal, asked: NewShare) -> ShownShare:
         """Share an object that the caller may read."""
         bucket = await self._registry.find(asked.bucket)
         if bucket is None:
-            raise Refusal(404, "NoSuchBucket", "There is no such bucket.")
-        caller = asker.caller
+            raise ConsoleError(404, "NoSuchBucket", "There is no such bucket.")
+        caller = principal.caller
         if caller.temporary is not None:
-            raise Refusal(
+            raise ConsoleError(
                 403,
                 "TemporaryCredentials",
                 "Temporary credentials cannot create share links. Use a long-term access key or a presigned URL.",
             )
-        key, _ = new_key(self._directory, asker.now)
+        key, _ = new_key(self._directory, principal.now)
         is_account = caller.principal.is_account
         share = Share(
             name=new_id("SHARE", 12),
-            created=asker.now,
-            expires=Instant(asker.now + asked.expires_s * MS_PER_SECOND),
+            created=principal.now,
+            expires=Instant(principal.now + asked.expires_s * MS_PER_SECOND),
             bucket=bucket.name,
             key=ObjectKey(asked.key.encode()),
             version_id=asked.version_id,
@@ -118,67 +119,69 @@ class ShareViews:
             bucket_account=bucket.owner_account,
         )
         action = "s3:GetObject" if asked.version_id is None else "s3:GetObjectVersion"
-        visitor = replace(asker, caller=link_caller(caller, share))
+        visitor = replace(principal, caller=link_caller(caller, share))
         if not asked.key or not await visitor.may_on_object(
             action, bucket, share.key, self._find_version, share.version_id
         ):
             raise denial(action)
-        await self._forget_expired(asker)
+        await self._forget_expired(principal)
         await self._directory.save(caller.identity.canonical_id, Kind.SHARE, share, 0)
-        return self._shown(asker, share, Fetched())
+        return self._shown(principal, share, Fetched())
 
-    async def working(self, asker: AdminPrincipal, _: Nothing) -> Shares:
+    async def working(self, principal: AdminPrincipal, _: Nothing) -> Shares:
         """List the links of the caller; the account sees those of all its users."""
-        fetched = await self._fetches.of(asker.caller.identity.canonical_id)
+        fetched = await self._fetches.of(principal.caller.identity.canonical_id)
         return Shares(
             [
-                self._shown(asker, one, fetched.get(one.name, Fetched()))
-                for one in self._own(asker)
-                if one.expires > asker.now and self._directory.caller_of(one.keys[0].access_key)
+                self._shown(principal, one, fetched.get(one.name, Fetched()))
+                for one in self._own(principal)
+                if one.expires > principal.now and self._directory.caller_of(one.keys[0].access_key)
             ]
         )
 
-    async def revoke(self, asker: AdminPrincipal, asked: ShareNamed) -> Nothing:
+    async def revoke(self, principal: AdminPrincipal, asked: ShareNamed) -> Nothing:
         """End a link at once, wherever it is."""
-        if all(one.name != asked.id for one in self._own(asker)):
-            raise Refusal(404, "NoSuchShare", "There is no such link.")
-        await self._remove(asker, asked.id)
+        if all(one.name != asked.id for one in self._own(principal)):
+            raise ConsoleError(404, "NoSuchShare", "There is no such link.")
+        await self._remove(principal, asked.id)
         return Nothing()
 
-    def _own(self, asker: AdminPrincipal) -> list[Share]:
-        caller = asker.caller
+    def _own(self, principal: AdminPrincipal) -> list[Share]:
+        caller = principal.caller
         if caller.temporary is not None:
             return []
         found = self._directory.shares(caller.identity.canonical_id)
         owner_id = caller.facts["aws:userid"][0]
         return [one for one in found if caller.principal.is_account or one.owner_id == owner_id]
 
-    async def _forget_expired(self, asker: AdminPrincipal) -> None:
-        account = asker.caller.identity.canonical_id
+    async def _forget_expired(self, principal: AdminPrincipal) -> None:
+        account = principal.caller.identity.canonical_id
         shares = self._directory.shares(account)
         await self._fetches.forget_all_but(account, {one.name for one in shares})
         for one in shares:
-            if one.expires <= asker.now:
-                await self._remove(asker, one.name)
+            if one.expires <= principal.now:
+                await self._remove(principal, one.name)
         if len(shares) >= _SHARES_MAX:
-            raise Refusal(409, "TooManyShares", f"At most {_SHARES_MAX} links: revoke some first.")
+            raise ConsoleError(
+                409, "TooManyShares", f"At most {_SHARES_MAX} links: revoke some first."
+            )
 
-    async def _remove(self, asker: AdminPrincipal, name: str) -> None:
-        account = asker.caller.identity.canonical_id
+    async def _remove(self, principal: AdminPrincipal, name: str) -> None:
+        account = principal.caller.identity.canonical_id
         held = await self._directory.load_share(account, name)
         if held is not None:
             await self._directory.remove(account, Kind.SHARE, name, held.revision)
 
-    def _shown(self, asker: AdminPrincipal, share: Share, fetched: Fetched) -> ShownShare:
+    def _shown(self, principal: AdminPrincipal, share: Share, fetched: Fetched) -> ShownShare:
         access_key = share.keys[0].access_key
         url = presigned_url(
-            self._base_of(asker.scope),
+            self._base_of(principal.scope),
             share.bucket,
             share.key,
             version_id=share.version_id,
             access_key=access_key,
             secret=self._directory.secret_of(access_key) or "",
-            region=asker.region,
+            region=principal.region,
             signed_at=share.created,
             expires_s=(share.expires - share.created) // MS_PER_SECOND,
         )

@@ -1,1 +1,1 @@
-"""The web console's port, and what the node gives to it."""
+"""The console's port, and the assembly of the console and the admin API for a node."""

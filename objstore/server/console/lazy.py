@@ -1,4 +1,4 @@
-"""The console and the admin API, made when somebody first asks for them: no start waits for what only they need."""
+"""Lazy loading of the console and the admin API, so that a server start does not wait for their imports."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from threading import Lock
 from typing import Any, NamedTuple
 
 from objstore.console import API_PATH
+from objstore.lazy_imports import importing
 from objstore.server.http.listener import AsgiApp
 
 __all__ = ["AdminApiRouter", "ConsoleApps", "LazyConsole"]
@@ -17,16 +18,16 @@ class ConsoleApps(NamedTuple):
     """Both applications."""
 
     console: AsgiApp
-    """On the port of the console, for who has a session."""
+    """On the console port, authenticated by session."""
     api: AsgiApp
-    """Below `/_/api/` on the port of S3, for who signs."""
+    """Below `/_/api/` on the S3 port, authenticated by signature."""
 
 
 class LazyConsole:
-    """ASGI application of the console's port that another one takes the place of."""
+    """ASGI application of the console port, which builds the real one on first use."""
 
     def __init__(self, make: Callable[[], ConsoleApps] | None = None) -> None:
-        """Take what imports and makes the applications, if it is known already; it is called once, in a thread."""
+        """`make` imports and builds the applications, once and in a thread. It can be set later."""
         self.make = make
         self._apps: ConsoleApps | None = None
         self._making = Lock()
@@ -38,6 +39,10 @@ class LazyConsole:
             if apps is None:
                 if self.make is None:
                     raise RuntimeError("the node is not open")
+                # The health endpoints may be importing it in another thread. The lock is released before the slower
+                # import of the console, so that they do not wait for that.
+                with importing("starlette"):
+                    import starlette.routing  # noqa: F401, PLC0415
                 apps = self._apps = self.make()
             return apps
 
@@ -47,20 +52,20 @@ class LazyConsole:
         return await asyncio.to_thread(self.load) if apps is None else apps
 
     async def __call__(self, scope: Any, receive: Any, send: Any) -> None:
-        """Answer one request."""
+        """Serve one request."""
         apps = await self.loaded()
         await apps.console(scope, receive, send)
 
 
 class AdminApiRouter:
-    """ASGI application for everything below `/_/`: the node's own pages, and the admin API."""
+    """ASGI application for everything below `/_/`: the health and metrics endpoints, and the admin API."""
 
     def __init__(self, pages: AsgiApp, console: LazyConsole) -> None:
         self._pages = pages
         self._console = console
 
     async def __call__(self, scope: Any, receive: Any, send: Any) -> None:
-        """Answer one request."""
+        """Serve one request."""
         if scope["raw_path"].startswith(API_PATH) and self._console.make is not None:
             await (await self._console.loaded()).api(scope, receive, send)
         else:

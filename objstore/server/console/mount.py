@@ -1,4 +1,4 @@
-"""The console's application for a node: its routes, with what they ask."""
+"""Assembly of the console and the admin API from a node's services."""
 
 from __future__ import annotations
 
@@ -6,6 +6,9 @@ from asyncio import sleep
 from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import Any, Final
+
+from starlette.requests import HTTPConnection
+from starlette.types import Receive, Scope, Send
 
 from objstore import __version__
 from objstore.api.app import NodeApp
@@ -31,23 +34,18 @@ from objstore.console.admin.shares import (
     ShareViews,
     ShownShare,
 )
-from objstore.console.answers import Receive, Scope, Send
-from objstore.console.api_route import ApiRoute
-from objstore.console.app import Console, Route
-from objstore.console.assets import Assets
+from objstore.console.app import console_app
+from objstore.console.connection import host_name
 from objstore.console.cookies import Cookies
 from objstore.console.object_search import Found, ObjectSearch, SearchAsked
 from objstore.console.openid import OpenId
-from objstore.console.preview import ViewRoute
-from objstore.console.request import host_name
 from objstore.console.revoked_sessions import RevokedSessions
-from objstore.console.s3_route import S3Route
-from objstore.console.session import SessionRoute
+from objstore.console.session import Sessions
 from objstore.console.zip_route import ZipRoute
 from objstore.policy.caller import Caller
 from objstore.s3.operations import OPERATIONS
 from objstore.server.console.lazy import ConsoleApps
-from objstore.server.console.signed_api import SignedApi
+from objstore.server.console.signed_api import signed_api
 from objstore.server.console.store_operations import lacking, operations_of_store
 from objstore.server.gateway.build import Gateway, GatewayParts
 from objstore.server.gateway.issuer_documents import fetch_document
@@ -58,15 +56,15 @@ from objstore.service.identities import ROOT
 __all__ = ["mount_console"]
 
 _COOKIE_KEY: Final = "web console: sessions"
-_ANSWERS_OF_NOTHING: Final = frozenset(
+_STUB_HANDLERS: Final = frozenset(
     {
         *("get_unset_setting", "delete_unset_setting", "put_unset_setting"),
         "refuse_without_object_lock",
     }
 )
-"""Handlers of operations that answer as if nothing was set, because nothing can be."""
+"""Handlers of unsupported bucket configurations, which always report them as unset."""
 _BUILT: Final = [
-    row.name for row in OPERATIONS if row.handler and row.handler not in _ANSWERS_OF_NOTHING
+    row.name for row in OPERATIONS if row.handler and row.handler not in _STUB_HANDLERS
 ]
 
 
@@ -82,9 +80,9 @@ def mount_console(
     def binding(access_key: str) -> str | None:
         return gateway.directory.binding(access_key) or gateway.identities.secret_of(access_key)
 
-    sessions = SessionRoute(
+    sessions = Sessions(
         cookies=Cookies(gateway.directory.sealer.derive(_COOKIE_KEY), binding),
-        ended=RevokedSessions(parts.control),
+        revoked=RevokedSessions(parts.control),
         identities=gateway.identities,
         clock=parts.clock,
         server=partial(_about, settings, lacking(inside)),
@@ -101,26 +99,16 @@ def mount_console(
         ),
     )
     api = AdminApi([*_operations(parts, gateway), *operations_of_store(parts, gateway, inside)])
-    routes: dict[str, Route] = {
-        "session": sessions,
-        "s3": S3Route(sessions, as_caller),
-        "api": ApiRoute(sessions, api),
-        "view": ViewRoute(sessions, as_caller),
-        "zip": ZipRoute(
-            sessions,
-            as_caller,
-            gateway.registry,
-            parts.catalog,
-            gateway.services.lists.find_version,
-        ),
-    }
-    console = Console(
-        Assets(is_watched=settings.dev),
-        routes,
+    find_version = gateway.services.lists.find_version
+    console = console_app(
+        sessions,
+        api,
+        as_caller,
+        ZipRoute(sessions, as_caller, gateway.registry, parts.catalog, find_version),
         s3_port=parse_address(settings.listen.address).port,
         is_dev=settings.dev,
     )
-    return ConsoleApps(console, SignedApi(gateway.edge, api))
+    return ConsoleApps(console, signed_api(gateway.edge, api))
 
 
 def _operations(parts: GatewayParts, gateway: Gateway) -> Iterator[Operation]:
@@ -190,17 +178,17 @@ def _share_operations(parts: GatewayParts, gateway: Gateway) -> Iterator[Operati
 
 
 def _s3_address(settings: Settings, scope: Scope) -> str:
-    """Return where clients reach S3: where the settings say, else at the host that this one asks."""
+    """Return the S3 endpoint URL: the configured one, or else the request's host with the S3 port."""
     if settings.listen.public_url:
         return settings.listen.public_url.rstrip("/")
-    name = host_name(scope) or "127.0.0.1"
+    name = host_name(HTTPConnection(scope)) or "127.0.0.1"
     port = parse_address(settings.listen.address).port
     scheme = "https" if settings.listen.tls_cert else "http"
     return f"{scheme}://{Address(name, port)}"
 
 
 def _about(settings: Settings, lacks: Sequence[str], scope: Scope) -> dict[str, Any]:
-    """Return what the page is told of the server."""
+    """Return the server description for the page."""
     return {
         "version": __version__,
         "region": settings.s3.region,

@@ -1,7 +1,7 @@
-"""The console's port: open beside that of S3, and never in its way.
+"""The console's listening port.
 
-A start does not fail for it: of two servers on one machine, each with the default, both serve S3, and the second one says why it
-has no console.
+Failing to bind it does not fail the start. If two servers on one machine use the default, both serve S3, and the second reports
+why it has no console.
 """
 
 from __future__ import annotations
@@ -43,8 +43,8 @@ class ConsolePort:
         wanted = parse_address(listen.console_address)
         try:
             self._sockets = bind(wanted)
-        except StartupError as refusal:
-            (cause,) = refusal.causes
+        except StartupError as error:
+            (cause,) = error.causes
             _log.warning("console_not_served", cause=cause)
             self.notices = (f"NO CONSOLE    {cause}: {_ELSEWHERE}",)
         else:

@@ -10,7 +10,7 @@ from objstore.testing.raw_client import RawCall
 
 __all__ = ["ANN", "PAGE", "ROOT", "Browser"]
 
-PAGE = ((HEADER.decode(), "1"),)
+PAGE = ((HEADER, "1"),)
 """What the page's own scripts send."""
 ROOT = {"access_key": "root-key", "secret_key": "root-secret-0123456789"}
 ANN = {"access_key": "ann-key", "secret_key": "ann-secret-0123"}
@@ -44,7 +44,7 @@ class Browser:
         answer = await self.web.send(call, app=app or self.web.node.console)
         if found := answer.headers.get("set-cookie"):
             name, _, text = found.partition(";")[0].partition("=")
-            self.cookies[name] = text
+            self.cookies[name] = "" if "Max-Age=0" in found else text
         return answer
 
     async def sign_in(self, keys: dict[str, str] = ROOT) -> Any:

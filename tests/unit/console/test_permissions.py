@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from objstore.console.answers import Refusal
+from objstore.console.errors import ConsoleError
 from objstore.console.permissions import may, menu_of, require
 from objstore.console.principal import AdminPrincipal
 from objstore.model.instant import Instant
@@ -15,7 +15,6 @@ from objstore.model.objects import Identity
 from objstore.policy.caller import account_caller, user_caller
 from objstore.policy.document import compile_identity_policy
 from objstore.service.iam.records import account_named
-from tests.unit.console.conftest import request_of
 
 STORE_ACTIONS = {"objstore:GetCluster", "objstore:GetActivity", "objstore:GetMetrics"}
 
@@ -25,9 +24,11 @@ def identity(account: str, *, name: str = "", is_root: bool = False) -> Identity
     return Identity(name or account, "key", account_named(account), AccountId("1"), is_root=is_root)
 
 
-def asker(caller) -> AdminPrincipal:
+def principal_of(caller) -> AdminPrincipal:
     """Return somebody who asks."""
-    return AdminPrincipal(caller, Instant(0), request_of().scope)
+    return AdminPrincipal(
+        caller, Instant(0), {"scheme": "http", "headers": [], "client": ("127.0.0.1", 4711)}
+    )
 
 
 def user(account: str, *actions: str, resource: str = "*"):
@@ -36,15 +37,15 @@ def user(account: str, *actions: str, resource: str = "*"):
     text = json.dumps({"Version": "2012-10-17", "Statement": statement})
     policy = compile_identity_policy(text.encode())
     who = identity(account, name="ann")
-    return asker(
+    return principal_of(
         user_caller(who, path="/", user_id="A", tags=(), policies=(policy,), boundary=None)
     )
 
 
 def test_the_store_belongs_to_root_and_to_whom_he_lets() -> None:
     """A tenant may do everything in his account, and must not see the drives and the traffic of all others."""
-    root = asker(account_caller(identity("root", is_root=True)))
-    tenant = asker(account_caller(identity("newspaper")))
+    root = principal_of(account_caller(identity("root", is_root=True)))
+    tenant = principal_of(account_caller(identity("newspaper")))
     assert set(menu_of(root)) >= STORE_ACTIONS
     assert not set(menu_of(tenant)) & STORE_ACTIONS
     assert may(tenant, "iam:CreateUser")
@@ -70,7 +71,7 @@ def test_who_may_create_under_some_names_finds_the_button(names, is_there) -> No
 
 def test_who_may_not_is_told_what_is_missing() -> None:
     """The page names it, and somebody can ask for exactly that."""
-    with pytest.raises(Refusal) as refused:
+    with pytest.raises(ConsoleError) as refused:
         require(user("root", "s3:*"), "objstore:GetMetrics")
-    assert (refused.value.status, refused.value.more) == (403, {"action": "objstore:GetMetrics"})
+    assert (refused.value.status, refused.value.body["action"]) == (403, "objstore:GetMetrics")
     require(user("root", "objstore:GetMetrics"), "objstore:GetMetrics")

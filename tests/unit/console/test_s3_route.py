@@ -1,21 +1,21 @@
-"""From a path of the console to a request of S3: the key stays what it is, byte by byte."""
+"""The console's translation of requests for the S3 pipeline."""
 
 from __future__ import annotations
 
-from objstore.console.s3_route import attachment, scope_for
-from tests.unit.console.conftest import request_of
+from objstore.console.s3_route import attachment, s3_scope
 
 
 def test_a_key_is_what_was_sent_and_a_host_names_no_bucket() -> None:
     """`a//b` and `a%2Fb` are other objects than `a/b`; `photos.localhost` would read as a bucket on the port of S3."""
-    headers = {
-        "host": "photos.localhost:9001",
-        "cookie": "secret",
-        "origin": "x",
-        "range": "bytes=0-1",
-    }
+    headers = [
+        (b"host", b"photos.localhost:9001"),
+        (b"cookie", b"secret"),
+        (b"origin", b"x"),
+        (b"range", b"bytes=0-1"),
+    ]
+    mounted = {"root_path": "/s3", "query_string": b"versionId=1", "headers": headers}
     for path in ("/box/a//b", "/box/a%2Fb", "/box/../x", "/box/%01", "/box", "/"):
-        scope = scope_for(request_of("GET", f"/s3{path}?versionId=1", headers))
+        scope = s3_scope(mounted | {"path": f"/s3{path}"})
         assert scope["raw_path"] == path.encode()
         assert scope["headers"] == [(b"host", b"localhost"), (b"range", b"bytes=0-1")]
         assert scope["query_string"] == b"versionId=1"

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+from starlette.requests import Request
+from starlette.responses import Response
 
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.console.cookies import Cookies, Session
@@ -14,29 +16,49 @@ from objstore.model.errors import Unavailable
 from objstore.model.instant import Instant
 
 SESSION = Session("id", "ann-key", Instant(1), Instant(2))
+RELEASED_COOKIE = (
+    "objstore-052e4a06",
+    "um--X-W3FfIubt_ZWIrIw5oqVcgnAKDuaqeXgdyqmpEBlaJpZKdhbm4ta2V5AQKg",
+)
 
 
-def header_of(cookies: Cookies, session: Session = SESSION) -> bytes:
-    """Return what a browser sends back."""
-    return cookies.written(session, is_tls=False).partition(b";")[0]
+def issue(cookies: Cookies) -> tuple[str, str]:
+    """Return the name and the value of the session's cookie."""
+    response = Response()
+    cookies.set(
+        Request({"type": "http", "scheme": "http", "state": {"cookies": response}}), SESSION
+    )
+    name, _, value = response.headers["set-cookie"].partition(";")[0].partition("=")
+    return name, value
 
 
-def test_a_cookie_is_good_for_its_store_and_its_secret() -> None:
-    """Another store on the machine gets it, too, and must neither take it nor write over it."""
+def read(cookies: Cookies, name: str, value: str) -> Session | None:
+    """Return the session of a request with this cookie."""
+    headers = [(b"cookie", f"{name}={value}".encode("latin-1"))]
+    return cookies.read(Request({"type": "http", "scheme": "http", "headers": headers}))
+
+
+def test_a_cookie_is_valid_only_for_its_store_and_its_secret() -> None:
+    """Another store on the same machine receives it too, and must neither accept nor overwrite it."""
     secrets = {"ann-key": "secret"}
     ours, other = Cookies("key", secrets.get), Cookies("another", secrets.get)
-    header = header_of(ours)
-    assert ours.read(header, is_tls=False) == SESSION
-    assert other.name(is_tls=False) != ours.name(is_tls=False)
-    name, text = header.split(b"=", 1)
-    assert other.read(other.name(is_tls=False).encode() + b"=" + text, is_tls=False) is None
-    for place in range(0, len(text), 7):
-        changed = (
-            text[:place] + (b"B" if text[place : place + 1] == b"A" else b"A") + text[place + 1 :]
-        )
-        assert ours.read(name + b"=" + changed, is_tls=False) is None
+    (name, value), (other_name, _) = issue(ours), issue(other)
+    assert read(ours, name, value) == SESSION
+    assert read(ours, f"\xa0{name}", value) is None
+    assert other_name != name
+    assert read(other, other_name, value) is None
+    for place in range(0, len(value), 7):
+        changed = value[:place] + ("B" if value[place] == "A" else "A") + value[place + 1 :]
+        assert read(ours, name, changed) is None
     secrets["ann-key"] = "changed"
-    assert ours.read(header, is_tls=False) is None
+    assert read(ours, name, value) is None
+
+
+def test_a_cookie_of_the_release_fadf873_is_valid() -> None:
+    """Sessions survive an upgrade, and work on every node during a rolling one."""
+    cookies = Cookies("key", {"ann-key": "secret"}.get)
+    assert issue(cookies) == RELEASED_COOKIE
+    assert read(cookies, *RELEASED_COOKIE) == SESSION
 
 
 def test_ended_sessions_are_forgotten_when_they_would_have_ended_anyway(tmp_path) -> None:

@@ -20,7 +20,7 @@ MARKUP = re.compile(
 )
 TEXT = re.compile(r'"([a-z][\w-]*(?:\.[\w-]+)*)"')
 OF_A_FAMILY = re.compile(r"`([\w-]+\.)\$\{")
-REFUSAL = re.compile(r'(?:Refusal\(\s*\d+,\s*|^    code = )"(\w+)"', re.MULTILINE)
+REFUSAL = re.compile(r'(?:ConsoleError\(\s*\d+,\s*|^    code = )"(\w+)"', re.MULTILINE)
 PLACE = re.compile(r"\{(\w+)")
 LINE_MAX, MODULE_LINES_MAX, FUNCTION_LINES_MAX = 130, 600, 70
 

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import httpx
 
-from objstore.observability.endpoints import Pages
+from objstore.observability.endpoints import NodeEndpoints
 
 
 async def nothing():
@@ -16,7 +16,7 @@ async def nothing():
 
 def test_pages_are_only_read():
     """A form on any web page could send a POST here; it must find nothing that takes one."""
-    pages = Pages(
+    pages = NodeEndpoints(
         problems=dict,
         notices=dict,
         metrics=SimpleNamespace(exposition=lambda: (b"up 1\n", "text/plain")),

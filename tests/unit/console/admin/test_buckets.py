@@ -72,7 +72,7 @@ def test_growth_is_told_for_each_moment_that_is_known(tmp_path, monkeypatch) -> 
         usage=AsyncMock(return_value=Usage(objects=1, size_bytes=4)),
         versioning=AsyncMock(return_value=Versioning.UNSET),
     )
-    asker = Mock(now=Instant(moment + day.length_ms))
+    principal = Mock(now=Instant(moment + day.length_ms))
     monkeypatch.setattr(buckets, "may", Mock(return_value=True))
 
     async def story() -> None:
@@ -81,7 +81,7 @@ def test_growth_is_told_for_each_moment_that_is_known(tmp_path, monkeypatch) -> 
             await control.put(day.key(day.number(moment)), kept)
             service = SimpleNamespace(list_buckets=AsyncMock(return_value=found))
             views = BucketViews(service, None, catalog, control, None)
-            old, new = (await views.list(asker, BucketsAsked())).buckets
+            old, new = (await views.list(principal, BucketsAsked())).buckets
             since = "2023-11-14T00:00:00.000Z"
             assert (old.growth, new.growth) == ([Growth(since, -6, -2)], [Growth(since, 4, 1)])
 

@@ -3,8 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+import subprocess
+import sys
 
 from objstore.server.console.lazy import AdminApiRouter, ConsoleApps, LazyConsole
+
+
+def test_a_start_imports_neither_starlette_nor_the_console() -> None:
+    """They are loaded in the background once the server is ready."""
+    program = (
+        "import sys, objstore.server.serve, objstore.server.bootstrap, objstore.server.cluster_node; "
+        "print(*sys.modules)"
+    )
+    modules = subprocess.check_output([sys.executable, "-c", program], text=True).split()
+    assert not {"starlette", "objstore.console.app"} & set(modules)
 
 
 def test_health_is_told_without_the_admin_api() -> None:
