@@ -41,10 +41,10 @@ from objstore.s3.request import RawRequest
 from objstore.s3.resolve import resolve
 from objstore.s3.signature import Authenticator, SignedParts, SigningKeyCache
 from objstore.s3.target import parse_target
-from objstore.server.bootstrap import Node, open_node
 from objstore.server.http.fast_protocol import FastHttpProtocol
 from objstore.server.http.head import HeadDate, render_head
 from objstore.server.http.protocol import ConnectionLimits, HttpProtocol
+from objstore.server.node import Node, open_node
 
 KEYS = ("BENCHACCESSKEY000000", "benchsecretkey00000000000000000000000001")
 HOST = b"127.0.0.1:9000"

@@ -32,6 +32,7 @@ PLAYWRIGHT = BROWSER_ENVIRONMENT.joinpath(
     *("lib", "python{}.{}".format(*sys.version_info), "site-packages")
 )
 """Packages that tests load beside their own."""
+TMPFS = Path("/dev/shm")
 RUBY_SDK = Path("/usr/lib/ruby/vendor_ruby/aws-sdk-s3.rb")
 MOUNTING = ("unshare", "--mount", *(() if os.geteuid() == 0 else ("--map-root-user",)))
 """Runs a command that may mount what it alone sees."""
@@ -93,6 +94,11 @@ def _why_no_release() -> str:
     command = ["git", "cat-file", "-e", "fadf873:objstore"]
     found = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
     return "the Git history lacks commit fadf873" if found.returncode else ""
+
+
+def _why_no_tmpfs() -> str:
+    is_usable = os.access(TMPFS, os.W_OK) and shutil.disk_usage(TMPFS).free > 1 << 30
+    return "" if is_usable else f"no {TMPFS} with 1 GiB free"
 
 
 def _why_no_drives() -> str:
@@ -165,6 +171,11 @@ NEEDS = {
         "cuts between machines",
         _why_no_machines,
         "run the tests as root where network namespaces can be made",
+    ),
+    "tmpfs": Need(
+        "the ephemeral storage warning",
+        _why_no_tmpfs,
+        "give the container more shared memory (--shm-size)",
     ),
     "cc": Need("single calls that fail", programs("cc"), "install a C compiler"),
     "browser": Need("pages of a real browser", _why_no_browser, f"{GET} as root"),

@@ -153,14 +153,10 @@ def _serve(dirs: tuple[Path, ...], config: Path | None, **options: Any) -> int:
 
     from objstore.clock import SystemClock  # noqa: PLC0415
     from objstore.observability.logs import startup_errors_logged  # noqa: PLC0415
-    from objstore.server.bootstrap import open_node  # noqa: PLC0415
+    from objstore.server.node import open_node  # noqa: PLC0415
     from objstore.server.serve import run  # noqa: PLC0415
 
     open_here = partial(open_node, clock=SystemClock())
-    if settings.cluster.join:
-        from objstore.server.cluster_node import open_cluster_node  # noqa: PLC0415
-
-        open_here = partial(open_cluster_node, clock=SystemClock())
     with startup_errors_logged(settings.log):
         return run(settings, open_here, announce=announce, started_s=_STARTED_S)
 

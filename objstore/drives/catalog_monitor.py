@@ -1,10 +1,7 @@
-"""Looks whether the one directory with the catalogue is there: nothing can be answered without it.
+"""Health monitor for the directory that holds an unreplicated catalog. `drives.monitor` covers replicated catalogs.
 
-Open files go on working in a directory that was taken away, so somebody has to look. With a replicated catalogue that is
-`drive_watch`.
-
-A directory that comes back is used again. One whose drive failed a sync is not, until it is opened anew: then the process ends,
-as it does when the catalogue fails, for whoever started it to start it again.
+Open files keep working after their directory is removed, so the directory has to be polled. A directory that comes back is used
+again. After a failed sync the process exits, as it does after a failed commit, and its supervisor restarts it.
 """
 
 from __future__ import annotations
@@ -14,7 +11,7 @@ from typing import Final
 
 import anyio
 
-from objstore.jobs.maintenance import WorkerState
+from objstore.jobs.job import Job, JobState, Scope
 from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.storage.posix_drive import PosixDrive
 
@@ -24,10 +21,11 @@ LOOK_EVERY_S: Final = 0.5
 RETRY_TIMEOUT_S: Final = 5.0
 
 
-class CatalogDriveMonitor:
-    """A background job (`objstore.jobs.maintenance`)."""
+class CatalogDriveMonitor(Job):
+    """Pings the directories of a node whose catalog is not replicated."""
 
     name = "home-watch"
+    scope = Scope.NODE
 
     def __init__(
         self,
@@ -37,6 +35,8 @@ class CatalogDriveMonitor:
         on_fatal: Callable[[Exception], None],
     ) -> None:
         """Make it; `others` hold nothing but copies of data."""
+        super().__init__()
+        self.interval_s = LOOK_EVERY_S
         self._drive = drive
         self._others = others
         self.is_there = True
@@ -44,17 +44,13 @@ class CatalogDriveMonitor:
         self.others_away = 0
         self._on_fatal = on_fatal
 
-    async def work(self) -> WorkerState:
+    async def work(self) -> JobState:
         """Look once."""
         if self._drive.has_given_up:
             self._on_fatal(DriveUnavailable(self._drive.failure))
         self.is_there = await _answers(self._drive)
         self.others_away = sum([not await _answers(other) for other in self._others])
-        return WorkerState.IDLE
-
-    async def wait_for_work(self) -> None:
-        """Look again after a moment."""
-        await anyio.sleep(LOOK_EVERY_S)
+        return JobState.IDLE
 
 
 async def _answers(drive: PosixDrive) -> bool:

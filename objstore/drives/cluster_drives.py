@@ -99,6 +99,11 @@ class ClusterDrives(Mapping[DriveId, Drive]):
         """Return what other nodes say of their drives, each with the address of its node before the directory."""
         return [site for node in self._nodes for site in node.told()]
 
+    def remote_in_service(self) -> set[DriveId]:
+        """Return the IDs of the other nodes' drives that can be reached."""
+        drives = (drive for drive, _ in self._far.values())
+        return {drive.drive_id for drive in drives if isinstance(drive, RemoteDrive)}
+
     async def look(self) -> None:
         """Ask all nodes once; who does not answer is asked again by `follow`."""
         await asyncio.gather(*(self._ask(node) for node in self._nodes))

@@ -1,21 +1,70 @@
-"""What jobs do in a cluster: each node sees to what it leads, one does the rest for all, and any of them tells of everything."""
+"""Job status across a cluster: any node collects it from all nodes."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
-from typing import Final, Protocol
+from collections.abc import Mapping, Sequence
+from typing import Final, NamedTuple, Protocol
 
 import msgspec
 
-from objstore.jobs.node_jobs import JobFigures
+from objstore.jobs.job import COUNTED_MAX, JobStatus, Scope
+from objstore.jobs.runner import JobRunner
 from objstore.model.errors import ObjstoreError
+from objstore.model.instant import Instant
 
-__all__ = ["ActivityHandler"]
+__all__ = ["ClusterActivity", "JobActivity"]
 
 _FIGURES: Final = "jobs.figures"
-"""-> `JobFigures` of the node that is asked"""
 _ANSWER_S: Final = 2.0
+
+
+class JobFigures(msgspec.Struct, frozen=True, kw_only=True):
+    """The job status of one node. Nodes of the release fadf873 read and write only the fields before `jobs`."""
+
+    repairs: int = 0
+    garbage: int = 0
+    rebuild_left: int = 0
+    rebuilt: int = 0
+    is_sweeping: bool = False
+    swept: int = 0
+    sweep_ended: Instant = Instant(0)
+    silent: tuple[str, ...] = ()
+    jobs: dict[str, JobStatus] = {}
+
+    @classmethod
+    def of(cls, jobs: dict[str, JobStatus]) -> JobFigures:
+        repair, garbage, rebuild, sweep = (
+            jobs.get(name, JobStatus()) for name in ("repair", "garbage", "rebuild", "sweep")
+        )
+        return cls(
+            repairs=repair.left or 0,
+            garbage=garbage.left or 0,
+            rebuild_left=rebuild.left or 0,
+            rebuilt=rebuild.done or 0,
+            is_sweeping=sweep.is_running,
+            swept=sweep.done or 0,
+            sweep_ended=sweep.ended,
+            jobs=jobs,
+        )
+
+    def statuses(self) -> Mapping[str, JobStatus]:
+        return self.jobs or {
+            "repair": JobStatus.of_queue(self.repairs),
+            "garbage": JobStatus.of_queue(self.garbage),
+            "rebuild": JobStatus(left=self.rebuild_left, done=self.rebuilt),
+            "sweep": JobStatus(
+                is_running=self.is_sweeping, done=self.swept, ended=self.sweep_ended
+            ),
+        }
+
+
+class ClusterActivity(NamedTuple):
+    """The job status of all nodes, combined."""
+
+    jobs: dict[str, JobStatus]
+    silent: list[str]
+    """The addresses of the nodes that did not respond."""
 
 
 class _Peer(Protocol):
@@ -25,28 +74,53 @@ class _Peer(Protocol):
     async def call(self, method: str, body: bytes = b"", *, deadline_s: float) -> bytes: ...
 
 
-class ActivityHandler:
-    """Answers at one node."""
+class JobActivity:
+    """Collects job status from this node and its peers."""
 
-    def __init__(
-        self, count_own: Callable[[], Awaitable[JobFigures]], peers: Sequence[_Peer]
-    ) -> None:
-        self._count_own = count_own
+    def __init__(self, runner: JobRunner, peers: Sequence[_Peer]) -> None:
+        self._runner = runner
         self._peers = peers
-        self.methods = {_FIGURES: self._answer}
-        """For the talk connections of other nodes."""
+        self.methods = {_FIGURES: self._respond}
 
-    async def count(self) -> JobFigures:
-        """Ask all nodes, and name those that do not answer."""
-        return JobFigures.together(await asyncio.gather(self._count_own(), *map(_ask, self._peers)))
+    async def collect(self) -> ClusterActivity:
+        jobs = await self._runner.statuses()
+        responses = await asyncio.gather(*map(_ask, self._peers))
+        shared = {
+            job.title or job.name for job in self._runner.jobs if job.scope is Scope.COORDINATOR
+        }
+        for figures in filter(None, responses):
+            for name, status in figures.statuses().items():
+                jobs[name] = _combine(jobs.get(name, JobStatus()), status, is_shared=name in shared)
+        answered = zip(self._peers, responses, strict=True)
+        return ClusterActivity(
+            jobs, [peer.address for peer, figures in answered if figures is None]
+        )
 
-    async def _answer(self, _body: bytes) -> bytes:
-        return msgspec.msgpack.encode(await self._count_own())
+    async def _respond(self, _body: bytes) -> bytes:
+        return msgspec.msgpack.encode(JobFigures.of(await self._runner.statuses()))
 
 
-async def _ask(peer: _Peer) -> JobFigures:
+async def _ask(peer: _Peer) -> JobFigures | None:
     try:
         answer = await peer.call(_FIGURES, deadline_s=_ANSWER_S)
     except ObjstoreError:
-        return JobFigures(silent=(peer.address,))
+        return None
     return msgspec.msgpack.decode(answer, type=JobFigures)
+
+
+def _combine(one: JobStatus, other: JobStatus, *, is_shared: bool) -> JobStatus:
+    """Add the counts of two nodes. For a coordinator job both describe the same work, so the larger count is used."""
+
+    def count(first: int | None, second: int | None) -> int | None:
+        if first is None or second is None:
+            return second if first is None else first
+        return max(first, second) if is_shared else first + second
+
+    left = count(one.left, other.left)
+    return JobStatus(
+        is_running=one.is_running or other.is_running,
+        left=left and min(COUNTED_MAX, left),
+        done=count(one.done, other.done),
+        ended=max(one.ended, other.ended),
+        error=one.error or other.error,
+    )

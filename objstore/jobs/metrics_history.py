@@ -1,11 +1,10 @@
-"""What the node did: a day of minutes and a month of hours, for charts that need no other service.
+"""Metrics history for the console's charts: one day of minutes and one month of hours.
 
-It is kept in the control store once an hour, so that a restart leaves a gap and not an end.
+The history is saved to the control store once an hour, so a restart loses at most one hour.
 """
 
 from __future__ import annotations
 
-import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
@@ -14,6 +13,7 @@ import msgspec
 import structlog
 
 from objstore.cluster.control.store import ControlStore
+from objstore.jobs.job import Job, JobState, Scope
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Clock, Instant
 from objstore.model.versioned import RecordCodec
@@ -49,8 +49,12 @@ class Past(msgspec.Struct, frozen=True, array_like=True):
 _CODEC: Final = RecordCodec(Past, version=1)
 
 
-class History:
-    """Remembers what one node did."""
+class History(Job):
+    """Records the request counts and drive usage of one node every minute."""
+
+    name = "metrics-history"
+    scope = Scope.NODE
+    interval_s = first_delay_s = MINUTE_S
 
     def __init__(
         self,
@@ -62,6 +66,7 @@ class History:
         gather: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
         """Take who brings the counts of other processes into the metrics, where there are some."""
+        super().__init__()
         self._metrics = metrics
         self._clock = clock
         self._control = control
@@ -80,13 +85,11 @@ class History:
         first = [points[0].at for points in (self.hours, self.minutes) if points]
         return min([self._began, *first])
 
-    async def run(self) -> None:
-        """Take note of each minute until cancelled."""
-        while True:
-            await asyncio.sleep(MINUTE_S)
-            if self._gather is not None:
-                await self._gather()
-            await self.note()
+    async def work(self) -> JobState:
+        if self._gather is not None:
+            await self._gather()
+        await self.note()
+        return JobState.IDLE
 
     async def load(self) -> None:
         """Read what was kept by an earlier run, once; a store that is away is asked again."""

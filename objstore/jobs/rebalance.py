@@ -1,12 +1,11 @@
-"""Brings old data to how new data is kept: a store that got more directories keeps its first objects as safely as its latest.
+"""Rebalancing: migrates existing data to the current ring and redundancy scheme after drives or nodes change.
 
-An extent is written anew through the door of uploads, then one command lets its record refer to the new bytes and gives the
-old ones to the garbage collector. A reader finds either, whole; a stop leaves no half state, only bytes for the sweep.
-Where only the places are others, after nodes came, left or died, no more than those shards move (`replication.rehoming`).
+If the scheme changed, the extent is rewritten like an upload. One command then points its record to the new data and queues the
+old data for garbage collection. Readers see either version whole. If only the placement changed, just the affected shards move
+(`replication.migration`).
 
-What would not survive the next loss goes first, then what would survive fewer losses than new data, and then the rest. Half of
-the time is left to others, or as much as somebody wants (`move_job`). The control store notes the ring whose data is all in
-place, so that a start does not look again.
+Extents that one more loss would destroy go first, then extents with reduced redundancy, then the rest. The job works 50% of the
+time unless an operator sets another throttle. The control store records the last balanced ring, so a start skips the walk.
 
 A walk sees applied writes only. In a cluster the ring changes while writes are in flight, so one that the old ring placed can be
 committed behind the walk. After a move the catalog is therefore checked again, at doubling intervals, for as long as such a write
@@ -15,24 +14,25 @@ can still be committed.
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Iterator, Mapping, Sequence
 from contextlib import aclosing
 from enum import IntEnum
 from time import monotonic
 from typing import Final, Protocol
 
-import anyio
 import msgspec
 import structlog
 
 from objstore.cluster.control.store import ControlStore
-from objstore.jobs.maintenance import NO_BUCKET, MoveGuard, WorkerState
+from objstore.jobs.job import NO_BUCKET, Job, JobState, JobStatus, Pause, Scope
 from objstore.jobs.rebalance_progress import (
     THROTTLE_DEFAULT,
     MoveProgress,
     note_progress,
+    read_progress,
     read_throttle,
 )
+from objstore.jobs.repair import MoveGuard
 from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.metadata.sqlite.reference_walk import Reference, ReferencePosition
 from objstore.metadata.state_machine.commands import (
@@ -45,12 +45,13 @@ from objstore.model.errors import DriveUnavailable, ObjstoreError, StorageFull
 from objstore.model.instant import Clock
 from objstore.model.names import DataId, DriveId, NodeId, PartitionId
 from objstore.model.objects import Extent, Scheme
+from objstore.observability.metrics import Gauge
 from objstore.replication.migration import ExtentPlacement
 from objstore.replication.store import BodyReader
 from objstore.service.ports import Ids
 from objstore.storage import Buffer
 
-__all__ = ["MovableCatalog", "Rebalancer", "is_in_place"]
+__all__ = ["MovableCatalog", "Rebalancer", "is_balanced"]
 
 _IN_PLACE: Final = "data/in-place"
 """Item of the control store: version of the ring by which all data is kept."""
@@ -65,8 +66,8 @@ replace = msgspec.structs.replace
 _log = structlog.get_logger("objstore.mover")
 
 
-async def is_in_place(control: ControlStore, ring_version: int) -> bool:
-    """Tell whether all data is kept as the ring of a version keeps it."""
+async def is_balanced(control: ControlStore, ring_version: int) -> bool:
+    """Return whether all data matches the ring of this version."""
     if ring_version <= _FIRST_RING:
         return True
     item = await control.get(_IN_PLACE)
@@ -140,10 +141,12 @@ class MovableStore(Protocol):
         ...
 
 
-class Rebalancer:
-    """A background job (`objstore.jobs.maintenance`)."""
+class Rebalancer(Job):
+    """Moves extents until all of them match the current ring and scheme."""
 
     name = "mover"
+    title = "move"
+    scope = Scope.COORDINATOR
 
     def __init__(  # noqa: PLR0913 - what it works with, each named
         self,
@@ -157,9 +160,10 @@ class Rebalancer:
         guard: MoveGuard,
         node: NodeId = _NO_NODE,
         late_writes_s: float = 0.0,
-        pause: Callable[[float], Awaitable[None]] = anyio.sleep,
+        pause: Pause | None = None,
     ) -> None:
         """`late_writes_s` is how long after a ring change a write placed by the old ring can still be committed."""
+        super().__init__(pause)
         self._late_writes_s = late_writes_s
         self._recheck_after_s = 0.0
         """Time between the end of the last move and the next check for late writes; 0 for no check."""
@@ -172,9 +176,8 @@ class Rebalancer:
         self._clock = clock
         self._guard = guard
         self._node = node
-        self._pause = pause
         self._in_place = 0
-        self._idle_s = _IDLE_S
+        self.interval_s = _IDLE_S
         self._noted_s = 0.0
         self._asked_s = 0.0
         self._pace = THROTTLE_DEFAULT
@@ -188,29 +191,29 @@ class Rebalancer:
         """Whether all data is kept as new data is."""
         return self._in_place == self._ring_version()
 
-    async def work(self) -> WorkerState:
+    async def work(self) -> JobState:
         """Move everything that is not kept as new data is; nothing where that was done for the present ring."""
         if self.is_done:
             if not await self._has_late_writes():
-                return WorkerState.IDLE
+                return JobState.IDLE
             await self._control.delete(_IN_PLACE)
             self._in_place = 0
         version = self._ring_version()
-        if not await is_in_place(self._control, version):
+        if not await is_balanced(self._control, version):
             if self.progress.ring_version != version:
                 self.progress = MoveProgress(ring_version=version, partitions=PARTITIONS_COUNT)
             waits, left = 0, Urgency.LAST
             while left is not Urgency.NONE:
                 waits, left = await self._move_all(left)
-            self._idle_s = min(_IDLE_S_MAX, self._idle_s * 2) if waits else _IDLE_S
+            self.interval_s = min(_IDLE_S_MAX, self.interval_s * 2) if waits else _IDLE_S
             await self._note(is_done=not waits)
             if waits:
-                return WorkerState.IDLE
+                return JobState.IDLE
             await self._control.put(_IN_PLACE, b"%d" % version)
             self._moved_at_s = self._clock.monotonic_s()
             self._recheck_after_s = min(_IDLE_S, self._late_writes_s)
         self._in_place = version
-        return WorkerState.IDLE
+        return JobState.IDLE
 
     async def _has_late_writes(self) -> bool:
         """If a check is due, look for an extent that an older ring placed and that has to move."""
@@ -225,15 +228,28 @@ class Rebalancer:
                 for extent in (reference.extent for reference in found):
                     if extent.ring_version < self._in_place and await self._urgency(extent):
                         return True
-                await self._pause(monotonic() - started_s)
+                await self.throttle(monotonic() - started_s)
                 if position is None:
                     break
         self._recheck_after_s = 2 * elapsed_s if elapsed_s < self._late_writes_s else 0.0
         return False
 
-    async def wait_for_work(self) -> None:
-        """Look again after a while."""
-        await self._pause(self._idle_s)
+    async def status(self) -> JobStatus:
+        version = self._ring_version()
+        if await is_balanced(self._control, version):
+            return JobStatus(left=0)
+        move = await read_progress(self._control)
+        if move is None or move.ring_version != version:
+            return JobStatus(is_running=True)
+        left = move.partitions - move.partitions_done
+        return JobStatus(is_running=True, left=left or None, done=move.partitions_done)
+
+    def gauges(self) -> Iterator[Gauge]:
+        yield Gauge(
+            "objstore_data_moved_bytes",
+            "Object bytes that the rebalancer moved since the start.",
+            lambda: self.moved_bytes,
+        )
 
     async def _move_all(self, urgency: Urgency) -> tuple[int, Urgency]:
         """Move what is as urgent as that, or more; return how many extents have to wait, and how urgent the rest is."""
@@ -288,7 +304,7 @@ class Rebalancer:
         while await self._pace_now() == 0:
             if not self.progress.is_stopped:
                 await self._note(is_stopped=True)
-            await self._pause(_PACE_S)
+            await self.pause(_PACE_S)
             self._asked_s = 0.0
         if self.progress.is_stopped:
             await self._note(is_stopped=False)
@@ -304,8 +320,7 @@ class Rebalancer:
         )
         if monotonic() - self._noted_s > _NOTE_EVERY_S:
             await self._note()
-        pace = max(1, self._pace)
-        await self._pause((monotonic() - started_s) * (100 - pace) / pace)
+        await self.throttle(monotonic() - started_s, max(1, self._pace))
 
     async def _pace_now(self) -> int:
         """Return how much of the time may be taken, asked again after a moment: with several nodes that is a question to etcd."""

@@ -1,8 +1,4 @@
-"""What people see and say of a move of data: the item `jobs/move-<ring>` for each, and the pace of all.
-
-The mover writes how far it is; whoever looks after the store writes how much of the time it may take. 0 stops it, and it says
-so when it stands still.
-"""
+"""The progress and the throttle of the rebalancer, shared through the control store. A throttle of 0% pauses it."""
 
 from __future__ import annotations
 
@@ -11,7 +7,7 @@ from typing import Final
 import msgspec
 
 from objstore.cluster.control.store import ControlStore
-from objstore.metadata.coordinator.jobs import JOBS, JobRecord, decode_job, encode_job
+from objstore.jobs.checkpoints import Checkpoint, last_checkpoint, save_checkpoint
 from objstore.model.names import NodeId
 
 __all__ = [
@@ -47,25 +43,24 @@ class MoveProgress(msgspec.Struct, frozen=True, kw_only=True):
 
 
 async def note_progress(control: ControlStore, node: NodeId, progress: MoveProgress) -> None:
-    """Write down how far a move is."""
-    job = JobRecord(KIND, node, msgspec.json.encode(progress), progress.is_done)
-    await control.put(f"{JOBS}{KIND}-{progress.ring_version:08d}", encode_job(job))
+    checkpoint = Checkpoint(KIND, node, msgspec.json.encode(progress), progress.is_done)
+    await save_checkpoint(control, progress.ring_version, checkpoint)
 
 
 async def read_progress(control: ControlStore) -> MoveProgress | None:
     """Return how far the latest move is; None where there was none."""
-    items = await control.list(f"{JOBS}{KIND}-")
-    if not items:
+    checkpoint = await last_checkpoint(control, KIND)
+    if checkpoint is None:
         return None
-    return msgspec.json.decode(decode_job(items[-1]).position, type=MoveProgress)
+    return msgspec.json.decode(checkpoint.position, type=MoveProgress)
 
 
 async def read_throttle(control: ControlStore) -> int:
-    """Return how many hundredths of the time moves may take."""
+    """Return the rebalancer's duty cycle in percent."""
     item = await control.get(_PACE)
     return THROTTLE_DEFAULT if item is None else int(item.value)
 
 
 async def set_throttle(control: ControlStore, pace: int) -> None:
-    """Let moves take so many hundredths of the time, from the next extent on."""
+    """Set the rebalancer's duty cycle in percent. It applies from the next extent on."""
     await control.put(_PACE, b"%d" % pace)

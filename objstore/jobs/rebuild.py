@@ -1,22 +1,21 @@
-"""Fills a drive that came back empty: walks all extents and brings each block that should be there to full strength.
+"""Drive rebuild: walks all extents and restores every shard that belongs on a replaced or emptied drive.
 
-What is to be rebuilt is an item of the control store, so that a restart goes on with it (from the beginning: what is
-there already is only verified). Half of the time is left to others. A walk that missed a block is made again, each time after
-a longer pause; a block of which too little is left anywhere is not missed, but lost: nothing would bring it back. While the
-drive is away nothing is looked at: a look at a block reads all of it on the other drives.
+The request is an item of the control store, so a restart begins the walk again and only verifies what is already there. The job
+uses 50% of the time. A walk that missed a block is repeated with backoff. A block with too few shards left is reported as lost
+and not retried. The walk pauses while the drive is offline, because checking a block reads all of it from the other drives.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from time import monotonic
 from typing import Final, Protocol
 
-import anyio
 import structlog
 
 from objstore.cluster.control.store import ControlStore
-from objstore.jobs.maintenance import RepairableStore, WorkerState
+from objstore.jobs.job import Job, JobState, JobStatus, Pause, Scope
+from objstore.jobs.repair import RepairableStore
 from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.metadata.sqlite.reference_walk import ReferencePosition
 from objstore.model.errors import DriveUnavailable, ObjstoreError, UnreadableData
@@ -51,10 +50,12 @@ async def mark_for_rebuild(control: ControlStore, slot: DriveId) -> None:
     await control.put(_PREFIX + slot, b"")
 
 
-class Rebuilder:
-    """A background job (`objstore.jobs.maintenance`)."""
+class Rebuilder(Job):
+    """Rebuilds the shards of every drive that is marked for it."""
 
     name = "rebuilder"
+    title = "rebuild"
+    scope = Scope.COORDINATOR
 
     def __init__(
         self,
@@ -63,19 +64,19 @@ class Rebuilder:
         data: RepairableStore,
         homes: ShardLocations,
         *,
-        pause: Callable[[float], Awaitable[None]] = anyio.sleep,
+        pause: Pause | None = None,
     ) -> None:
+        super().__init__(pause)
         self._control = control
         self._catalog = catalog
         self._data = data
         self._homes = homes
-        self._pause = pause
         self.blocks_done = 0
         """Blocks brought to full strength or found so, since the start."""
         self.partitions_left = 0
-        self._idle_s = _IDLE_S
+        self.interval_s = _IDLE_S
 
-    async def work(self) -> WorkerState:
+    async def work(self) -> JobState:
         """Rebuild all slots that are marked; one that is away holds up no other."""
         has_missed = False
         for item in await self._control.list(_PREFIX):
@@ -84,23 +85,26 @@ class Rebuilder:
                 has_missed = True
                 continue
             _log.info("rebuild_started", slot=slot)
-            await self._pause(_HEARD_S)
+            await self.pause(_HEARD_S)
             missed = 0
-            for number in range(PARTITIONS_COUNT):
-                self.partitions_left = PARTITIONS_COUNT - number
-                missed += await self._rebuild(PartitionId(number), slot)
-            self.partitions_left = 0
+            try:
+                for number in range(PARTITIONS_COUNT):
+                    self.partitions_left = PARTITIONS_COUNT - number
+                    missed += await self._rebuild(PartitionId(number), slot)
+            finally:
+                self.partitions_left = 0
             _log.info("rebuild_ended", slot=slot, blocks=self.blocks_done, missed=missed)
             if missed:
                 has_missed = True
             else:
                 await self._control.delete(item.key, expected_revision=item.revision)
-        self._idle_s = min(_IDLE_S_MAX, self._idle_s * 2) if has_missed else _IDLE_S
-        return WorkerState.IDLE
+        self.interval_s = min(_IDLE_S_MAX, self.interval_s * 2) if has_missed else _IDLE_S
+        return JobState.IDLE
 
-    async def wait_for_work(self) -> None:
-        """Look again after a while."""
-        await self._pause(self._idle_s)
+    async def status(self) -> JobStatus:
+        is_marked = bool(await self._control.list(_PREFIX, limit=1))
+        left = self.partitions_left if is_marked else 0
+        return JobStatus(is_running=is_marked, left=left, done=self.blocks_done)
 
     async def _rebuild(self, partition: PartitionId, slot: DriveId) -> int:
         """Walk one partition; return how many blocks could not be rebuilt."""
@@ -153,5 +157,5 @@ class Rebuilder:
                 missed += 1
                 _log.warning("rebuild_waits", data_id=extent.data_id.hex(), cause=str(error))
             self.blocks_done += 1
-            await self._pause(monotonic() - started)
+            await self.throttle(monotonic() - started)
         return missed

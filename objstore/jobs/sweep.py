@@ -15,7 +15,7 @@ is left for the next time. Nothing is remembered between two sweeps, so a crash 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Final, TypeVar
 
@@ -24,7 +24,8 @@ import anyio.to_thread
 import structlog
 from msgspec import Struct, field
 
-from objstore.jobs.maintenance import NO_BUCKET, MoveGuard, WorkerState
+from objstore.jobs.job import NO_BUCKET, Job, JobState, JobStatus, Scope
+from objstore.jobs.repair import MoveGuard
 from objstore.jobs.sweep_plan import REFERENCES_MAX, References, judge_directory
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.partitioning import PARTITIONS_COUNT
@@ -34,6 +35,7 @@ from objstore.model.errors import Corrupt, Unavailable
 from objstore.model.instant import MS_PER_SECOND, Clock, Instant
 from objstore.model.names import DataId, DriveId, PartitionId
 from objstore.model.objects import Extent
+from objstore.observability.metrics import Gauge
 from objstore.replication.locations import Drives, ShardLocations, located
 from objstore.service.ports import Ids
 from objstore.storage import Drive, ShardId
@@ -53,9 +55,9 @@ _TRASH_BATCH: Final = 64
 _FIRST_S_MAX: Final = 300.0
 _BACK_MS_MAX: Final = 10_000
 """A clock that was set back by more makes writes of this run look as if they were of before."""
-_PAUSE_FACTOR: Final = 2.0
-"""Length of the pause after a step, in steps: two thirds of the time belong to others."""
-_PAUSE_S_MAX: Final = 5.0
+_DUTY_PERCENT: Final = 33
+_STEP_S_MAX: Final = 2.5
+"""A slower step waited for a drive, and the pause after it does not grow further."""
 
 _log = structlog.get_logger("objstore.sweep")
 
@@ -97,10 +99,12 @@ class SweepReport(Struct):
     """Drives that did not answer."""
 
 
-class Sweeper:
-    """A background job (`objstore.jobs.maintenance`)."""
+class Sweeper(Job):
+    """Moves unreferenced shard files to the trash."""
 
     name = "sweeper"
+    title = "sweep"
+    scope = Scope.COORDINATOR
 
     def __init__(
         self,
@@ -112,6 +116,7 @@ class Sweeper:
         settings: SweepSettings,
         guard: MoveGuard,
     ) -> None:
+        super().__init__()
         self._catalog = catalog
         self._places = places
         self._ids = ids
@@ -128,7 +133,7 @@ class Sweeper:
         self.trashed_bytes = 0
         """Moved to the trash by sweeps that ended, since the start."""
 
-    async def work(self) -> WorkerState:
+    async def work(self) -> JobState:
         """Sweep when it is time."""
         if self._clock.monotonic_s() >= self._due_s:
             self.is_running = True
@@ -137,11 +142,31 @@ class Sweeper:
             finally:
                 self.is_running = False
             self._due_s = self._clock.monotonic_s() + self._settings.every_s
-        return WorkerState.IDLE
+        return JobState.IDLE
 
     async def wait_for_work(self) -> None:
         """Return when the next sweep is due."""
-        await anyio.sleep(max(0.0, self._due_s - self._clock.monotonic_s()))
+        await self.pause(max(0.0, self._due_s - self._clock.monotonic_s()))
+
+    async def status(self) -> JobStatus:
+        return JobStatus(is_running=self.is_running, done=self.report.scanned, ended=self.ended_at)
+
+    def gauges(self) -> Iterator[Gauge]:
+        yield Gauge(
+            "objstore_sweep_ended_seconds",
+            "Unix time at which the last complete sweep ended; 0 before the first.",
+            lambda: self.ended_at / MS_PER_SECOND,
+        )
+        yield Gauge(
+            "objstore_sweep_scanned_files",
+            "Shard files scanned by the current or the last sweep.",
+            lambda: self.report.scanned,
+        )
+        yield Gauge(
+            "objstore_sweep_trashed_bytes",
+            "Unreferenced bytes that sweeps moved to the trash since the start.",
+            lambda: self.trashed_bytes,
+        )
 
     async def sweep(self) -> SweepReport:
         """Sweep once; raises what kept it from being done. It may be cancelled at any point."""
@@ -305,7 +330,7 @@ class Sweeper:
         started_s = self._clock.monotonic_s()
         result = await step
         used_s = self._clock.monotonic_s() - started_s
-        await anyio.sleep(min(_PAUSE_S_MAX, _PAUSE_FACTOR * used_s))
+        await self.throttle(min(_STEP_S_MAX, used_s), _DUTY_PERCENT)
         return result
 
 

@@ -16,7 +16,7 @@ import anyio.lowlevel
 import msgspec
 
 from objstore.cluster.control.store import ControlStore
-from objstore.jobs.maintenance import WorkerState
+from objstore.jobs.job import Job, JobState, Scope
 from objstore.metadata.catalog import Catalog
 from objstore.model.errors import CorruptRecord, NoSuchBucket, UnknownFormat
 from objstore.model.instant import Clock, Instant
@@ -109,24 +109,26 @@ async def _read(control: ControlStore, span: Span, number: int) -> Sample | None
     return sample if span.number(sample.at) == number else None
 
 
-class UsageSampler:
-    """A background job (`objstore.jobs.maintenance`): takes the samples."""
+class UsageSampler(Job):
+    """Records the size of each bucket."""
 
     name = "growth-sampler"
+    scope = Scope.COORDINATOR
 
     def __init__(
         self, control: ControlStore, registry: BucketRegistry, catalog: Catalog, clock: Clock
     ) -> None:
+        super().__init__()
         self._control = control
         self._registry = registry
         self._catalog = catalog
         self._clock = clock
         self._due_s = clock.monotonic_s() + _FIRST_S
 
-    async def work(self) -> WorkerState:
+    async def work(self) -> JobState:
         """Take the sample of the present steps, unless it is there."""
         if self._clock.monotonic_s() < self._due_s:
-            return WorkerState.IDLE
+            return JobState.IDLE
         now = self._clock.now()
         due = [span for span in SPANS if not await _read(self._control, span, span.number(now))]
         if due:
@@ -135,11 +137,11 @@ class UsageSampler:
                 await self._control.put(span.key(span.number(now)), value)
         left_ms = min(span.step_ms - now % span.step_ms for span in SPANS)
         self._due_s = self._clock.monotonic_s() + left_ms / 1000
-        return WorkerState.IDLE
+        return JobState.IDLE
 
     async def wait_for_work(self) -> None:
         """Return when a step begins."""
-        await anyio.sleep(max(0.0, self._due_s - self._clock.monotonic_s()))
+        await self.pause(max(0.0, self._due_s - self._clock.monotonic_s()))
 
     async def _look(self) -> dict[BucketId, BucketUsage]:
         """Ask what is in each bucket, and let others pass in between."""

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import AsyncIterator, Callable, Collection, Coroutine
-from contextlib import AsyncExitStack, asynccontextmanager
+from collections.abc import Callable, Collection, Coroutine
+from contextlib import AsyncExitStack
 from dataclasses import replace
 from typing import Final
 
@@ -26,6 +25,7 @@ from objstore.metadata.version_cache import VERSION_CACHE_BYTES
 from objstore.model.names import DriveId, NodeId
 from objstore.observability.health import Readiness
 from objstore.placement import METADATA_PARTITIONS, ONE_ZONE, Member, Ring, assign, sort_members
+from objstore.tasks import background
 
 __all__ = ["next_ring", "open_catalog", "publisher", "reach_problem", "standalone_ring"]
 
@@ -57,7 +57,7 @@ async def open_catalog(
     stores = await replicas.open()
     peers.methods |= node.methods
     peers.bulk_methods |= node.bulk_methods
-    await stack.enter_async_context(_running(lambda: node.run([publisher(len(peers.others))])))
+    await stack.enter_async_context(background(lambda: node.run([publisher(len(peers.others))])))
     readiness.step = "waiting for the other nodes, which have a part of the catalogue"
     await node.map.loaded()
     for store in stores:
@@ -146,14 +146,3 @@ def standalone_ring(newest: Ring | None, home: DriveId, node: NodeId) -> Ring:
         return assign([whole], None, partitions_count=METADATA_PARTITIONS, width=1, version=1)
     members = tuple(msgspec.structs.replace(member, node=node) for member in newest.members)
     return replace(newest, members=members)
-
-
-@asynccontextmanager
-async def _running(work: Callable[[], Coroutine[None, None, None]]) -> AsyncIterator[None]:
-    """Run something beside the block."""
-    task = asyncio.get_running_loop().create_task(work())
-    try:
-        yield
-    finally:
-        task.cancel()
-        await asyncio.wait([task])

@@ -18,7 +18,7 @@ from objstore.cluster.drive_records import nodes_of, slot_of
 from objstore.cluster.nodes import DRAINED, REMOVED, STORAGE, NodeRecord, list_nodes, record_node
 from objstore.cluster.peers.peer import NodeView
 from objstore.cluster.rings import DATA_RINGS, read_rings
-from objstore.jobs.rebalance import is_in_place
+from objstore.jobs.rebalance import is_balanced
 from objstore.jobs.rebalance_progress import (
     MoveProgress,
     read_progress,
@@ -173,7 +173,7 @@ class RingChanges:
                 if record.address in listed or shares[record.node_id]
             ),
             ring_version=version,
-            is_in_place=await is_in_place(self._control, version),
+            is_in_place=await is_balanced(self._control, version),
             moves_bytes=moves_bytes,
             takes_s=round(moves_bytes / _BYTES_A_SECOND * 100 / max(pace, 1)),
             pace=pace,
@@ -197,7 +197,7 @@ class RingChanges:
             ring = rings[version]
             has_several = len({nodes.get(one.drive, one.node) for one in ring.members}) > 1
             losses_max.append(self._scheme(ring).m if has_several else 0)
-            if await is_in_place(self._control, version):
+            if await is_balanced(self._control, version):
                 break
         return min(losses_max)
 

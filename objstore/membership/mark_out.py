@@ -20,7 +20,7 @@ from objstore.cluster.peers.peer import NodeView
 from objstore.cluster.peers.peers import VIEWS
 from objstore.cluster.rings import DATA_RINGS, read_rings
 from objstore.drives.cluster_drives import DrivePeer
-from objstore.jobs.maintenance import WorkerState
+from objstore.jobs.job import Job, JobState, Scope
 from objstore.model.errors import ObjstoreError, Unavailable
 from objstore.model.instant import Clock
 from objstore.model.startup import StartupError
@@ -37,10 +37,11 @@ _AWAY: Final = frozenset({"down", "out", "unreached"})
 _log = structlog.get_logger("objstore.cluster")
 
 
-class MarkOutJob:
-    """A background job (`objstore.jobs.maintenance`) of the node that publishes rings."""
+class MarkOutJob(Job):
+    """Marks nodes out after they have been offline too long, and back in when they return."""
 
     name = "absence-watch"
+    scope = Scope.COORDINATOR
 
     def __init__(
         self,
@@ -50,13 +51,15 @@ class MarkOutJob:
         clock: Clock,
     ) -> None:
         """Make it; `views` is what this node thinks of all."""
+        super().__init__()
+        self.interval_s = _LOOK_S
         self._control = control
         self._peers = peers
         self._views = views
         self._clock = clock
         self._seen_s = {peer.address: clock.monotonic_s() for peer in peers}
 
-    async def work(self) -> WorkerState:
+    async def work(self) -> JobState:
         """Look once."""
         now_s = self._clock.monotonic_s()
         states = {view.address: view.state for view in self._views()}
@@ -69,11 +72,7 @@ class MarkOutJob:
                 await self._note(record, "")
             elif is_away and not record.out and await self._may_go(record):
                 await self._note(record, ABSENT)
-        return WorkerState.IDLE
-
-    async def wait_for_work(self) -> None:
-        """Look again after a moment."""
-        await asyncio.sleep(_LOOK_S)
+        return JobState.IDLE
 
     async def _note(self, record: NodeRecord, out: str) -> None:
         def change(before: NodeRecord) -> NodeRecord:

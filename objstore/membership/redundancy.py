@@ -11,7 +11,7 @@ import msgspec
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_records import nodes_of, slot_of
 from objstore.cluster.rings import DATA_RINGS, read_rings
-from objstore.jobs.rebalance import Urgency, is_in_place
+from objstore.jobs.rebalance import Urgency, is_balanced
 from objstore.jobs.rebalance_progress import MoveProgress, read_progress
 from objstore.model.errors import ObjstoreError
 from objstore.model.names import DriveId
@@ -115,7 +115,7 @@ class RedundancyHandler:
             return False
 
     async def _data(self, ring: Ring) -> float:
-        if await is_in_place(self._control, ring.version):
+        if await is_balanced(self._control, ring.version):
             return 1.0
         return surviving_data(ring.version, await read_progress(self._control))
 

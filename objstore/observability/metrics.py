@@ -1,12 +1,12 @@
-"""Counters of a node, and their exposition for Prometheus.
+"""Metrics of a node and their Prometheus exposition.
 
-Observing happens on the hot path, so it is a few additions on plain Python numbers (well under 3 microseconds). The
-families that Prometheus reads are built only when somebody asks, through a collector of `prometheus_client`.
+Counting happens on the hot path, so it is a few additions on plain numbers (under 3 microseconds). Metric families are built
+only during a scrape. The code that owns a value declares a `Gauge` for it.
 
-Where several processes serve, the owner takes the counts of its workers and shows the sum over the node; what belongs to
-one process carries a `worker` label (0 is the owner). The counts of a worker that ended stay in the sum.
+With several processes, the main process collects the counters of its workers and shows their sum. Per-process values carry a
+`worker` label, where 0 is the main process. The counts of a worker that exited stay in the sum.
 
-Names, labels and units are a contract with dashboards: docs/metrics.md lists them all.
+Names, labels and units are a public interface. docs/metrics.md lists them.
 """
 
 from __future__ import annotations
@@ -29,18 +29,27 @@ from objstore.model.histogram import (
     HistogramCounts,
 )
 from objstore.observability.catalog_stats import CatalogStats
-from objstore.observability.gauges import GAUGES
 from objstore.observability.versions import versions
 
 if TYPE_CHECKING:
     from prometheus_client.core import Metric
 
-__all__ = ["Metrics", "ProcessCounts", "Totals"]
+__all__ = ["Gauge", "Metrics", "ProcessCounts", "Totals"]
 
 _LAG_SAMPLE_S = 0.5
 _FAULT = 500
 _NOT_BUILT = 501
 _log = structlog.get_logger("objstore.metrics")
+
+
+class Gauge(NamedTuple):
+    """A value that is read during a scrape."""
+
+    name: str
+    meaning: str
+    read: Callable[[], float | Mapping[str, float]]
+    """Must not block. A gauge with a label returns its values by label value."""
+    label: str = ""
 
 
 class OperationCounts(msgspec.Struct, frozen=True, array_like=True):
@@ -89,7 +98,7 @@ class Metrics:
 
     def __init__(self) -> None:
         self._operations: dict[str, _Operation] = {}
-        self._values: dict[str, Callable[[], float | Mapping[str, float]]] = {}
+        self._gauges: dict[str, Gauge] = {}
         self._stores: Callable[[], Iterable[CatalogStats]] = tuple
         self._writers: dict[int, CatalogStats] = {}
         self._workers: dict[str, ProcessCounts] = {}
@@ -190,24 +199,15 @@ class Metrics:
         found = self._value(name)
         return found if isinstance(found, Mapping) else {}
 
-    def number(self, name: str) -> float:
-        """Return a present value without a label; 0 where nobody said how to read it."""
-        found = self._value(name)
-        return 0.0 if isinstance(found, Mapping) else found
-
     # --- exposition
 
-    def show(self, name: str, read: Callable[[], float | Mapping[str, float]]) -> None:
-        """Say how to read a value of `GAUGES`, one with a label as a mapping from its values; `read` must be quick."""
-        if name not in GAUGES:
-            raise KeyError(name)
-        self._values[name] = read
+    def add(self, *gauges: Gauge) -> None:
+        """Register gauges. A gauge replaces an earlier one of the same name."""
+        self._gauges |= {gauge.name: gauge for gauge in gauges}
 
     def count_stores(self, stores: Callable[[], Iterable[CatalogStats]]) -> None:
-        """Show what the writers of the catalogue count, as one."""
+        """Include the commit histograms of the catalog writers."""
         self._stores = stores
-        self.show("objstore_commit_queue_commands", lambda: sum(s.queue_depth for s in stores()))
-        self.show("objstore_catalogue_wal_bytes", lambda: sum(s.wal_bytes for s in stores()))
 
     async def sample_loop_lag(self) -> None:
         """Measure the lag of the running event loop until cancelled."""
@@ -289,14 +289,14 @@ class Metrics:
         with importing("prometheus_client"):
             from prometheus_client.core import GaugeMetricFamily, InfoMetricFamily  # noqa: PLC0415
 
-        for name, gauge in sorted(GAUGES.items()):
+        for name, gauge in sorted(self._gauges.items()):
             family = GaugeMetricFamily(
                 name, gauge.meaning, labels=(gauge.label,) if gauge.label else ()
             )
             found = self._value(name)
             if isinstance(found, Mapping):
-                for value, number in found.items() if gauge.label else [("", 0.0)]:
-                    family.add_metric((value,) if gauge.label else (), number)
+                for value, number in found.items():
+                    family.add_metric((value,), number)
             else:
                 family.add_metric((), found)
             yield family
@@ -318,10 +318,10 @@ class Metrics:
 
     def _value(self, name: str) -> float | Mapping[str, float]:
         """Return a present value; one that cannot be read must not take the others with it."""
-        if name not in self._values:
+        if name not in self._gauges:
             return {}
         try:
-            return self._values[name]()
+            return self._gauges[name].read()
         except Exception as error:  # noqa: BLE001 - whatever a reader meets, the page is there
             _log.error("metric_unreadable", name=name, cause=repr(error))
             return float("nan")

@@ -20,8 +20,8 @@ import ssl
 import sys
 import tempfile
 import time
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -40,7 +40,7 @@ from objstore.drives.file_limit import raise_file_limit
 from objstore.lazy_imports import preload_lazy_imports
 from objstore.model.startup import StartupError
 from objstore.observability.health import Readiness, health_app
-from objstore.observability.metrics import Metrics
+from objstore.observability.metrics import Gauge, Metrics
 from objstore.server.banner import banner, ready_event
 from objstore.server.console.lazy import LazyConsole
 from objstore.server.console.port import ConsolePort
@@ -53,6 +53,7 @@ from objstore.server.process.event_loop import new_event_loop
 from objstore.server.process.signals import EXIT_IN_ORDER, ShutdownSignals
 from objstore.server.process.supervisor import Supervisor
 from objstore.server.process.thread_limit import require_threads
+from objstore.tasks import background
 
 __all__ = ["OpenNode", "ServedNode", "Workers", "reload_certificate", "run"]
 
@@ -159,22 +160,23 @@ async def _serve(
     readiness = Readiness()
     metrics = Metrics()
     pages = health_app(readiness=readiness, metrics=metrics, clock=SystemClock(), cluster=dict)
-    doorstep = StartupGate(pages, host_names(listen, machine=socket.gethostname()))
-    listener = Listener(doorstep, listen, tls=tls)
+    gate = StartupGate(pages, host_names(listen, machine=socket.gethostname()))
+    listener = Listener(gate, listen, tls=tls)
     supervisor = Supervisor.from_environment(os.environ)
     signals = ShutdownSignals()
     reloads: list[Callable[[], object]] = [lambda: reload_certificate(tls, settings)]
     reload = partial(_reload, reloads, supervisor)
+    alive = listener.sweep, console.sweep, supervisor.keep_told
     with signals.heard(reload):
         await listener.start(sockets)
         try:
             async with AsyncExitStack() as stack:
-                async with _alive(listener, console, supervisor):
+                async with background(*alive):
                     node = await stack.enter_async_context(open_node(settings, readiness))
                 signals.has_started()
                 if node.workers is not None:
                     reloads.append(node.workers.reload_certificates)
-                doorstep.open(node.app)
+                gate.open(node.app)
                 listener.hand_over(node.app, node.fast_path)
                 await console.start(node.console, tls)
                 settle_objects()
@@ -186,8 +188,7 @@ async def _serve(
                 asyncio.get_running_loop().run_in_executor(
                     None, _load_the_rest, metrics, node.console if console.address else None
                 )
-                watch = watch_files(pair, seen, reload)
-                async with _alive(listener, console, supervisor, watch):
+                async with background(*alive, partial(watch_files, pair, seen, reload)):
                     await signals.asked.wait()
                     supervisor.say_stopping(listen.drain_delay_s + listen.drain_deadline_s)
                     cut = await _drain(node, (listener, console), listen)
@@ -203,26 +204,6 @@ async def _serve(
     return EXIT_REQUESTS_CUT if cut else EXIT_IN_ORDER
 
 
-@asynccontextmanager
-async def _alive(
-    listener: Listener,
-    console: ConsolePort,
-    supervisor: Supervisor,
-    *more: Coroutine[None, None, None],
-) -> AsyncIterator[None]:
-    """Enforce time limits, give signs of life, and do more, for the length of the block."""
-    loop = asyncio.get_running_loop()
-    tasks = [
-        loop.create_task(work)
-        for work in (listener.sweep(), console.sweep(), supervisor.keep_told(), *more)
-    ]
-    try:
-        yield
-    finally:
-        for task in tasks:
-            task.cancel()
-
-
 def _see_certificate(tls: ssl.SSLContext | None, metrics: Metrics) -> Iterator[str]:
     """Show when the certificate expires; yield a notice where that is soon, or was."""
     if notice := expiry_notice(_show_expiry(tls, metrics), SystemClock().now()):
@@ -232,7 +213,8 @@ def _see_certificate(tls: ssl.SSLContext | None, metrics: Metrics) -> Iterator[s
 def _show_expiry(tls: ssl.SSLContext | None, metrics: Metrics) -> float:
     """Show when the certificate in use expires: found out once, because it takes two handshakes."""
     expires_s = 0.0 if tls is None else expiry_s(tls)
-    metrics.show("objstore_certificate_expires_seconds", lambda: expires_s)
+    meaning = "Unix time at which the TLS certificate expires; 0 without TLS."
+    metrics.add(Gauge("objstore_certificate_expires_seconds", meaning, lambda: expires_s))
     return expires_s
 
 

@@ -167,22 +167,38 @@ class BucketRegistry:
         revision = await self._swap(item, marked)
         await self._finish_removal(marked, revision, now)
 
-    async def recover(self, now: Instant) -> Sequence[BucketName]:
-        """Finish or take back the removals that a crash interrupted; return the names concerned.
-
-        One with uploads is taken back: the removal may have failed long before the crash, and the bucket was used since.
-        """
-        found = []
-        for item in await self._control.list(BUCKETS):
-            record = _CODEC.decode(item.value)
-            if not record.is_deleting:
-                continue
-            found.append(record.name)
-            try:
-                await self._finish_removal(record, item.revision, now, is_late=True)
-            except BucketNotEmpty:
-                continue
+    async def deleting(self) -> Sequence[Item]:
+        """Return the items of the buckets whose removal is in progress or was interrupted."""
+        found: list[Item] = []
+        after = ""
+        while page := await self._control.list(BUCKETS, after=after, limit=BUCKETS_AT_ONCE):
+            found += [item for item in page if _CODEC.decode(item.value).is_deleting]
+            after = page[-1].key
+            await anyio.lowlevel.checkpoint()
         return found
+
+    async def recover(self, now: Instant) -> Sequence[BucketName]:
+        """Complete or roll back all removals, and return the bucket names. Call it only while no process serves requests."""
+        marked = [(_CODEC.decode(item.value), item.revision) for item in await self.deleting()]
+        for record, revision in marked:
+            await self._resume_removal(record, revision, now)
+        return [record.name for record, _ in marked]
+
+    async def take_over_removal(self, item: Item, now: Instant) -> bool:
+        """Complete or roll back one removal, and return whether the bucket is gone.
+
+        Rewriting the item first proves that it is current. Raises `OperationAborted` if it is not.
+        """
+        record = _CODEC.decode(item.value)
+        return await self._resume_removal(record, await self._swap(item, record), now)
+
+    async def _resume_removal(self, marked: BucketRecord, revision: int, now: Instant) -> bool:
+        """A bucket with open uploads is kept: the removal may have failed long ago, and clients have used the bucket since."""
+        try:
+            await self._finish_removal(marked, revision, now, is_late=True)
+        except BucketNotEmpty:
+            return False
+        return True
 
     async def _finish_removal(
         self, marked: BucketRecord, revision: int, now: Instant, *, is_late: bool = False
@@ -194,7 +210,7 @@ class BucketRegistry:
         except NoSuchBucket:
             pass  # a removal that came this far before has dropped it
         except ObjstoreError:
-            with suppress(ObjstoreError):  # else the next start does it
+            with suppress(ObjstoreError):  # else recovery does it
                 await self._take_back(marked, revision, now)
             raise
         try:

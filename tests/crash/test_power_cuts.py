@@ -41,7 +41,7 @@ TELL_EVERY = 50
 NEVER = 1 << 60
 ROOM_BYTES = 65_536
 SEEN = SMALL | {
-    "objstore.server.bootstrap.KEPT_BYTES": ROOM_BYTES,
+    "objstore.server.backends.single.KEPT_BYTES": ROOM_BYTES,
     "objstore.drives.replica_stores.KEPT_BYTES": ROOM_BYTES,
     "objstore.cluster.control.sqlite_store.KEPT_BYTES": ROOM_BYTES,
     "objstore.cluster.control.copy.KEPT_BYTES": ROOM_BYTES,
@@ -49,8 +49,9 @@ SEEN = SMALL | {
 """Nobody fills these drives, so that little has to be kept for when somebody does."""
 RECORDED = SEEN | {
     "objstore.metadata.unreplicated.writer.SYNC_AFTER_S": 0.0,
-    "objstore.jobs.maintenance._IDLE_S": 0.1,
-    "objstore.jobs.sweep._PAUSE_FACTOR": 0.0,
+    "objstore.jobs.gc._IDLE_S": 0.1,
+    "objstore.jobs.repair._IDLE_S": 0.1,
+    "objstore.jobs.sweep._DUTY_PERCENT": 100,
 }
 """The kernel syncs the catalogue from the beginning, as in a server that has run for a moment, and a sweep does not rest."""
 BUSY = ("--sweep-age-s", "1", "--sweep-every-s", "0.2", "--trash-retention-s", "0")

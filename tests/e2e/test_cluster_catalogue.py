@@ -54,7 +54,8 @@ TUNED = QUICK | {
     "objstore.membership.catalog.METADATA_PARTITIONS": PARTITIONS,
     "objstore.metadata.nodes.catalog.RETRY_TIMEOUT_S": DEADLINE_S,
     "objstore.service.quota_writes._ANSWER_S": DEADLINE_S,
-    "objstore.jobs.maintenance._IDLE_S": 0.1,
+    "objstore.jobs.gc._IDLE_S": 0.1,
+    "objstore.jobs.repair._IDLE_S": 0.1,
     "objstore.jobs.rebalance._IDLE_S": 0.1,
 }
 """On a machine that is busy with other tests a new majority of etcd, or an answer, may take longer than somebody waits for it."""

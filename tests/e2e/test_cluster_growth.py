@@ -22,7 +22,8 @@ HOSTS = ("127.0.0.1", "127.0.0.2", "127.0.0.3")
 DEADLINE_S = 300.0
 TUNED = QUICK | {
     "objstore.membership.catalog.METADATA_PARTITIONS": PARTITIONS,
-    "objstore.jobs.maintenance._IDLE_S": 0.1,
+    "objstore.jobs.gc._IDLE_S": 0.1,
+    "objstore.jobs.repair._IDLE_S": 0.1,
     "objstore.jobs.rebalance._IDLE_S": 0.1,
 }
 

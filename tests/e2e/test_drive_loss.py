@@ -20,7 +20,8 @@ MIB = 1024 * 1024
 REDUCED = "REDUCED_REDUNDANCY"
 SOON = {
     "objstore.drives.monitor.LOOK_EVERY_S": 0.05,
-    "objstore.jobs.maintenance._IDLE_S": 0.1,
+    "objstore.jobs.gc._IDLE_S": 0.1,
+    "objstore.jobs.repair._IDLE_S": 0.1,
     "objstore.jobs.rebuild._IDLE_S": 0.1,
 }
 DEADLINE_S = 600.0

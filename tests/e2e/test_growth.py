@@ -10,7 +10,11 @@ import pytest
 from objstore.testing.raw_client import RawCall, RawClient
 from tests.kit.machines.warm_server import QUICK, WarmServer
 
-SOON = QUICK | {"objstore.jobs.maintenance._IDLE_S": 0.1, "objstore.jobs.rebalance._IDLE_S": 0.1}
+SOON = QUICK | {
+    "objstore.jobs.gc._IDLE_S": 0.1,
+    "objstore.jobs.repair._IDLE_S": 0.1,
+    "objstore.jobs.rebalance._IDLE_S": 0.1,
+}
 DEADLINE_S = 120.0
 SIZES = {"empty": 0, "inline": 1_000, "copied": 400_000, "coded": 9_000_000}
 

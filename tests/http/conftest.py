@@ -19,7 +19,7 @@ from objstore.config.settings import (
     UserSettings,
 )
 from objstore.model.instant import Instant
-from objstore.server.bootstrap import open_node
+from objstore.server.node import open_node
 from objstore.testing.raw_client import RawCall, RawClient
 
 START_MS = 1_750_000_000_000

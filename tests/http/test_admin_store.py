@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 
 from objstore.console.admin.explain import Explainer
-from objstore.console.admin.store_view import StoreView
+from objstore.console.admin.store import StoreView
 from tests.kit.clients.browser import Browser
 
 KINDS = (Explainer, StoreView)

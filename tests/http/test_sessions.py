@@ -11,7 +11,7 @@ import anyio
 import pytest
 
 from objstore.config.settings import Secret
-from objstore.server.bootstrap import open_node
+from objstore.server.node import open_node
 from objstore.service.iam.anchors import is_intact
 from objstore.service.iam.sealing import Sealer
 from objstore.service.iam.trust import trusts_caller

@@ -5,7 +5,8 @@ from __future__ import annotations
 import anyio
 import pytest
 
-from objstore.jobs.maintenance import GarbageCollector, TrashPurger, WorkerState
+from objstore.jobs.gc import GarbageCollector, TrashPurger
+from objstore.jobs.job import JobState
 
 BIG = bytes(range(256)) * 600
 
@@ -23,7 +24,7 @@ def files_of(tmp_path):
 async def give_back(web, drives, catalog, data, ids):
     """Do what the workers of a node do in the end."""
     web.clock.at += 1
-    while await GarbageCollector(catalog, data, ids, web.clock).work() is WorkerState.BUSY:
+    while await GarbageCollector(catalog, data, ids, web.clock).work() is JobState.BUSY:
         pass
     web.clock.at += 10**12  # the trash carries the time of the file system
     await TrashPurger(drives, web.clock, retention_s=1).work()

@@ -1,12 +1,11 @@
-"""Nodes of a cluster with the real steward on each, in virtual time, under faults chosen by a seed.
+"""Simulation of the real coordinator on each node of a cluster, in virtual time and under seeded faults.
 
 Nodes die and come back, stand still for a while, stop hearing each other or etcd; calls are late, answers are lost after the
 change was made. What a node reads of the control store is as old as its last contact. Partitions are modelled as far as naming
 concerns them: a leader serves when a majority of its voters promises the epoch.
 
-Checked with each change: only the steward in office writes, epochs grow, leaders are voters, nobody who is well loses his
-partitions, his jobs or his office; whoever lost a job goes on with it no more. At the end, when all faults are over:
-everything is served and done, by whom the store names, and it stays so.
+Checked with each change: only the elected coordinator writes, epochs grow, leaders are voters, and a healthy node keeps its
+partitions and its role. Checked after the faults end: every partition is served by its assigned leader, and stays so.
 """
 
 from __future__ import annotations
@@ -17,14 +16,11 @@ from contextlib import suppress
 from random import Random
 from typing import Any, Final
 
-import msgspec
-
 from objstore.cluster.control.store import Item
 from objstore.consensus import Epoch, Membership, ReplicaId
 from objstore.metadata.coordinator.core import Coordinator, NodeReport
 from objstore.metadata.coordinator.driver import CoordinatorDriver
 from objstore.metadata.coordinator.election import COORDINATOR_KEY, ElectionControl
-from objstore.metadata.coordinator.jobs import JOBS, JobRecord, decode_job, encode_job
 from objstore.metadata.replicas.leader_assignments import KEY as LEADERS_KEY
 from objstore.metadata.replicas.leader_assignments import LeaderAssignments
 from objstore.model.errors import Unavailable
@@ -35,7 +31,6 @@ __all__ = ["StewardWorld", "Violation"]
 
 NODES: Final = 5
 PARTITIONS: Final = 6
-JOBS_COUNT: Final = 3
 DOWN_S: Final = 3.0
 TROUBLED_S: Final = 12.0
 """Whoever had a fault within this time may lose his partitions: reports and verdicts are as old."""
@@ -62,10 +57,6 @@ class StewardWorld:
             )
             for p in range(PARTITIONS)
         }
-        for number in range(JOBS_COUNT):
-            key = f"{JOBS}{number}"
-            self.etcd.revision += 1
-            self.etcd.items[key] = Item(key, encode_job(JobRecord("count")), self.etcd.revision)
         self.written: list[asyncio.Task[int | None]] = []
         """Changes that somebody asked for, also those that nobody waits for any more."""
         self.last_naming_s = 0.0
@@ -91,7 +82,6 @@ class StewardWorld:
                 node.hears_etcd = True
                 node.sleeps_until = min(node.sleeps_until, self.now)
             await asyncio.sleep(REST_S - CALM_S)
-            self._revision_at_rest = self.etcd.revision
             await asyncio.sleep(CALM_S)
             self._check_rest()
         finally:
@@ -150,14 +140,6 @@ class StewardWorld:
         if key == COORDINATOR_KEY:
             self._check_office(writer, before)
             return
-        if key.startswith(JOBS) and before is not None:
-            old, new = decode_job(before), decode_job(self.etcd.items[key])
-            if new.position != old.position:
-                if writer.name != old.node_id:
-                    raise Violation(f"{writer.name} goes on with a job of {old.node_id}")
-                return
-            if self._is_well(next((n for n in self.nodes if n.name == old.node_id), None)):
-                raise Violation(f"{old.node_id} is well and loses a job")
         steward = self.etcd.items.get(COORDINATOR_KEY)
         if steward is None or steward.revision != writer.office_revision:
             raise Violation(f"{writer.name} writes {key} and is not in office")
@@ -204,9 +186,6 @@ class StewardWorld:
             home = next(node for node in self.nodes if node.replica == leader)
             if home.serving.get(PartitionId(partition)) != epoch:
                 raise Violation(f"partition {partition} is not served")
-        for item in self.etcd.items.values():
-            if item.key.startswith(JOBS) and item.revision <= self._revision_at_rest:
-                raise Violation(f"nobody goes on with {item.key}")
         if len(self._leaders) != PARTITIONS or self.now - self.last_naming_s < CALM_S:
             raise Violation("leaders are named although nothing is wrong")
 
@@ -303,8 +282,6 @@ class Node:
             await self.control.catch_up()
             await self._lead()
             self._report()
-            with suppress(Unavailable):
-                await self._go_on_with_jobs()
             await asyncio.sleep(0.5)
 
     def _listen(self) -> None:
@@ -329,16 +306,6 @@ class Node:
                 node.promised[partition] = name.epoch
             self.serving[partition] = name.epoch
             self.served_since.setdefault(partition, self.world.now)
-
-    async def _go_on_with_jobs(self) -> None:
-        for item in await self.control.list(JOBS):
-            job = decode_job(item)
-            if job.node_id == self.name:
-                further = msgspec.structs.replace(
-                    job, position=b"%d" % (int(job.position or 0) + 1)
-                )
-                data = encode_job(further)
-                await self.control.put(item.key, data, expected_revision=item.revision)
 
     def _report(self) -> None:
         report = NodeReport(

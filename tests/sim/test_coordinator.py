@@ -58,7 +58,7 @@ BROKEN = {
         core, core.Coordinator, "_is_down", "2 * against > len(self._nodes) - 1", "against > 0", 6,
     ),
     "only those who are heard count": (
-        core, core.Coordinator, "_is_down", "len(self._nodes) - 1", "len(fresh.keys() - {node})", 9,
+        core, core.Coordinator, "_is_down", "len(self._nodes) - 1", "len(fresh.keys() - {node})", 141,
     ),
     "silence is a fault": (
         core, core.Coordinator, "_is_serving", "report is None or", "report is not None and", 1,

@@ -91,7 +91,9 @@ async def status(ask: Ask, *, is_json: bool) -> int:
     cluster = await ask.api("GET", "cluster")
     activity = await ask.api("GET", "activity")
     warnings = await _policy_warnings(ask)
-    lines = chain(_told(cluster, activity["jobs"]), _warning_lines(warnings))
+    lines = chain(
+        _told(cluster, activity["jobs"] + activity.get("other_jobs", [])), _warning_lines(warnings)
+    )
     _tell(cluster | activity | {"policy_warnings": warnings}, lines, is_json=is_json)
     return int(bool(cluster["problems"]))
 
@@ -125,6 +127,8 @@ def _told(cluster: Mapping[str, Any], jobs: list[dict[str, Any]]) -> Iterator[st
         if job["is_running"]:
             left = "" if job["left"] is None else f", {job['left']} left"
             yield f"{job['name']} is under way{left}"
+        if job.get("error"):
+            yield f"{job['name']} failed and is being retried: {job['error']}"
 
 
 @asking_command(

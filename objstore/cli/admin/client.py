@@ -33,7 +33,7 @@ from objstore.s3.signature import SigningKey, derive_signing_key
 from objstore.s3.signature.canonical import canonical_query, canonical_request, encode_component
 from objstore.s3.signature.timestamps import format_basic
 from objstore.s3.signature.verify import string_to_sign
-from objstore.server.bootstrap import open_node
+from objstore.server.node import open_node
 from objstore.storage.layout import IDENTITY_NAME
 from objstore.storage.posix_drive import is_served
 

@@ -1,12 +1,32 @@
-"""The store as a whole: what the admin API tells of drives, jobs and the past. The node fills it in."""
+"""The admin API operation `GET cluster`: drives, ring and health of the store."""
 
 from __future__ import annotations
 
-from typing import Literal
+import asyncio
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import Final
 
 import msgspec
 
-__all__ = ["Activity", "Cluster", "Drive", "History", "HistoryAsked", "Job", "Point", "RingShape"]
+from objstore.console.admin.operation import Nothing, Operation
+from objstore.console.principal import AdminPrincipal
+from objstore.drives.directories import DataDirectories
+from objstore.drives.published import PublishedDirectory
+from objstore.model.errors import ObjstoreError
+from objstore.observability.health import Readiness
+from objstore.observability.metrics import Metrics
+from objstore.placement import Ring
+from objstore.replication.data_rings import DataRings
+from objstore.replication.locations import Drives
+from objstore.replication.scheme import scheme_of_class
+from objstore.storage import Drive as StoreDrive
+
+__all__ = ["Cluster", "Drive", "RingShape", "StoreView"]
+
+_ARCS_SHOWN: Final = 256
+_ANSWER_S: Final = 2.0
+_NO_ROOM: Final = {"size_bytes": 0, "free_bytes": 0, "reserve_bytes": 0, "errors": 0}
 
 
 class Drive(msgspec.Struct, frozen=True):
@@ -56,55 +76,101 @@ class Cluster(msgspec.Struct, frozen=True):
     ring: RingShape
 
 
-class Job(msgspec.Struct, frozen=True):
-    """Work in the background."""
+@dataclass(frozen=True, kw_only=True)
+class StoreView:
+    """Describes the store as this node sees it."""
 
-    name: Literal["repair", "rebuild", "move", "sweep", "garbage"]
-    is_running: bool
-    left: int | None
-    """Things to do, counted up to 1,000; null where nobody can know."""
-    done: int | None
-    """Of this run, or of the last one."""
-    ended: str | None
+    directories: DataDirectories
+    remote_directories: Callable[[], Sequence[PublishedDirectory]]
+    drives: Drives
+    """The drives of all nodes."""
+    rings: DataRings
+    is_reduced: bool
+    readiness: Readiness
+    metrics: Metrics
+
+    def operations(self) -> Iterator[Operation]:
+        yield Operation(
+            method="GET",
+            path="cluster",
+            meaning="The drives, the ring and the health of the store.",
+            serve=self._cluster,
+            gives=Cluster,
+            action="objstore:GetCluster",
+        )
+
+    async def _cluster(self, _: AdminPrincipal, __: Nothing) -> Cluster:
+        scheme = scheme_of_class(self.rings.scheme, is_reduced=self.is_reduced)
+        readiness = self.readiness
+        return Cluster(
+            cluster_id=self.directories.cluster_id,
+            node_id=self.directories.node_id,
+            state=readiness.state.value,
+            scheme=f"{scheme.k}+{scheme.m}",
+            durable_shards_min=scheme.durable_shards_min,
+            problems={**readiness.problems(), **readiness.notices()},
+            drives=[*self._drives(), *await self._remote_drives()],
+            ring=_shape(self.rings.current),
+        )
+
+    def _drives(self) -> list[Drive]:
+        """Return the local drives with the usage that was last polled."""
+        names = ("size_bytes", "free_bytes", "reserve_bytes", "errors")
+        room = {name: self.metrics.value(f"objstore_drive_{name}") for name in names}
+        sites = self.directories
+        found = [(site.slot, site.path, site.drive is not None, site.cause) for site in sites.sites]
+        found += [
+            (slot, path, False, sites.away.get(path, "")) for slot, path in sites.unnamed.items()
+        ]
+        return [
+            Drive(
+                slot=slot,
+                directory=path,
+                is_up=is_up,
+                cause=cause,
+                node="",
+                **{name: int(values.get(slot, 0)) for name, values in room.items()},
+            )
+            for slot, path, is_up, cause in found
+        ]
+
+    async def _remote_drives(self) -> list[Drive]:
+        """Return the drives of other nodes, each with the address of its node."""
+        drives, sites = self.drives, self.remote_directories()
+        return list(
+            await asyncio.gather(*(_remote_drive(drives[site.slot], site) for site in sites))
+        )
 
 
-class Activity(msgspec.Struct, frozen=True):
-    """What is under way."""
-
-    jobs: list[Job]
-    silent: list[str] = []
-    """Addresses of nodes that did not answer: what they have to do is not counted."""
-
-
-class HistoryAsked(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Which past."""
-
-    span: Literal["hour", "day", "month"] = "hour"
+def _shape(ring: Ring) -> RingShape:
+    rows = ring.rows()
+    step = max(1, len(rows) // _ARCS_SHOWN)
+    return RingShape(
+        version=ring.version,
+        partitions=ring.partitions_count,
+        width=ring.width,
+        homes=[list(row) for row in rows[::step]],
+        slots=[member.drive for member in ring.members],
+    )
 
 
-class Point(msgspec.Struct, frozen=True):
-    """What happened in one step."""
-
-    at: str
-    """The end of the step."""
-    requests: int
-    errors: int
-    """Answers that tell of a fault of the server."""
-    seconds: float
-    """Of all requests together."""
-    bytes_in: int
-    bytes_out: int
-    used_bytes: int
-    """On the filesystems of all drives, at the end of the step."""
-    free_bytes: int
-
-
-class History(msgspec.Struct, frozen=True):
-    """The past of this node, the oldest step first."""
-
-    step_s: int
-    since: str
-    """Nothing is known of before."""
-    points: list[Point]
-    node: str = ""
-    """Its address, where it is one of several."""
+async def _remote_drive(drive: StoreDrive, site: PublishedDirectory) -> Drive:
+    """Query the usage of a remote drive. One that does not respond is reported as offline."""
+    node = site.directory.partition(" ")[0]
+    try:
+        async with asyncio.timeout(_ANSWER_S):
+            usage = await drive.usage()
+    except (ObjstoreError, TimeoutError) as error:
+        cause = site.cause or getattr(error, "message", "") or "no answer"
+        return Drive(site.slot, site.directory, is_up=False, cause=cause, node=node, **_NO_ROOM)
+    return Drive(
+        site.slot,
+        site.directory,
+        is_up=True,
+        cause="",
+        size_bytes=usage.total_bytes,
+        free_bytes=usage.free_bytes,
+        reserve_bytes=usage.reserve_bytes,
+        errors=usage.errors_count,
+        node=node,
+    )

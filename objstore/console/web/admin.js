@@ -115,13 +115,13 @@ export const readNodes = (signal) => /** @type {Promise<ClusterNodes>} */ (ask("
 export const changeNodes = (wish, signal) => /** @type {Promise<Outlook>} */ (ask("POST", "api/v1/nodes", wish, signal));
 
 /**
- * @typedef {{name: "repair" | "rebuild" | "move" | "sweep" | "garbage", is_running: boolean, left: number | null,
- *   done: number | null, ended: string | null}} Job
+ * @typedef {{name: string, is_running: boolean, left: number | null, done: number | null, ended: string | null,
+ *   error: string}} Job
  */
 
 /** @param {AbortSignal} [signal] */
 export const readActivity = (signal) =>
-  /** @type {Promise<{jobs: Job[], silent: string[]}>} */ (ask("GET", "api/v1/activity", undefined, signal));
+  /** @type {Promise<{jobs: Job[], other_jobs: Job[], silent: string[]}>} */ (ask("GET", "api/v1/activity", undefined, signal));
 
 /** @typedef {{number: number, slot: string, state: "good" | "missing" | "damaged" | "away"}} Shard */
 /**

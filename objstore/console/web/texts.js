@@ -83,6 +83,14 @@ export function t(key, values = {}) {
   });
 }
 
+/**
+ * Return the text of a key that the server chose, or a fallback if there is none.
+ *
+ * @param {string} key
+ * @param {string} fallback
+ */
+export const textOr = (key, fallback) => texts[key] ?? fallback;
+
 const SAID = "said.";
 
 /**

@@ -157,10 +157,13 @@ class Coordinator:
             else {}
         )
 
-    def up(self, now: float) -> frozenset[NodeId]:
-        """Return the nodes that can be given work; none as long as too few have reported to know that."""
-        fresh, down = self._judge(now)
-        return self._nodes - down if fresh else frozenset()
+    @property
+    def is_balanced(self) -> bool:
+        """Whether the leader of every partition has reported the members that the ring assigns."""
+        return all(
+            partition in self._told and is_aligned(self._members.get(partition), wanted)
+            for partition, wanted in self._wanted.items()
+        )
 
     def note_named(self, partitions: Collection[PartitionId], now: float) -> None:
         """Take note that these have a new leader, who needs time to begin."""

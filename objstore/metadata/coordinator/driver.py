@@ -17,7 +17,6 @@ from objstore.cluster.control.store import ControlStore, Precondition
 from objstore.consensus import ReplicaId
 from objstore.metadata.coordinator.core import Coordinator, NodeReport
 from objstore.metadata.coordinator.election import AskDown, Election, ElectionControl, TermStore
-from objstore.metadata.coordinator.jobs import JOBS, decode_job, encode_job, hand_out
 from objstore.metadata.replicas.leader_assignments import LeaderAssignments
 from objstore.model.errors import ObjstoreError, Unavailable
 from objstore.model.names import NodeId, PartitionId
@@ -61,6 +60,11 @@ class CoordinatorDriver:
     def is_coordinator(self) -> bool:
         """Whether this node had the office when it last looked."""
         return self._term is not None
+
+    @property
+    def is_balanced(self) -> bool:
+        """Whether this node is the coordinator and every partition has the replicas that the ring assigns."""
+        return self._core is not None and self._core.is_balanced
 
     def hear(self, report: NodeReport) -> dict[PartitionId, ReplicaId]:
         """Take the report of a node, and return what it is to hand over; only the steward needs it."""
@@ -107,7 +111,6 @@ class CoordinatorDriver:
             return
         store = TermStore(self._control, term)
         await self._name_leaders(store)
-        await self._hand_out_jobs(store)
         for duty in duties:
             await duty(store)
 
@@ -125,16 +128,6 @@ class CoordinatorDriver:
                 await self._names.name(leaders, above=self._core.promised)
             self._core.note_named(leaders, clock())
             _log.info("leaders_named", partitions=len(leaders))
-
-    async def _hand_out_jobs(self, store: ControlStore) -> None:
-        if self._core is None:
-            return
-        items = {item.key: item for item in await store.list(JOBS)}
-        jobs = {key: decode_job(item) for key, item in items.items()}
-        up = self._core.up(asyncio.get_running_loop().time())
-        for key, job in hand_out(jobs, up).items():
-            await store.put(key, encode_job(job), expected_revision=items[key].revision)
-            _log.info("job_handed_out", job=key, node=job.node_id)
 
 
 @asynccontextmanager

@@ -9,7 +9,7 @@ Suspicion: an operation of the drive that takes longer than a second (on a machi
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from time import monotonic
 from typing import Final, Protocol
 
@@ -259,14 +259,30 @@ class ReplicaHost:
         """Return the partitions whose replicas are not those that are wanted."""
         return self._members.unaligned()
 
-    def census(self) -> ReplicaStatistics:
-        """Return what the replicas are at the moment (for metrics)."""
+    def statistics(self, remote: Collection[ReplicaId] | None = None) -> ReplicaStatistics:
+        """Count the replicas.
+
+        A cluster node passes the `remote` replicas that are in service. It counts the partitions that it leads, so the sum over
+        all nodes counts each replica once.
+        """
         leaders = {partition: store.replica for partition, store in self._serving.items()}
+        members, unaligned = self._voters, self.unaligned()
+        if remote is not None:
+            members = {partition: members[partition] for partition in leaders}
+            unaligned = [partition for partition in unaligned if partition in leaders]
         usable = {store.replica for store in self.stores if store.is_usable}
         in_service = {store.replica for store in self.stores if store.failure is None}
-        unreadable = self._trust.unreadable_count
-        return replica_statistics(
-            self._voters, leaders, usable, in_service=in_service, unreadable_count=unreadable
+        counted = replica_statistics(
+            members,
+            leaders,
+            usable.union(remote or ()),
+            in_service=in_service.union(remote or ()),
+            unreadable_count=self._trust.unreadable_count,
+        )
+        return counted._replace(
+            leads={replica: led for replica, led in counted.leads.items() if replica in usable},
+            unaligned=len(unaligned),
+            snapshot_rows=sum(store.copies.copied_rows for store in self.stores),
         )
 
     # --- reports of the stores

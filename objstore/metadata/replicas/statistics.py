@@ -1,4 +1,4 @@
-"""How many replicas are in which state, and who leads how many partitions: what metrics show. Pure."""
+"""Replica statistics for metrics and readiness. Pure."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from objstore.consensus import Membership, ReplicaId
 from objstore.metadata.replicas.plan import with_majority_in
 from objstore.model.names import PartitionId
 
-__all__ = ["STATES", "ReplicaStatistics", "replica_statistics"]
+__all__ = ["NO_REPLICAS", "STATES", "ReplicaStatistics", "replica_statistics"]
 
 STATES: Final = ("leader", "follower", "learner", "offline", "unreadable")
 """A replica that is unreadable is a follower, a leader or offline as well."""
@@ -25,6 +25,12 @@ class ReplicaStatistics(NamedTuple):
     partitions: int
     writable: int
     """Partitions that are served, and have a majority; whether it has room is another matter."""
+    unaligned: int = 0
+    """Partitions whose members differ from the ring."""
+    snapshot_rows: int = 0
+
+
+NO_REPLICAS: Final = ReplicaStatistics(dict.fromkeys(STATES, 0), {}, 0, 0)
 
 
 def replica_statistics(

@@ -24,7 +24,6 @@ from objstore.console.admin.buckets import (
     MayAsked,
 )
 from objstore.console.admin.iam import iam_operations
-from objstore.console.admin.inside import Inside
 from objstore.console.admin.operation import Operation
 from objstore.console.admin.policies import PolicyViews
 from objstore.console.admin.shares import (
@@ -46,7 +45,6 @@ from objstore.policy.caller import Caller
 from objstore.s3.operations import OPERATIONS
 from objstore.server.console.lazy import ConsoleApps
 from objstore.server.console.signed_api import signed_api
-from objstore.server.console.store_operations import lacking, operations_of_store
 from objstore.server.gateway.build import Gateway, GatewayParts
 from objstore.server.gateway.issuer_documents import fetch_document
 from objstore.server.gateway.issuer_secrets import secret_for
@@ -69,7 +67,7 @@ _BUILT: Final = [
 
 
 def mount_console(
-    parts: GatewayParts, gateway: Gateway, app: NodeApp, inside: Inside
+    parts: GatewayParts, gateway: Gateway, app: NodeApp, store_operations: Sequence[Operation]
 ) -> ConsoleApps:
     """Return the applications."""
     settings = parts.settings
@@ -85,7 +83,7 @@ def mount_console(
         revoked=RevokedSessions(parts.control),
         identities=gateway.identities,
         clock=parts.clock,
-        server=partial(_about, settings, lacking(inside)),
+        server=partial(_about, settings, _lacking(store_operations)),
         sleep=sleep,
         openid=OpenId(
             gateway.directory,
@@ -98,7 +96,7 @@ def mount_console(
             clock=parts.clock,
         ),
     )
-    api = AdminApi([*_operations(parts, gateway), *operations_of_store(parts, gateway, inside)])
+    api = AdminApi([*_operations(parts, gateway), *store_operations])
     find_version = gateway.services.lists.find_version
     console = console_app(
         sessions,
@@ -198,3 +196,8 @@ def _about(settings: Settings, lacks: Sequence[str], scope: Scope) -> dict[str, 
         "operations": _BUILT,
         "lacks": lacks,
     }
+
+
+def _lacking(operations: Sequence[Operation]) -> list[str]:
+    """Return the actions that the console hides, because a standalone node has no operation for them."""
+    return sorted({"objstore:ChangeCluster"} - {operation.action for operation in operations})

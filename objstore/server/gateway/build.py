@@ -215,9 +215,7 @@ def _fast_path(
         default_class=settings.s3.default_storage_class,
         quota_of=directory.quota_of,
     )
-    fast_path = FastPath(edge, pipeline, objects)
-    parts.metrics.show("objstore_requests_recognised", lambda: fast_path.taken_count)
-    return fast_path
+    return FastPath(edge, pipeline, objects)
 
 
 def _console_url(listen: ListenSettings) -> str:

@@ -1,14 +1,11 @@
-"""What a worker has below its gateway where its owner is one node of several: the catalogue and the drives of all nodes.
+"""The stores of a worker process in a cluster.
 
-It is a gateway like a node without directories, but no node: nothing is recorded of it, and nobody asks it. Other nodes are asked
-over connections of its own. The owner is asked what other nodes are asked, and for the control store; the drives of its node are
-opened here.
+The worker is a gateway with its own connections to the other nodes. It is not a member: nothing records it, and no node calls it.
+It reaches the control store and the local partitions through its main process, and opens the local drives itself.
 """
 
 from __future__ import annotations
 
-import asyncio
-from contextlib import AsyncExitStack
 from typing import Final
 
 from objstore.cluster.control.proxy_store import ControlStoreProxy
@@ -17,8 +14,9 @@ from objstore.drives.cluster_drives import ClusterDrives
 from objstore.membership.join import asked_by_worker
 from objstore.metadata.nodes.worker_catalog import MainProcessNode, WorkerCatalog
 from objstore.replication.data_rings import read_rings
+from objstore.server.request_path import Process
 from objstore.server.workers.messages import Assignment, NodePlace
-from objstore.server.workers.stores import WorkerContext, WorkerStores, open_sites
+from objstore.server.workers.stores import WorkerContext, WorkerStores, open_directories
 
 __all__ = ["open_cluster_stores"]
 
@@ -26,35 +24,30 @@ _FIRST_CONTACT_S: Final = 3.0
 
 
 async def open_cluster_stores(
-    stack: AsyncExitStack, assignment: Assignment, place: NodePlace, beside: WorkerContext
+    process: Process, assignment: Assignment, place: NodePlace, context: WorkerContext
 ) -> WorkerStores:
-    """Open the stores of a worker; nodes that do not answer now are heard of later."""
-    sites = await open_sites(stack, assignment, beside)
+    """Open the stores. Nodes that do not respond yet are connected later."""
+    directories = await open_directories(process, assignment, context)
     secrets = read_secrets(place.secrets.reveal())
-    control = ControlStoreProxy(beside.owner, beside.page)
-    peers = await stack.enter_async_context(
-        asked_by_worker(assignment.settings.cluster, secrets, beside.clock)
+    control = ControlStoreProxy(context.main, context.page)
+    peers = await process.stack.enter_async_context(
+        asked_by_worker(assignment.settings.cluster, secrets, process.clock)
     )
-    known = WorkerCatalog(control, [MainProcessNode(beside.owner, place.node_id), *peers.others])
-    stack.callback(known.close)
-    following = asyncio.get_running_loop().create_task(known.map.follow())
-    stack.callback(following.cancel)
-
-    async def follow() -> None:
-        async with asyncio.TaskGroup() as group:
-            group.create_task(drives.follow())
-            await following
-
-    drives = ClusterDrives(beside.cluster_id, peers.others, peers.watch, sites.drives)
+    catalog = WorkerCatalog(control, [MainProcessNode(context.main, place.node_id), *peers.others])
+    process.stack.callback(catalog.close)
+    await process.start(catalog.map.follow)
+    drives = ClusterDrives(context.cluster_id, peers.others, peers.watch, directories.drives)
     await peers.first_contact(_FIRST_CONTACT_S)
     await drives.look()
-    await known.map.loaded()
+    await process.start(drives.follow)
+    await catalog.map.loaded()
     return WorkerStores(
-        control,
-        known.catalog,
-        drives,
-        await read_rings(control),
-        sites,
-        drives.distance,
-        follow,
+        settings=assignment.settings,
+        control=control,
+        catalog=catalog.catalog,
+        drives=drives,
+        distance=drives.distance,
+        rings=await read_rings(control),
+        root_keys=assignment.root_keys,
+        directories=directories,
     )

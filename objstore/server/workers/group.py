@@ -14,7 +14,7 @@ import asyncio
 import os
 import socket
 import sys
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from time import monotonic
@@ -42,7 +42,6 @@ from objstore.server.workers.messages import (
     NodePlace,
     encode_assignment,
 )
-from objstore.server.workers.owned import Methods
 from objstore.server.workers.program import replacement
 
 __all__ = ["WorkerGroup", "WorkerSetup"]
@@ -109,24 +108,27 @@ class WorkerGroup:
     """All workers of a node; an async context manager. Entered, all of them serve."""
 
     def __init__(
-        self, crew: WorkerSetup, methods: Methods, metrics: Metrics, page: SharedPage
+        self,
+        setup: WorkerSetup,
+        methods: Mapping[str, Callable[[bytes], Awaitable[bytes]]],
+        metrics: Metrics,
+        page: SharedPage,
     ) -> None:
         """Make the group; `methods` may still get more until it is entered."""
-        self._crew = crew
+        self._setup = setup
         self._page = page
-        self._methods = methods
+        self.methods = dict(methods)
         self._metrics = metrics
-        self._slots = [_Slot(number) for number in range(1, crew.settings.workers)]
+        self._slots = [_Slot(number) for number in range(1, setup.settings.workers)]
         self._starts = 0
         self._ending = asyncio.Event()
         self._news = asyncio.Event()
         self._tasks: set[asyncio.Task[None]] = set()
-        metrics.show("objstore_restart_wanted", lambda: float(bool(self.notice())))
 
     async def __aenter__(self) -> Self:
         for slot in self._slots:
             self._spawn(self._keep(slot))
-        self._spawn(self._tell_sites(self._crew.sites))
+        self._spawn(self._tell_sites(self._setup.sites))
         try:
             async with asyncio.timeout(START_S):
                 await self._wait_until_serving()
@@ -152,7 +154,7 @@ class WorkerGroup:
         Those that cannot come back must not keep clients from the others.
         """
         up = 1 + sum(slot.serving is not None for slot in self._slots)
-        asked = self._crew.settings.workers
+        asked = self._setup.settings.workers
         is_in_order = up + sum(bool(slot.replaced_by) for slot in self._slots) == asked
         return "" if is_in_order else f"{up} of {asked} processes serve"
 
@@ -193,7 +195,7 @@ class WorkerGroup:
             slot.name = f"worker-{slot.number}-{slot.start}"
             begun_s = monotonic()
             code = await self._live(slot)
-            self._crew.forget(slot.name)
+            self._setup.forget(slot.name)
             slot.connection = None
             self._metrics.retire(str(slot.number))
             if self._ending.is_set():
@@ -237,7 +239,7 @@ class WorkerGroup:
                             "-m",
                             PROGRAM,
                             *numbers,
-                            self._crew.cluster_id,
+                            self._setup.cluster_id,
                             slot.name,
                         ),
                         stdin=asyncio.subprocess.DEVNULL,
@@ -254,7 +256,7 @@ class WorkerGroup:
             async with connect(
                 ours,
                 self._handle,
-                cluster_id=self._crew.cluster_id,
+                cluster_id=self._setup.cluster_id,
                 name="owner",
                 limits=TransportLimits(handshake_s=START_S),
             ):
@@ -334,14 +336,14 @@ class WorkerGroup:
     # --- what workers ask
 
     async def _handle(self, connection: FramedConnection, method: str, body: bytes) -> bytes:
-        call = self._methods.get(method)
+        call = self.methods.get(method)
         if call is not None:
             return await call(body)
         slot = next((slot for slot in self._slots if slot.name == connection.peer), None)
         if slot is None:
             raise Unavailable("this worker is not one of ours", peer=connection.peer)
         if method == SITES:
-            return self._crew.sites()
+            return self._setup.sites()
         if method == ASSIGNMENT:
             return encode_assignment(self._assignment(slot.start))
         if method == SERVING:
@@ -358,10 +360,12 @@ class WorkerGroup:
 
     def _assignment(self, start: int) -> Assignment:
         """Return what a worker is told. Request ids begin with the first bytes of its host id: no two starts share them."""
-        crew = self._crew
-        first = (int.from_bytes(crew.host_id[:4], "big") + start) % 2**32
-        host_id = first.to_bytes(4, "big") + crew.host_id[4:]
-        return Assignment(crew.settings, crew.root_keys, host_id, crew.is_replicated, crew.place)
+        setup = self._setup
+        first = (int.from_bytes(setup.host_id[:4], "big") + start) % 2**32
+        host_id = first.to_bytes(4, "big") + setup.host_id[4:]
+        return Assignment(
+            setup.settings, setup.root_keys, host_id, setup.is_replicated, setup.place
+        )
 
     # --- the group
 

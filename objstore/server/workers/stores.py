@@ -1,15 +1,14 @@
-"""What a worker has below its gateway: control store, catalogue, drives. Everything is opened beside an owner that has it.
+"""The stores of a worker process, opened next to the main process that owns them.
 
-Where catalogue and control store lie in one directory, their files are read here as they are. Where they are replicated, a
-shared page says which file may be read. Where there are other nodes, `among_nodes` asks them. The owner tells which drives are in
-service.
+A worker reads an unreplicated catalog and control store directly from their files. If they are replicated, a shared memory page
+says which file it may read. In a cluster it uses `cluster_stores`. The main process reports which drives are in service.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Mapping
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from objstore.cluster.control.proxy_store import ControlStoreProxy
@@ -23,88 +22,90 @@ from objstore.metadata.replicas.catalog import ReplicatedCatalog
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.metadata.workers.replicas import FollowedReplicas
 from objstore.metadata.workers.writer import RemoteStore
-from objstore.model.instant import Clock
-from objstore.model.names import DriveId
-from objstore.replication.data_rings import DataRings, read_rings
+from objstore.replication.data_rings import read_rings
 from objstore.rpc.framed_transport import FramedConnection
 from objstore.rpc.shared_page import PageReader
+from objstore.server.request_path import Process, Stores
 from objstore.server.workers.drive_updates import FollowedDirectories
 from objstore.server.workers.messages import SITES, Assignment
-from objstore.storage.drive import Drive
 
-__all__ = ["WorkerContext", "WorkerStores", "open_sites", "open_worker_stores"]
+__all__ = ["WorkerContext", "WorkerStores", "open_directories", "open_worker_stores"]
 
 CALL_S = 20.0
 
 
 @dataclass(frozen=True, slots=True)
 class WorkerContext:
-    """How a worker reaches its owner."""
+    """The link from a worker to its main process."""
 
-    owner: FramedConnection
+    main: FramedConnection
     page: PageReader
     cluster_id: str
-    clock: Clock
     name: str
-    """What the owner calls this worker."""
+    """The name of this worker."""
 
 
-@dataclass(frozen=True, slots=True)
-class WorkerStores:
+@dataclass(kw_only=True)
+class WorkerStores(Stores):
     """The stores of a worker."""
 
-    control: ControlStore
-    catalog: Catalog
-    drives: Mapping[DriveId, Drive]
-    rings: DataRings
-    sites: FollowedDirectories
-    distance: Callable[[DriveId], int] | None = None
-    """How far away a drive is, where some are on other nodes."""
-    follow: Callable[[], Coroutine[None, None, None]] | None = None
-    """Keeps up with other nodes until cancelled."""
+    directories: FollowedDirectories
 
 
 async def open_worker_stores(
-    stack: AsyncExitStack, assignment: Assignment, beside: WorkerContext
+    process: Process, assignment: Assignment, context: WorkerContext
 ) -> WorkerStores:
-    """Open the stores that the owner of this node has."""
-    sites, dirs = await open_sites(stack, assignment, beside), assignment.settings.storage.dirs
-    open_files = _open_replicated if assignment.is_replicated else _open_in_one
-    control, catalog = await open_files(stack, dirs[0], beside)
-    return WorkerStores(control, catalog, sites.drives, await read_rings(control), sites)
+    directories = await open_directories(process, assignment, context)
+    if assignment.is_replicated:
+        control, catalog = await _open_replicated(process.stack, context)
+    else:
+        control, catalog = await _open_single(
+            process.stack, assignment.settings.storage.dirs[0], context
+        )
+    return WorkerStores(
+        settings=assignment.settings,
+        control=control,
+        catalog=catalog,
+        drives=directories.drives,
+        rings=await read_rings(control),
+        root_keys=assignment.root_keys,
+        directories=directories,
+    )
 
 
-async def open_sites(
-    stack: AsyncExitStack, assignment: Assignment, beside: WorkerContext
+async def open_directories(
+    process: Process, assignment: Assignment, context: WorkerContext
 ) -> FollowedDirectories:
-    """Open the drives of this machine that the owner has in service."""
-    sites = FollowedDirectories(
-        cluster_id=beside.cluster_id,
-        clock=beside.clock,
+    """Open the local drives that the main process has in service."""
+    directories = FollowedDirectories(
+        cluster_id=context.cluster_id,
+        clock=process.clock,
         settings=drive_settings(assignment.settings),
     )
-    stack.callback(sites.close)
-    await sites.take(await beside.owner.call(SITES, deadline_s=CALL_S))
-    return sites
+    process.stack.callback(directories.close)
+    await directories.take(await context.main.call(SITES, deadline_s=CALL_S))
+    if assignment.is_replicated:
+        await process.start(partial(directories.watch, context.main))
+    return directories
 
 
-async def _open_in_one(
-    stack: AsyncExitStack, home: Path, beside: WorkerContext
+async def _open_single(
+    stack: AsyncExitStack, home: Path, context: WorkerContext
 ) -> tuple[ControlStore, Catalog]:
     control = await stack.enter_async_context(
-        RemoteControlStore(home / CONTROL_FILE_NAME, beside.owner)
+        RemoteControlStore(home / CONTROL_FILE_NAME, context.main)
     )
-    store = RemoteStore(home / CATALOG_FILE_NAME, beside.owner)
+    store = RemoteStore(home / CATALOG_FILE_NAME, context.main)
     stack.callback(store.close)
     return control, SqlCatalog([store])
 
 
 async def _open_replicated(
-    stack: AsyncExitStack, _home: Path, beside: WorkerContext
+    stack: AsyncExitStack, context: WorkerContext
 ) -> tuple[ControlStore, Catalog]:
-    replicas = FollowedReplicas(beside.page, beside.owner)
+    replicas = FollowedReplicas(context.page, context.main)
     stack.callback(replicas.close)
     await replicas.open()
     catalog = ReplicatedCatalog(replicas)
     stack.callback(catalog.close)
-    return ControlStoreProxy(beside.owner, beside.page), catalog
+    return ControlStoreProxy(context.main, context.page), catalog

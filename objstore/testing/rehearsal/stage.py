@@ -19,7 +19,7 @@ from objstore.config.root_keys import RootKeys
 from objstore.config.settings import Settings
 from objstore.observability.health import Readiness
 from objstore.observability.metrics import Metrics
-from objstore.server.bootstrap import Node, open_node
+from objstore.server.node import Node, open_node
 from objstore.testing.rehearsal.stage_app import StageApp, StageConsole, StageFastPath
 from objstore.testing.rehearsal.stage_clock import StageClock
 from objstore.testing.rehearsal.unsynced import is_unsynced

@@ -23,8 +23,8 @@ from objstore.s3.request import RawRequest, Transport
 from objstore.s3.resolve import resolve
 from objstore.s3.signature.timestamps import parse_basic
 from objstore.s3.target import parse_target
-from objstore.server.bootstrap import Node
 from objstore.server.console.lazy import ConsoleApps, LazyConsole
+from objstore.server.node import Node
 from objstore.service.ports import Buffer
 from objstore.testing.endpoint import OWN_HEADER
 from objstore.testing.rehearsal.interventions import Interventions, Named, error_named

@@ -148,7 +148,7 @@ def main() -> None:
 async def _look(question: Question, seen: Seen) -> None:
     from objstore.clock import SystemClock
     from objstore.config import settings as tree
-    from objstore.server.bootstrap import open_node
+    from objstore.server.node import open_node
 
     settings = tree.Settings(
         s3=tree.S3Settings(buckets=(question.bucket,)),

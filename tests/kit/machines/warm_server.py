@@ -50,13 +50,14 @@ PR_SET_PDEATHSIG, PR_SET_DUMPABLE = 1, 4  # prctl(2)
 LIBRARY = ctypes.CDLL(None)
 ROOT = Path(__file__).resolve().parents[3]
 IMPORTED = (
-    "objstore.server.bootstrap",
+    "objstore.server.node",
     "objstore.observability.logs",
     "objstore.cli.main",
     "objstore.server.serve",
     "objstore.config.validation",
     "objstore.config.sources",
-    "objstore.server.replicated",
+    "objstore.server.backends.multidrive",
+    "objstore.server.backends.single",
     "objstore.server.process.terminal",
     "objstore.server.workers.group",
     "anyio._backends._asyncio",

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import apsw
 import pytest
+from objstore.server.replicated import open_replicated
 
 from objstore.clock import SystemClock
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
@@ -29,7 +30,6 @@ from objstore.model.startup import StartupError
 from objstore.observability.metrics import Metrics
 from objstore.placement import METADATA_PARTITIONS
 from objstore.replication.data_rings import open_rings
-from objstore.server.replicated import open_replicated
 from objstore.storage import DriveIdentity, format_drive
 from objstore.storage.drive import DriveUsage
 from objstore.storage.layout import IDENTITY_NAME, renew_identity
@@ -169,10 +169,10 @@ class Node:
         return (await self.replicas.catalog.find(BUCKET, key)).version.body.data
 
     def is_led(self):
-        return self.replicas.keeper.census().states["leader"] == METADATA_PARTITIONS
+        return self.replicas.keeper.statistics().states["leader"] == METADATA_PARTITIONS
 
     def is_whole(self):
-        states = self.replicas.keeper.census().states
+        states = self.replicas.keeper.statistics().states
         return (
             all(site.drive is not None for site in self.sites.sites)
             and not self.replicas.keeper.unaligned()
@@ -349,7 +349,9 @@ def test_a_doubted_catalogue_is_kept_while_other_drives_need_it(tmp_path):
             await until(lambda: other.drive is None)
             await until(lambda: site.drive is not None)
             assert site.drive_id == old
-            await until(lambda: node.replicas.keeper.census().states["leader"] == PARTITIONS_COUNT)
+            await until(
+                lambda: node.replicas.keeper.statistics().states["leader"] == PARTITIONS_COUNT
+            )
             (tmp_path / "elsewhere").rename(other.directory)
             await until(lambda: site.drive_id != old)
             await until(node.is_whole)

@@ -1,56 +1,64 @@
-"""What people see of the jobs of a cluster: those of all nodes, whichever they ask."""
+"""Job status collected from all nodes of a cluster."""
 
 from __future__ import annotations
 
 import asyncio
-from types import SimpleNamespace
 
-from objstore.jobs.activity import ActivityHandler
-from objstore.jobs.node_jobs import JobFigures, NodeJobs
+import msgspec
+
+from objstore.jobs.activity import JobActivity
+from objstore.jobs.job import Job, JobStatus, Scope
+from objstore.jobs.runner import JobRunner
 from objstore.model.errors import Unavailable
 
 
-def node(address, *, waiting, is_coordinator=False, others=()):
-    """The desk of a node with so much of everything waiting at the partitions that it leads."""
+class Fixed(Job):
+    def __init__(self, name, scope, status):
+        super().__init__()
+        self.name, self.scope, self._status = name, scope, status
 
-    async def queue(limit, **_):
-        return range(min(limit, waiting))
+    async def work(self):
+        raise AssertionError
 
-    catalog = SimpleNamespace(repairs=queue, garbage=queue)
-    report = SimpleNamespace(scanned=70)
-    sweeper = SimpleNamespace(is_running=True, report=report, ended_at=5)
-    rebuilder = SimpleNamespace(partitions_left=3, blocks_done=8)
-    jobs = NodeJobs(sweeper, None, None, None, rebuilder, None)
-    desk = ActivityHandler(lambda: jobs.count(catalog, lambda: is_coordinator), others)
-    desk.address = address
-
-    async def call(method, *, deadline_s):
-        return await desk.methods[method](b"")
-
-    desk.call = call
-    return desk
+    async def status(self):
+        return self._status
 
 
-def test_any_node_tells_of_the_jobs_of_all():
-    """Whoever deletes a bucket, or has a drive filled, wants to know how far that is without a search for the right machine."""
-    steward = node("b", waiting=2, is_coordinator=True)
-    asked = node("a", waiting=1, others=[steward, node("c", waiting=4)])
-    assert asyncio.run(asked.count()) == JobFigures(
-        repairs=7,
-        garbage=7,
-        rebuild_left=3,
-        rebuilt=8,
-        is_sweeping=True,
-        swept=70,
-        sweep_ended=5,
-    )
+def node(*, queued, swept=0, peers=()):
+    repair = Fixed("repair", Scope.PARTITION_LEADER, JobStatus.of_queue(queued))
+    sweep = Fixed("sweep", Scope.COORDINATOR, JobStatus(is_running=swept > 0, done=swept))
+    return JobActivity(JobRunner([repair, sweep]), peers)
 
 
-def test_a_node_that_does_not_answer_is_named():
-    """To say that nothing waits would be a guess about what it leads."""
+class Peer:
+    """Responds like a node, with fixed bytes, or not at all."""
 
-    async def call(_method, *, deadline_s):
-        raise Unavailable("not connected")
+    def __init__(self, address, response=None):
+        self.address, self._response = address, response
 
-    asked = node("a", waiting=1, others=[SimpleNamespace(address="b", call=call)])
-    assert asyncio.run(asked.count()) == JobFigures(repairs=1, garbage=1, silent=("b",))
+    async def call(self, method, body=b"", *, deadline_s):
+        if self._response is None:
+            raise Unavailable("not connected")
+        if isinstance(self._response, bytes):
+            return self._response
+        return await self._response.methods[method](body)
+
+
+def test_queues_add_up_and_coordinator_jobs_count_once():
+    peers = [Peer("b", node(queued=2, swept=70)), Peer("c", node(queued=4, swept=10))]
+    jobs, silent = asyncio.run(node(queued=1, peers=peers).collect())
+    assert jobs == {"repair": JobStatus.of_queue(7), "sweep": JobStatus(is_running=True, done=70)}
+    assert silent == []
+
+
+def test_a_node_that_does_not_respond_is_named():
+    jobs, silent = asyncio.run(node(queued=1, peers=[Peer("b")]).collect())
+    assert (jobs["repair"].left, silent) == (1, ["b"])
+
+
+def test_status_is_exchanged_with_nodes_of_the_first_release():
+    released = msgspec.msgpack.encode({"repairs": 5, "is_sweeping": True, "swept": 9})
+    jobs, _ = asyncio.run(node(queued=1, peers=[Peer("b", released)]).collect())
+    assert (jobs["repair"].left, jobs["sweep"]) == (6, JobStatus(is_running=True, done=9))
+    sent = asyncio.run(Peer("a", node(queued=3, swept=4)).call("jobs.figures", deadline_s=1))
+    assert msgspec.msgpack.decode(sent).items() >= {"repairs": 3, "swept": 4}.items()

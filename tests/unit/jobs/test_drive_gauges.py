@@ -22,30 +22,28 @@ class Drive:
         return self._usage
 
 
-class Shown(dict):
-    """Takes gauges as the metrics do."""
-
-    def show(self, name, read):
-        self[name] = read
+def read(job, name):
+    return {gauge.name: gauge for gauge in job.gauges()}[name].read()
 
 
 def test_a_drive_that_is_away_holds_up_no_other():
     """Whoever watches the drives must see which one is gone, and the room on the rest."""
     usage = DriveUsage(*range(100, 106))
-    shown = Shown()
-    gauges = DriveGauges({DriveId("a"): Drive(usage), DriveId("b"): Drive(None)}, shown)
-    assert shown["objstore_drive_up"]() == {}
-    asyncio.run(gauges.ask())
-    assert shown["objstore_drive_up"]() == {"a": 1.0, "b": 0.0}
-    assert shown["objstore_drive_free_bytes"]() == {"a": usage.free_bytes, "b": 0}
+    gauges = DriveGauges({DriveId("a"): Drive(usage), DriveId("b"): Drive(None)})
+    assert read(gauges, "objstore_drive_up") == {}
+    asyncio.run(gauges.work())
+    assert read(gauges, "objstore_drive_up") == {"a": 1.0, "b": 0.0}
+    assert read(gauges, "objstore_drive_free_bytes") == {"a": usage.free_bytes, "b": 0}
 
 
 def test_errors_of_a_drive_stay_counted_when_it_is_gone():
     """A drive that gives errors is about to die; afterwards they say why it did."""
     drive = Drive(DriveUsage(*range(100, 106), errors_count=3))
-    shown = Shown()
-    gauges = DriveGauges({DriveId("a"): drive}, shown)
-    asyncio.run(gauges.ask())
+    gauges = DriveGauges({DriveId("a"): drive})
+    asyncio.run(gauges.work())
     drive._usage = None
-    asyncio.run(gauges.ask())
-    assert (shown["objstore_drive_up"](), shown["objstore_drive_errors"]()) == ({"a": 0}, {"a": 3})
+    asyncio.run(gauges.work())
+    assert (read(gauges, "objstore_drive_up"), read(gauges, "objstore_drive_errors")) == (
+        {"a": 0},
+        {"a": 3},
+    )

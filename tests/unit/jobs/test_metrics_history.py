@@ -7,7 +7,7 @@ import asyncio
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.jobs.metrics_history import History
 from objstore.model.instant import Instant
-from objstore.observability.metrics import Metrics
+from objstore.observability.metrics import Gauge, Metrics
 
 FIRST = "011f990b6ae5b4ed1792919407950102cb400c00000000000004050809919407950102cb400c00000000000004050809"
 
@@ -24,8 +24,8 @@ class Clock:
 def measured():
     """Return metrics of a node with two drives."""
     metrics = Metrics()
-    metrics.show("objstore_drive_size_bytes", lambda: {"a": 100.0, "b": 50.0})
-    metrics.show("objstore_drive_free_bytes", lambda: {"a": 30.0, "b": 50.0})
+    metrics.add(Gauge("objstore_drive_size_bytes", "", lambda: {"a": 100.0, "b": 50.0}, "drive"))
+    metrics.add(Gauge("objstore_drive_free_bytes", "", lambda: {"a": 30.0, "b": 50.0}, "drive"))
     return metrics
 
 

@@ -5,9 +5,10 @@ from __future__ import annotations
 import anyio
 import pytest
 
-from objstore.jobs.maintenance import GarbageCollector, MoveGuard
-from objstore.jobs.rebalance import Rebalancer, Urgency, is_in_place
+from objstore.jobs.gc import GarbageCollector
+from objstore.jobs.rebalance import Rebalancer, Urgency, is_balanced
 from objstore.jobs.rebalance_progress import read_progress, set_throttle
+from objstore.jobs.repair import MoveGuard
 from objstore.model.errors import DriveUnavailable, NoSuchKey
 from objstore.model.names import DataId
 from objstore.model.objects import Extent, Scheme, Versioning
@@ -106,8 +107,8 @@ def test_what_is_in_place_is_not_looked_at_again(grow):
 
     async def story(grown, _bucket):
         await grown.mover.work()
-        assert await is_in_place(grown.world.control, 7)
-        assert not await is_in_place(grown.world.control, 8)
+        assert await is_balanced(grown.world.control, 7)
+        assert not await is_balanced(grown.world.control, 8)
         grown.world.store._homes.scheme = OLD
         again = Grown(grown.world)
         await again.mover.work()
@@ -133,7 +134,7 @@ def test_a_write_committed_behind_the_walk_is_moved_too(grow, monkeypatch):
         now_s = 20.0
         await mover.work()
         assert await grown.schemes() == [NEW] * 5
-        assert await is_in_place(world.control, 7)
+        assert await is_balanced(world.control, 7)
         now_s = 200.0
         await mover.work()
         # No write can be that late, so the catalog is not read any more.

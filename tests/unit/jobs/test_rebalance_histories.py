@@ -15,7 +15,9 @@ from itertools import cycle
 import pytest
 
 from objstore.jobs import rebalance as mover
-from objstore.jobs.maintenance import GarbageCollector, MoveGuard, Repairer, WorkerState
+from objstore.jobs.gc import GarbageCollector
+from objstore.jobs.job import JobState
+from objstore.jobs.repair import MoveGuard, Repairer
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Instant
 from objstore.model.names import NodeId
@@ -148,7 +150,7 @@ class Moves:
         for drive in self.world.drives:
             drive.is_away = False
         self.mover = self.new_mover()
-        while await self.repairer.work() is WorkerState.BUSY:
+        while await self.repairer.work() is JobState.BUSY:
             pass
         for _ in range(4):
             await self.mover.work()

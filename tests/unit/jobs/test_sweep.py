@@ -6,7 +6,8 @@ import anyio
 import msgspec
 import pytest
 
-from objstore.jobs.maintenance import MoveGuard, Repairer, WorkerState
+from objstore.jobs.job import JobState
+from objstore.jobs.repair import MoveGuard, Repairer
 from objstore.jobs.sweep import Places, Sweeper, SweepSettings
 from objstore.metadata.partitioning import PARTITIONS_COUNT, partition_of
 from objstore.metadata.state_machine.commands import PutVersion, RaiseFence
@@ -511,7 +512,7 @@ def test_job_waits_sweeps_and_waits(run):
         sweeper = sweeper_of(world, age_s=0.001, every_s=600.0)
         ended = []
         for _ in range(12):
-            assert await sweeper.work() is WorkerState.IDLE
+            assert await sweeper.work() is JobState.IDLE
             ended.append(sweeper.ended_at > 0 and sweeper.ended_at == world.clock.at)
             world.clock.at = Instant(world.clock.at + 100_000)
         assert ended == [number in {3, 9} for number in range(12)]

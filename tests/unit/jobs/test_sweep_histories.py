@@ -7,7 +7,9 @@ import hashlib
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from objstore.jobs.maintenance import GarbageCollector, Repairer, WorkerState
+from objstore.jobs.gc import GarbageCollector
+from objstore.jobs.job import JobState
+from objstore.jobs.repair import Repairer
 from objstore.jobs.sweep import Places, Sweeper, SweepSettings
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Instant
@@ -133,7 +135,7 @@ class History:
             drive.is_away = index == number and not drive.is_away
 
     async def mend(self):
-        while await self.repairer.work() is WorkerState.BUSY:
+        while await self.repairer.work() is JobState.BUSY:
             pass
 
     async def collect(self):

@@ -9,6 +9,7 @@ from types import SimpleNamespace
 
 import msgspec
 import pytest
+from objstore.server.offer import register_drives
 
 from objstore.clock import SystemClock
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME, SqliteControlStore
@@ -28,7 +29,6 @@ from objstore.membership.local_drives import (
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.names import NodeId
 from objstore.model.startup import StartupError
-from objstore.server.offer import register_drives
 from objstore.storage.system import SYSTEM
 from tests.unit.membership.conftest import add_node
 

@@ -6,7 +6,7 @@ import math
 
 from prometheus_client.parser import text_string_to_metric_families
 
-from objstore.observability.metrics import Metrics
+from objstore.observability.metrics import Gauge, Metrics
 
 
 def samples(metrics: Metrics) -> dict[tuple[str, tuple], float]:
@@ -38,7 +38,7 @@ def test_gauges_are_read_when_asked() -> None:
     """A queue depth that was copied at registration would always be 0."""
     depth = [1.0]
     metrics = Metrics()
-    metrics.show("objstore_commit_queue_commands", lambda: depth[0])
+    metrics.add(Gauge("objstore_commit_queue_commands", "", lambda: depth[0]))
     depth[0] = 7.0
     assert samples(metrics)["objstore_commit_queue_commands", ()] == 7
 
@@ -46,8 +46,8 @@ def test_gauges_are_read_when_asked() -> None:
 def test_a_value_that_cannot_be_read_leaves_the_others() -> None:
     """A scrape without any value looks like a node that is down."""
     metrics = Metrics()
-    metrics.show("objstore_commit_queue_commands", lambda: 1 / 0)
-    metrics.show("objstore_restart_wanted", lambda: 1.0)
+    metrics.add(Gauge("objstore_commit_queue_commands", "", lambda: 1 / 0))
+    metrics.add(Gauge("objstore_restart_wanted", "", lambda: 1.0))
     found = samples(metrics)
     assert math.isnan(found["objstore_commit_queue_commands", ()])
     assert found["objstore_restart_wanted", ()] == 1
@@ -100,7 +100,7 @@ def test_a_labelled_gauge_shows_each_value() -> None:
     """One line for each drive; a drive that went is gone at the next question."""
     metrics = Metrics()
     leads = {"a": 2, "b": 0}
-    metrics.show("objstore_metadata_leaders", lambda: leads)
+    metrics.add(Gauge("objstore_metadata_leaders", "", lambda: leads, "drive"))
     text = metrics.exposition()[0].decode()
     assert 'objstore_metadata_leaders{drive="a"} 2.0' in text
     assert 'objstore_metadata_leaders{drive="b"} 0.0' in text

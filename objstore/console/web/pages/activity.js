@@ -8,7 +8,7 @@ import { Progress } from "../parts/progress.js";
 import { h, useRef } from "../preact.js";
 import { useLoaded } from "../state/loading.js";
 import { useRepeated } from "../state/repeated.js";
-import { t } from "../texts.js";
+import { t, textOr } from "../texts.js";
 
 /** @typedef {import("../admin.js").Job} Job */
 
@@ -23,12 +23,13 @@ export function Page() {
   const nodes = loaded.data?.silent.join(", ");
   const time = formatTime(loaded.at ?? new Date());
   const idle = nodes ? t("activity.silent", { nodes }) : t("activity.idle", { time });
-  const about = loaded.data?.jobs.some(isBusy) ? t("activity.busy") : idle;
+  const jobs = [...(loaded.data?.jobs ?? []), ...(loaded.data?.other_jobs ?? [])];
+  const about = jobs.some((job) => isBusy(job) || job.error) ? t("activity.busy") : idle;
   return h(
     "div",
     { class: "page" },
     h(Heading, { title: t("nav.activity"), name: t("nav.activity"), about: loaded.data && about }),
-    showLoaded(loaded, ({ jobs }) =>
+    showLoaded(loaded, () =>
       h(
         "ul",
         { class: "lines jobs" },
@@ -41,17 +42,19 @@ export function Page() {
 /** @param {{job: Job}} props */
 function JobRow({ job }) {
   const { name, left, ended } = job;
+  const title = textOr(`job.${name}`, name);
   const done = job.done ?? 0;
   const first = useRef({ at: performance.now(), done });
   const rate = (1000 * (done - first.current.done)) / (performance.now() - first.current.at);
   return h(
     "li",
     null,
-    h(Icon, { name: isBusy(job) ? "activity" : "check" }),
-    h("div", null, h("strong", null, t(`job.${name}`)), h("p", { class: "quiet" }, t(`job.${name}.about`))),
+    h(Icon, { name: isBusy(job) || job.error ? "activity" : "check" }),
+    h("div", null, h("strong", null, title), h("p", { class: "quiet" }, textOr(`job.${name}.about`, ""))),
+    job.error && h("p", { class: "state bad" }, t("job.failed", { error: job.error })),
     isBusy(job)
       ? [
-          left !== null && done > 0 && h(Progress, { label: t(`job.${name}`), done, all: done + left, isSpoken: true }),
+          left !== null && done > 0 && h(Progress, { label: title, done, all: done + left, isSpoken: true }),
           h(
             "p",
             null,
@@ -59,6 +62,6 @@ function JobRow({ job }) {
             left !== null && rate > 0 && ` · ${t("left", { time: formatDuration(left / rate) })}`,
           ),
         ]
-      : h("p", { class: "quiet" }, ended ? t("job.ended", { time: formatTime(new Date(ended)) }) : t("job.idle")),
+      : !job.error && h("p", { class: "quiet" }, ended ? t("job.ended", { time: formatTime(new Date(ended)) }) : t("job.idle")),
   );
 }

@@ -11,7 +11,7 @@ import anyio
 from objstore.cli.admin.api_commands import explain
 from objstore.clock import SystemClock
 from objstore.config.settings import build_settings
-from objstore.server.bootstrap import open_node
+from objstore.server.node import open_node
 
 
 def test_a_terminal_shows_what_the_console_shows(command, http_server) -> None:

@@ -20,7 +20,7 @@ from objstore.clock import SystemClock
 from objstore.config.root_keys import KeyOrigin, RootKeys
 from objstore.config.settings import Secret, build_settings
 from objstore.model.instant import Instant
-from objstore.server.bootstrap import open_node
+from objstore.server.node import open_node
 
 
 def test_a_user_comes_and_goes_beside_the_server(command, http_server):

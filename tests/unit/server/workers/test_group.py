@@ -11,6 +11,7 @@ from objstore.config.settings import Secret, build_settings
 from objstore.model.startup import StartupError
 from objstore.observability.metrics import Metrics
 from objstore.rpc.shared_page import SharedPage
+from objstore.server.node import _process_gauges
 from objstore.server.workers import group as workers
 from objstore.server.workers.group import WorkerGroup, WorkerSetup
 
@@ -35,6 +36,7 @@ def test_no_worker_is_started_from_a_program_that_was_replaced(tmp_path, monkeyp
         assert await group._is_replaced(slot)
         assert group.notice() == "restart the server: objstore 9 instead of 8 is installed"
         assert group.problem() == "", "clients can still be sent here"
+        metrics.add(*_process_gauges(None, group))
         assert b"objstore_restart_wanted 1.0" in metrics.exposition()[0]
         with pytest.raises(StartupError, match="replaced while it started"):
             await group._wait_until_serving()

@@ -56,5 +56,5 @@ def test_what_was_sealed_opens_in_later_versions() -> None:
 
 def test_ciphers_are_loaded_for_those_who_have_users() -> None:
     """Everybody's start would take a tenth of a second longer."""
-    program = "import sys, objstore.server.bootstrap; sys.exit('cryptography' in sys.modules)"
+    program = "import sys, objstore.server.node; sys.exit('cryptography' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", program], check=False).returncode == 0

@@ -13,7 +13,7 @@ from objstore.drives.discovery import discover_directories
 from objstore.drives.startup_plan import decide
 from objstore.model.startup import StartupError
 from objstore.observability.health import Readiness
-from objstore.server.cluster_node import open_cluster_node
+from objstore.server.node import open_node
 from tests.kit.machines.old_stores import unpack_store
 
 
@@ -32,7 +32,7 @@ def test_a_store_on_another_node_than_the_first_stays_as_it_was(tmp_path):
     said = [(path, path.read_bytes()) for path in directories[0].glob("*.json")]
 
     async def start():
-        async with open_cluster_node(settings, Readiness(), clock=SystemClock()):
+        async with open_node(settings, Readiness(), clock=SystemClock()):
             raise AssertionError
 
     with pytest.raises(StartupError, match="has a store of its own"):

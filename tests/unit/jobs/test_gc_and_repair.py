@@ -1,4 +1,4 @@
-"""Work in the background: space comes back, damage is mended, and trouble with one drive stops neither."""
+"""Garbage collection and repair, also while a drive is offline."""
 
 from __future__ import annotations
 
@@ -7,14 +7,10 @@ import anyio.lowlevel
 import msgspec
 import pytest
 
-from objstore.jobs import maintenance
-from objstore.jobs.maintenance import (
-    GarbageCollector,
-    Repairer,
-    TrashPurger,
-    WorkerState,
-    run_worker,
-)
+from objstore.jobs import gc, queue_scan, repair
+from objstore.jobs.gc import GarbageCollector, TrashPurger
+from objstore.jobs.job import JobState
+from objstore.jobs.repair import Repairer
 from objstore.metadata.state_machine.commands import ForgetGarbage
 from objstore.model.errors import CorruptShard, DriveUnavailable, QuorumNotReached, UnreadableData
 from objstore.model.instant import Instant
@@ -35,75 +31,6 @@ BIG = b"x" * 10_000
 KEY = ObjectKey(b"m")
 
 
-# --- the runner ---------------------------------------------------------------------------------------------------
-
-
-class Scripted:
-    """A job that does what a list says."""
-
-    name = "scripted"
-
-    def __init__(self, steps):
-        self._steps = list(steps)
-        self.log = []
-        self.ended = anyio.Event()
-
-    async def work(self):
-        if not self._steps:
-            self.ended.set()
-            await anyio.sleep_forever()
-        step = self._steps.pop(0)
-        self.log.append("work")
-        if isinstance(step, Exception):
-            raise step
-        return step
-
-    async def wait_for_work(self):
-        self.log.append("wait")
-
-
-def run_script(monkeypatch, steps):
-    """Run a job to the end of its list; return the job and the pauses of the runner."""
-    pauses = []
-
-    async def sleep(seconds):
-        pauses.append(seconds)
-        await anyio.lowlevel.checkpoint()
-
-    async def story():
-        job = Scripted(steps)
-        monkeypatch.setattr(maintenance.anyio, "sleep", sleep)
-        async with anyio.create_task_group() as group:
-            group.start_soon(run_worker, job)
-            await job.ended.wait()
-            group.cancel_scope.cancel()
-        return job
-
-    return anyio.run(story), pauses
-
-
-def test_busy_job_goes_on_and_idle_one_waits(monkeypatch):
-    """No pause while there is more to do."""
-    job, pauses = run_script(monkeypatch, [WorkerState.BUSY, WorkerState.BUSY, WorkerState.IDLE])
-    assert job.log == ["work", "work", "work", "wait"]
-    assert pauses == []
-
-
-def test_failing_job_backs_off_and_recovers(monkeypatch):
-    """Longer and longer, a minute at most; one success and it starts anew."""
-    away = DriveUnavailable("gone")
-    job, pauses = run_script(monkeypatch, [*[away] * 8, WorkerState.BUSY, away, WorkerState.IDLE])
-    assert pauses == [2, 4, 8, 16, 32, 60, 60, 60, 2]
-    assert job.log[-1] == "wait"
-
-
-def test_bug_in_a_job_is_not_hidden(monkeypatch):
-    """Only expected errors are tried again; a bug ends the node, loudly."""
-    with pytest.raises(ExceptionGroup) as caught:
-        run_script(monkeypatch, [KeyError("bug")])
-    assert caught.group_contains(KeyError)
-
-
 # --- garbage -------------------------------------------------------------------------------------------------------
 
 
@@ -115,7 +42,7 @@ async def _collect(world):
     """Collect all garbage and empty the trash."""
     world.clock.at = Instant(world.clock.at + 1)
     collector = collector_of(world)
-    while await collector.work() is WorkerState.BUSY:
+    while await collector.work() is JobState.BUSY:
         pass
     world.clock.at = Instant(world.clock.at + 10_000)
     await TrashPurger(world.drives, world.clock, retention_s=5).work()
@@ -272,7 +199,7 @@ def test_drive_that_is_away_keeps_the_row(run):
 
 def test_drive_that_stays_away_does_not_stop_the_collection(run, monkeypatch):
     """Every extent has a shard on the lost drive; the others must get all their space back nevertheless."""
-    monkeypatch.setattr(maintenance, "_BATCH", 4)
+    monkeypatch.setattr(gc, "_BATCH", 4)
 
     async def story(world):
         bucket = await world.bucket()
@@ -291,7 +218,7 @@ def test_drive_that_stays_away_does_not_stop_the_collection(run, monkeypatch):
 
 def test_collector_is_patient_while_drives_are_away(run, monkeypatch):
     """It walks the whole queue again then, so it does that less often."""
-    monkeypatch.setattr(maintenance, "monotonic", lambda: 0.0)
+    monkeypatch.setattr(queue_scan, "monotonic", lambda: 0.0)
     pauses = []
 
     async def sleep(seconds):
@@ -302,7 +229,7 @@ def test_collector_is_patient_while_drives_are_away(run, monkeypatch):
         await _deleted(world, bucket)
         world.clock.at = Instant(world.clock.at + 1)
         collector = collector_of(world)
-        monkeypatch.setattr(maintenance.anyio, "sleep", sleep)
+        monkeypatch.setattr(anyio, "sleep", sleep)
         world.drives[0].is_away = True
         await collector.work()
         await collector.wait_for_work()
@@ -331,8 +258,9 @@ def test_what_waits_for_a_drive_is_left_alone_until_it_is_back(
     run, monkeypatch, job_type, five, one
 ):
     """Else a store with a drive away for a day reads all that was written since, again and again."""
-    monkeypatch.setattr(maintenance, "_AWAY_S", 0.0)
-    monkeypatch.setattr(maintenance, "_IDLE_S", 0.0)
+    monkeypatch.setattr(gc, "_AWAY_S", 0.0)
+    monkeypatch.setattr(gc, "_IDLE_S", 0.0)
+    monkeypatch.setattr(repair, "_IDLE_S", 0.0)
 
     async def story(world):
         bucket, drive, data = await world.bucket(), world.drives[2], Counted(world.store)
@@ -351,7 +279,7 @@ def test_what_waits_for_a_drive_is_left_alone_until_it_is_back(
             world.places[drive.drive_id] = after
             await job.wait_for_work()
             data.calls_count = 0
-            assert await job.work() is WorkerState.IDLE
+            assert await job.work() is JobState.IDLE
             return data.calls_count
 
         # The last one that waits is tried each time: a drive that is only full, or hangs, is not seen to be back.
@@ -364,14 +292,14 @@ def test_what_waits_for_a_drive_is_left_alone_until_it_is_back(
 def test_what_waits_for_a_drive_that_hung_goes_on_soon(run, monkeypatch):
     """It was in its place all the time; a long rest would leave everything one loss nearer to its end."""
     hours = iter(range(1_000))
-    monkeypatch.setattr(maintenance, "monotonic", lambda: next(hours) * 3_600.0)
-    monkeypatch.setattr(maintenance, "_IDLE_S", 0.0)
+    monkeypatch.setattr(queue_scan, "monotonic", lambda: next(hours) * 3_600.0)
+    monkeypatch.setattr(repair, "_IDLE_S", 0.0)
     pauses = []
 
     async def pause(seconds):
         pauses.append(seconds)
 
-    monkeypatch.setattr(maintenance.anyio, "sleep", pause)
+    monkeypatch.setattr(anyio, "sleep", pause)
 
     async def story(world):
         bucket, repairer = await world.bucket(), repairer_of(world)
@@ -404,7 +332,7 @@ def test_purger_passes_over_drives_that_are_offline(run):
         drives = [OfflineDrive(DriveId("lost"), "no mount"), *world.drives]
         purger = TrashPurger(drives, world.clock, retention_s=10)
         world.clock.at = Instant(world.clock.at + 10_000)
-        assert await purger.work() is WorkerState.IDLE
+        assert await purger.work() is JobState.IDLE
         assert len(world.drives[0]._trash) == 3
         world.clock.at = Instant(world.clock.at + 1)
         await purger.work()
@@ -421,7 +349,7 @@ def test_purger_looks_again_in_time(monkeypatch, retention_s, pause_s):
     async def sleep(seconds):
         pauses.append(seconds)
 
-    monkeypatch.setattr(maintenance.anyio, "sleep", sleep)
+    monkeypatch.setattr(anyio, "sleep", sleep)
     anyio.run(TrashPurger([], None, retention_s=retention_s).wait_for_work)
     assert pauses == [pause_s]
 
@@ -445,7 +373,7 @@ def test_shard_that_was_not_written_is_made_later(run):
         extent = (await world.catalog.find(bucket, KEY)).version.body.extent
         assert extent.misplaced == (Misplaced(0, 2, None),)
         repairer = repairer_of(world)
-        assert await repairer.work() is WorkerState.IDLE
+        assert await repairer.work() is JobState.IDLE
         assert len(await world.catalog.repairs(limit=10)) == 1
         world.drives[2].is_away = False
         await repairer.work()
@@ -487,7 +415,7 @@ def test_a_drive_replaced_before_a_repair_is_recorded_is_repaired_again(run):
 
 def test_extents_that_wait_do_not_keep_others_waiting(run, monkeypatch):
     """More extents than a batch wait for one drive; those behind them can be mended at once."""
-    monkeypatch.setattr(maintenance, "_REPAIR_BATCH", 2)
+    monkeypatch.setattr(repair, "_BATCH", 2)
 
     async def story(world):
         bucket = await world.bucket()
@@ -499,7 +427,7 @@ def test_extents_that_wait_do_not_keep_others_waiting(run, monkeypatch):
             world.drives[away].is_away = False
         world.drives[2].is_away = True
         repairer = repairer_of(world)
-        while await repairer.work() is WorkerState.BUSY:
+        while await repairer.work() is JobState.BUSY:
             pass
         left = await world.catalog.repairs(limit=100)
         assert sorted(item.key for _, item in left) == [b"2-%d" % number for number in range(5)]
@@ -527,7 +455,7 @@ def test_what_has_lost_most_is_repaired_first(run, monkeypatch):
         async def note(_data, _partition, item):
             repaired.append(item.key)
 
-        monkeypatch.setattr(maintenance.anyio, "sleep", pause)
+        monkeypatch.setattr(anyio, "sleep", pause)
         monkeypatch.setattr(repairer, "_repair", note)
         await repairer.work()
         assert repaired == [b"last", "pause", b"short", "pause"]
@@ -553,7 +481,7 @@ def test_part_of_an_open_upload_is_repaired(run):
 
 def test_damage_that_a_reader_met_is_mended(run, monkeypatch):
     """The download is right, and the bad shard is replaced from the others."""
-    monkeypatch.setattr(maintenance, "_IDLE_S", 600.0)
+    monkeypatch.setattr(repair, "_IDLE_S", 600.0)
 
     async def story(world):
         bucket = await world.bucket()
@@ -575,14 +503,14 @@ def test_damage_that_a_reader_met_is_mended(run, monkeypatch):
 
 def test_only_damage_is_noted_and_not_without_bound(run, monkeypatch):
     """A drive that is away is no damage; and every further read reports what was left out."""
-    monkeypatch.setattr(maintenance, "_DAMAGED_MAX", 2)
+    monkeypatch.setattr(repair, "_DAMAGED_MAX", 2)
 
     async def story(world):
         bucket = await world.bucket()
         await world.put(bucket, KEY, BIG)
         extent = (await world.catalog.find(bucket, KEY)).version.body.extent
         repairer = Repairer(world.catalog, world.ids, world.clock)
-        assert await repairer.work() is WorkerState.IDLE
+        assert await repairer.work() is JobState.IDLE
         repairer.report_damage(extent, 0, 0, DriveUnavailable("away"))
         assert repairer._damaged == {}
         for block in range(3):
@@ -624,7 +552,7 @@ def test_hopeless_damage_does_not_stay_in_the_way(run):
 
 def test_waiting_without_news_ends(monkeypatch, run):
     """The queue is looked at now and then although nobody reports damage."""
-    monkeypatch.setattr(maintenance, "_IDLE_S", 0.0)
+    monkeypatch.setattr(repair, "_IDLE_S", 0.0)
 
     async def story(world):
         with anyio.fail_after(600):

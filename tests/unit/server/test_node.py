@@ -19,7 +19,7 @@ from objstore.config.settings import (
 from objstore.model.instant import Instant
 from objstore.model.startup import StartupError
 from objstore.observability.health import NodeState
-from objstore.server.bootstrap import open_node
+from objstore.server.node import open_node
 
 
 class Clock:

@@ -6,7 +6,7 @@ import pytest
 
 from objstore.cluster.nodes import ABSENT, DRAINED
 from objstore.cluster.peers.peer import NodeView
-from objstore.console.admin.nodes_view import next_loss, put_together
+from objstore.console.admin.nodes import next_loss, put_together
 from objstore.membership.changes import HoldingNode, Outlook
 from objstore.model.objects import Scheme
 

@@ -1,0 +1,108 @@
+"""Garbage collection: deletes the shards of unreferenced extents, and empties the trash of the drives.
+
+Shards are deleted before their row in the GC queue, so a crash repeats a delete and never forgets a shard. Deleted shards stay in
+the trash for the retention period, because downloads in flight still read them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Final
+
+from objstore.jobs.job import COUNTED_MAX, NO_BUCKET, Job, JobState, JobStatus, Scope
+from objstore.jobs.queue_scan import QueueScan
+from objstore.metadata.catalog import ANY_TIME_MS, Catalog
+from objstore.metadata.state_machine.commands import ForgetGarbage
+from objstore.model.errors import DriveUnavailable
+from objstore.model.instant import MS_PER_SECOND, Clock, Instant
+from objstore.model.names import PartitionId
+from objstore.service.ports import DataStore, Ids
+from objstore.storage import Drive
+
+__all__ = ["GarbageCollector", "TrashPurger"]
+
+_BATCH: Final = 256
+_IDLE_S: Final = 5.0
+_AWAY_S: Final = 60.0
+_PURGE_EVERY_S: Final = 300.0
+
+
+class GarbageCollector(Job):
+    """Deletes the shards of unreferenced extents."""
+
+    name = "garbage-collector"
+    title = "garbage"
+    scope = Scope.PARTITION_LEADER
+
+    def __init__(self, catalog: Catalog, data: DataStore, ids: Ids, clock: Clock) -> None:
+        super().__init__()
+        self._catalog = catalog
+        self._data = data
+        self._ids = ids
+        self._clock = clock
+        self._rounds: QueueScan[int] = QueueScan(lambda sequence: sequence - 1)
+
+    async def work(self) -> JobState:
+        """Delete one batch, from where the last one ended; at the end of the queue begin again.
+
+        What a drive that cannot be reached still holds stays in the queue and must not keep the rest from going. What was deleted
+        while the clock was ahead need not wait until it is that late again.
+        """
+        rounds = self._rounds
+        rounds.begin(self._data.lives())
+        entries = await self._catalog.garbage(
+            before_ms=ANY_TIME_MS, limit=_BATCH, after=rounds.after
+        )
+        done: dict[PartitionId, list[int]] = {}
+        for partition, entry in entries:
+            rounds.after[partition] = max(entry.sequence, rounds.after.get(partition, -1))
+            waits = bool(await self._data.remove(entry.extent))
+            rounds.note(partition, entry.sequence, waits=waits)
+            if not waits:
+                done.setdefault(partition, []).append(entry.sequence)
+        for partition, sequences in done.items():
+            command = ForgetGarbage(
+                op_id=self._ids.op(),
+                at=self._clock.now(),
+                bucket_id=NO_BUCKET,
+                sequences=tuple(sequences),
+            )
+            await self._catalog.submit_to(partition, command)
+        if len(entries) == _BATCH:
+            return JobState.BUSY
+        rounds.end()
+        return JobState.IDLE
+
+    async def wait_for_work(self) -> None:
+        """Look again after a while; later where drives are away, because what waits for them is tried again."""
+        pause_s = _AWAY_S if self._rounds.kept_count else _IDLE_S
+        await self.pause(pause_s)
+        self._rounds.rest(pause_s, self._data.lives())
+
+    async def status(self) -> JobStatus:
+        queue = await self._catalog.garbage(before_ms=ANY_TIME_MS, limit=COUNTED_MAX)
+        return JobStatus.of_queue(len(queue))
+
+
+class TrashPurger(Job):
+    """Frees the space of deleted shards after the retention period."""
+
+    name = "trash-purger"
+    scope = Scope.NODE
+
+    def __init__(self, drives: Collection[Drive], clock: Clock, *, retention_s: float) -> None:
+        super().__init__()
+        self._drives = drives
+        self._clock = clock
+        self._retention_s = retention_s
+        self.interval_s = max(1.0, min(_PURGE_EVERY_S, retention_s / 2))
+
+    async def work(self) -> JobState:
+        """Purge every drive once; a drive that is offline keeps its trash."""
+        before = Instant(self._clock.now() - int(self._retention_s * MS_PER_SECOND))
+        for drive in tuple(self._drives):
+            try:
+                await drive.purge_trash(before)
+            except DriveUnavailable:
+                continue
+        return JobState.IDLE

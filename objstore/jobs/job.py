@@ -1,0 +1,101 @@
+"""The base class of background jobs, and the status that a job reports."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable, Iterable
+from enum import Enum, auto
+from typing import Final
+
+import anyio
+import msgspec
+
+from objstore.model.instant import Instant
+from objstore.model.names import BucketId
+from objstore.observability.metrics import Gauge
+
+__all__ = ["COUNTED_MAX", "NO_BUCKET", "Job", "JobState", "JobStatus", "Pause", "Scope"]
+
+NO_BUCKET: Final = BucketId(bytes(16))
+"""The bucket ID of catalog commands that address a whole partition."""
+COUNTED_MAX: Final = 1000
+"""A status counts a queue up to this length."""
+
+Pause = Callable[[float], Awaitable[None]]
+
+
+class Scope(Enum):
+    """The nodes that run a job. A standalone node runs all jobs."""
+
+    NODE = auto()
+    """Every node, on its own drives and counters."""
+    PARTITION_LEADER = auto()
+    """Every node. The catalog gives each node the queues of the partitions that it leads."""
+    COORDINATOR = auto()
+    """Only the coordinator. Two nodes can overlap briefly after an election, so the job must tolerate a second run."""
+
+
+class JobState(Enum):
+    """The result of one unit of work."""
+
+    BUSY = auto()
+    """More work is waiting. The runner calls `work` again at once."""
+    IDLE = auto()
+
+
+class JobStatus(msgspec.Struct, frozen=True, kw_only=True):
+    """The progress of a job. Nodes exchange it by field name."""
+
+    is_running: bool = False
+    left: int | None = None
+    """Remaining items, or None if the job cannot count them."""
+    done: int | None = None
+    ended: Instant = Instant(0)
+    """The end of the last complete run; 0 before the first."""
+    error: str = ""
+    """Set by the runner while the job is failing."""
+
+    @classmethod
+    def of_queue(cls, length: int) -> JobStatus:
+        return cls(is_running=length > 0, left=length)
+
+
+class Job(ABC):
+    """Work that `JobRunner` repeats for as long as the node runs."""
+
+    name: str
+    """Identifies the job in logs and metrics."""
+    title = ""
+    """Its name in the admin API, if that differs."""
+    scope: Scope
+    interval_s = 5.0
+    """The default wait between two runs."""
+    first_delay_s = 0.0
+
+    def __init__(self, pause: Pause | None = None) -> None:
+        """Simulations pass a `pause` that advances their own clock."""
+        self._pause = pause
+
+    @abstractmethod
+    async def work(self) -> JobState:
+        """Do one unit of work. It can be cancelled at any point. If it raises, the runner retries with backoff."""
+
+    async def wait_for_work(self) -> None:
+        await self.pause(self.interval_s)
+
+    async def status(self) -> JobStatus | None:
+        """Return what this node knows about the job's progress. Every node is asked, whatever the scope.
+
+        The admin API lists a job without a status only while it is failing.
+        """
+        return None
+
+    def gauges(self) -> Iterable[Gauge]:
+        return ()
+
+    async def pause(self, seconds: float) -> None:
+        await (self._pause or anyio.sleep)(seconds)
+
+    async def throttle(self, busy_s: float, duty_percent: int = 50) -> None:
+        """Pause after a step that took `busy_s`, so that the job works only `duty_percent` of the time."""
+        await self.pause(busy_s * (100 - duty_percent) / duty_percent)

@@ -1,0 +1,206 @@
+"""Repair: restores full redundancy to blocks that were written degraded or found damaged."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager
+from time import monotonic
+from typing import Final, Protocol
+
+import anyio
+import msgspec
+import structlog
+
+from objstore.jobs.job import COUNTED_MAX, Job, JobState, JobStatus, Scope
+from objstore.jobs.queue_scan import QueueScan
+from objstore.metadata.catalog import Catalog
+from objstore.metadata.state_machine.commands import MoveShards
+from objstore.metadata.state_machine.records import RepairItem, RepairPosition
+from objstore.model.errors import DriveUnavailable, ObjstoreError, OperationAborted
+from objstore.model.instant import Clock
+from objstore.model.names import DataId, DriveId, PartitionId
+from objstore.model.objects import Extent, Misplaced
+from objstore.service.ports import Ids
+
+__all__ = ["MoveGuard", "RepairableStore", "Repairer", "survives"]
+
+_BATCH: Final = 64
+_DAMAGED_MAX: Final = 10_000
+_MOVED_MAX: Final = 100_000
+_IDLE_S: Final = 5.0
+
+_log = structlog.get_logger("objstore.worker")
+
+
+class RepairableStore(Protocol):
+    """The part of the data store that repairs."""
+
+    async def repair(
+        self, extent: Extent, block: int, *, expected: DriveId | None = None
+    ) -> tuple[Misplaced, ...]:
+        """Rebuild a block's missing shards; return what must be recorded as misplaced for it.
+
+        Raises `Unavailable` where the shard on the `expected` drive could not be looked at.
+        """
+        ...
+
+    def lives(self) -> Mapping[DriveId, DriveId]:
+        """See `DataStore`."""
+        ...
+
+    def report_replaced(self, extent: Extent, before: Mapping[DriveId, DriveId]) -> None:
+        """See `DataStore`."""
+        ...
+
+
+class MoveGuard:
+    """Keeps the sweep away from copies of shards whose record is about to change.
+
+    A repair puts a shard somewhere and then records the place. In between, and as long as nobody knows whether the record
+    was changed, the record says which copy is *not* wanted any more.
+    """
+
+    def __init__(self) -> None:
+        self._lock = anyio.Lock()
+        self._moved: set[tuple[DataId, int]] = set()
+        self._is_overfull = False
+
+    async def mark(self) -> None:
+        """Begin to note moves, when none is under way."""
+        async with self._lock:
+            self._moved.clear()
+            self._is_overfull = False
+
+    @asynccontextmanager
+    async def moving(self, extent: Extent) -> AsyncIterator[None]:
+        """Hold the sweep off while shards of an extent are placed and their places recorded."""
+        async with self._lock:
+            self._is_overfull = self._is_overfull or len(self._moved) >= _MOVED_MAX
+            if not self._is_overfull:
+                self._moved.add((extent.data_id, extent.part))
+            yield
+
+    @asynccontextmanager
+    async def unmoved(self, extent: Extent) -> AsyncIterator[bool]:
+        """Hold moves off; says whether none of this extent has begun since the mark."""
+        async with self._lock:
+            yield not self._is_overfull and (extent.data_id, extent.part) not in self._moved
+
+
+def survives(extent: Extent) -> int:
+    """Return how many more losses the worst block of an extent survives, as its record knows it."""
+    lost = Counter(entry.block for entry in extent.misplaced if entry.drive is None)
+    return extent.scheme.m - max(lost.values(), default=0)
+
+
+class Repairer(Job):
+    """Repairs the blocks in the repair queue, and the blocks that readers report as damaged."""
+
+    name = "repairer"
+    title = "repair"
+    scope = Scope.PARTITION_LEADER
+
+    def __init__(self, catalog: Catalog, ids: Ids, clock: Clock) -> None:
+        super().__init__()
+        self._catalog = catalog
+        self._ids = ids
+        self._clock = clock
+        self.guard = MoveGuard()
+        self._data: RepairableStore | None = None
+        self._damaged: dict[tuple[DataId, int, int], Extent] = {}
+        self._rounds: QueueScan[RepairPosition] = QueueScan(lambda at: (at[0], at[1], at[2] - 1))
+        self._wake = anyio.Event()
+
+    def serve(self, data: RepairableStore) -> None:
+        """Take the store to repair; it is built after its reporter."""
+        self._data = data
+
+    def report_damage(self, extent: Extent, block: int, shard: int, error: ObjstoreError) -> None:
+        """Note a damaged shard; bounded, because every further read of it reports it again."""
+        if isinstance(error, DriveUnavailable) or len(self._damaged) >= _DAMAGED_MAX:
+            return
+        _log.warning(
+            "shard_damaged",
+            data_id=extent.data_id.hex(),
+            block=block,
+            shard=shard,
+            cause=str(error),
+        )
+        self._damaged[extent.data_id, extent.part, block] = extent
+        self._wake.set()
+
+    async def work(self) -> JobState:
+        """Repair what readers reported, then one batch of the queue, from where the last one ended.
+
+        An extent that has to wait for a drive must not keep the others waiting. What the next loss would take comes first, and
+        at once; from the rest half of the time is left to clients.
+        """
+        data = self._data
+        if data is None:
+            return JobState.IDLE
+        while self._damaged:
+            (_, _, block), extent = self._damaged.popitem()
+            await data.repair(extent, block)
+        rounds = self._rounds
+        rounds.begin(data.lives())
+        entries = await self._catalog.repairs(limit=_BATCH, after=rounds.after)
+        for partition, item in entries:
+            rounds.after[partition] = item.position
+        for partition, item in sorted(entries, key=lambda entry: survives(entry[1].extent)):
+            started_s = monotonic()
+            async with self.guard.moving(item.extent):
+                is_changed = await self._repair(data, partition, item)
+            rounds.note(partition, item.position, waits=not is_changed)
+            if survives(item.extent) > 0:
+                await self.throttle(monotonic() - started_s)
+        if len(entries) == _BATCH:
+            return JobState.BUSY
+        rounds.end()
+        return JobState.IDLE
+
+    async def wait_for_work(self) -> None:
+        """Return when damage is reported, or after a while."""
+        with anyio.move_on_after(_IDLE_S) as pause:
+            await self._wake.wait()
+        self._wake = anyio.Event()
+        if self._data is not None:
+            self._rounds.rest(_IDLE_S if pause.cancelled_caught else 0.0, self._data.lives())
+
+    async def status(self) -> JobStatus:
+        return JobStatus.of_queue(len(await self._catalog.repairs(limit=COUNTED_MAX)))
+
+    async def _repair(
+        self, data: RepairableStore, partition: PartitionId, item: RepairItem
+    ) -> bool:
+        """Repair one extent, as far as that can be done yet, and record where its shards are now; False if nothing changed."""
+        extent, lives = item.extent, data.lives()
+        misplaced: list[Misplaced] = []
+        for block in sorted({entry.block for entry in extent.misplaced}):
+            try:
+                misplaced += await data.repair(extent, block)
+            except ObjstoreError as error:
+                _log.warning(
+                    "repair_waits", data_id=extent.data_id.hex(), block=block, cause=str(error)
+                )
+                misplaced += [entry for entry in extent.misplaced if entry.block == block]
+        if tuple(misplaced) == extent.misplaced:
+            return False
+        command = MoveShards(
+            op_id=self._ids.op(),
+            at=self._clock.now(),
+            bucket_id=item.bucket_id,
+            key=item.key,
+            version_id=item.version_id,
+            upload_id=item.upload_id,
+            data_id=extent.data_id,
+            part=extent.part,
+            misplaced=tuple(misplaced),
+            placed_by=extent.ring_version,
+        )
+        try:
+            await self._catalog.submit_to(partition, command)
+        except OperationAborted:
+            return True  # moved meanwhile: the queue has it as it is now
+        data.report_replaced(msgspec.structs.replace(extent, misplaced=tuple(misplaced)), lives)
+        return True

@@ -1,0 +1,119 @@
+"""The job runner: schedules all background jobs of a process, retries them, and reports their status."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from typing import Final
+
+import msgspec
+import structlog
+
+from objstore.jobs.job import Job, JobState, JobStatus, Scope
+from objstore.model.errors import ObjstoreError
+from objstore.observability.metrics import Gauge
+from objstore.tasks import background
+
+__all__ = ["JobRunner"]
+
+_BACKOFF_S_MAX: Final = 60.0
+_ROLE_POLL_S: Final = 0.5
+
+_log = structlog.get_logger("objstore.worker")
+
+
+class JobRunner:
+    """The registry of jobs. A failing job never stops the node: it is logged, counted and retried."""
+
+    def __init__(
+        self, jobs: Sequence[Job], is_coordinator: Callable[[], bool] | None = None
+    ) -> None:
+        """`is_coordinator` is None on a standalone node."""
+        if len({job.name for job in jobs}) != len(jobs):
+            raise ValueError("two jobs have the same name")
+        self.jobs = tuple(jobs)
+        self._is_coordinator = is_coordinator
+        self._active: set[str] = set()
+        self._error_counts: Counter[str] = Counter()
+        self._errors: dict[str, str] = {}
+        """The last error of each job whose last attempt failed."""
+
+    async def run(self) -> None:
+        """Run the jobs until cancelled."""
+        async with asyncio.TaskGroup() as group:
+            for job in self.jobs:
+                if job.scope is not Scope.COORDINATOR or self._is_coordinator is None:
+                    group.create_task(self._run_job(job))
+            if self._is_coordinator is not None:
+                group.create_task(self._run_while(self._is_coordinator))
+
+    async def statuses(self) -> dict[str, JobStatus]:
+        """Return the jobs that have a status or are failing, by their name in the admin API."""
+        found = {}
+        for job in self.jobs:
+            status = await job.status()
+            if error := self._errors.get(job.name):
+                status = msgspec.structs.replace(status or JobStatus(), error=error)
+            if status is not None:
+                found[job.title or job.name] = status
+        return found
+
+    def gauges(self) -> Iterator[Gauge]:
+        yield Gauge(
+            "objstore_job_active",
+            "1 if this node runs the background job.",
+            lambda: {job.name: float(job.name in self._active) for job in self.jobs},
+            label="name",
+        )
+        yield Gauge(
+            "objstore_job_errors",
+            "Failed attempts of the background job since the start.",
+            lambda: {job.name: self._error_counts[job.name] for job in self.jobs},
+            label="name",
+        )
+        for job in self.jobs:
+            yield from job.gauges()
+
+    async def _run_while(self, is_coordinator: Callable[[], bool]) -> None:
+        """Start the coordinator's jobs when this node is elected, and cancel them when it loses the role."""
+        loops = [partial(self._run_job, job) for job in self.jobs if job.scope is Scope.COORDINATOR]
+        while True:
+            while not is_coordinator():  # noqa: ASYNC110 - the election has no event
+                await asyncio.sleep(_ROLE_POLL_S)
+            _log.info("jobs_begin", jobs=len(loops))
+            async with background(*loops):
+                while is_coordinator():  # noqa: ASYNC110
+                    await asyncio.sleep(_ROLE_POLL_S)
+            _log.info("jobs_end", jobs=len(loops))
+
+    async def _run_job(self, job: Job) -> None:
+        self._active.add(job.name)
+        try:
+            await asyncio.sleep(job.first_delay_s)
+            backoff_s = 1.0
+            while True:
+                try:
+                    state = await job.work()
+                    backoff_s = 1.0
+                    self._errors.pop(job.name, None)
+                    await (job.wait_for_work() if state is JobState.IDLE else asyncio.sleep(0))
+                except Exception as error:  # noqa: BLE001 - see the class docstring
+                    backoff_s = min(_BACKOFF_S_MAX, 2 * backoff_s)
+                    self._record(job, error, backoff_s)
+                    await job.pause(backoff_s)
+        finally:
+            self._active.discard(job.name)
+            self._errors.pop(job.name, None)
+
+    def _record(self, job: Job, error: Exception, retry_s: float) -> None:
+        is_expected = isinstance(error, ObjstoreError)
+        cause = self._errors[job.name] = str(error) if is_expected else repr(error)
+        self._error_counts[job.name] += 1
+        if is_expected:
+            _log.warning("worker_failed", worker=job.name, cause=cause, retry_s=retry_s)
+        else:
+            _log.error(
+                "worker_failed", worker=job.name, cause=cause, retry_s=retry_s, exc_info=error
+            )

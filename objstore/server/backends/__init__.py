@@ -1,0 +1,1 @@
+"""Storage backends: what differs between one directory, several directories and a cluster."""

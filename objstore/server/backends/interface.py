@@ -1,0 +1,105 @@
+"""The interface between the composition root and a backend. The defaults describe a standalone node."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import TYPE_CHECKING, ClassVar, Protocol, TypeAlias
+
+from objstore.config.settings import Settings
+from objstore.drives.directories import DataDirectories
+from objstore.jobs.job import Job
+from objstore.jobs.rebalance import MovableCatalog
+from objstore.jobs.rebuild import ExtentWalk
+from objstore.metadata.catalog import Catalog
+from objstore.metadata.replicas.statistics import NO_REPLICAS, ReplicaStatistics
+from objstore.observability.catalog_stats import CatalogStats
+from objstore.replication import durability
+from objstore.server.request_path import RequestPath, Stores
+
+if TYPE_CHECKING:
+    from objstore.cluster.peers.peers import Peers
+    from objstore.console.admin.operation import Operation
+    from objstore.drives.published import PublishedDirectory
+    from objstore.rpc.shared_page import SharedPage
+    from objstore.server.workers.messages import NodePlace
+
+__all__ = ["Backend", "Methods", "in_service", "with_inline_limit"]
+
+Methods: TypeAlias = Mapping[str, Callable[[bytes], Awaitable[bytes]]]
+
+
+class NodeCatalog(Catalog, ExtentWalk, MovableCatalog, Protocol):
+    """The catalog of a main process. Jobs can walk it."""
+
+
+@dataclass(kw_only=True)
+class Backend(Stores, ABC):
+    """The open stores of a node. `settings` has the directories and the inline limit as the store uses them."""
+
+    failure_domain: ClassVar[str] = "directories"
+
+    catalog: NodeCatalog
+    directories: DataDirectories
+    jobs: Sequence[Job] = ()
+    """Jobs that only this backend needs."""
+    notices: Sequence[str] = ()
+    """Lines of the start banner that only this backend has."""
+    peers: Peers | None = None
+    place: NodePlace | None = None
+    """What a worker needs to reach the peers."""
+
+    @abstractmethod
+    def catalog_writers(self) -> Iterable[CatalogStats]: ...
+
+    @abstractmethod
+    def share_with_workers(self, page: SharedPage) -> Methods:
+        """Give worker processes access to the control store and the catalog. Return the RPC methods for them."""
+
+    def is_coordinator(self) -> bool:
+        return True
+
+    def replica_statistics(self) -> ReplicaStatistics:
+        return NO_REPLICAS
+
+    def is_catalog_balanced(self) -> bool:
+        """Return whether every metadata partition is known to have the replicas that the ring assigns."""
+        return not self.replica_statistics().unaligned
+
+    def remote_directories(self) -> Sequence[PublishedDirectory]:
+        return ()
+
+    def serve_peers(self, path: RequestPath) -> None:
+        """Register the RPC methods that need the gateway."""
+
+    def admin_operations(self) -> Iterable[Operation]:
+        """Return the admin API operations that only this backend has."""
+        return ()
+
+    def describe_durability(self) -> str:
+        is_reduced = self.settings.s3.is_reduced
+        return durability.describe(self.rings.scheme, self.failure_domain, is_reduced=is_reduced)
+
+    def health(self) -> dict[str, object]:
+        """Return the document of `/_/health/cluster`. It is served without authentication."""
+        directories = self.directories
+        return {
+            "cluster_id": directories.cluster_id,
+            "node_id": directories.node_id,
+            "drives": len(directories.sites) + len(directories.unnamed),
+            "drives_offline": len(directories.away),
+            "scheme": self.describe_durability(),
+        }
+
+
+def in_service(directories: DataDirectories) -> list[Path]:
+    return [site.directory for site in directories.sites if site.drive is not None]
+
+
+def with_inline_limit(settings: Settings, default_bytes: int) -> Settings:
+    """Apply the backend's default unless the operator set a limit."""
+    if settings.storage.inline_limit_bytes is not None:
+        return settings
+    return replace(settings, storage=replace(settings.storage, inline_limit_bytes=default_bytes))

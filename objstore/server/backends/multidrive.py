@@ -1,0 +1,108 @@
+"""The backend for three or more directories: the control store and the catalog are replicated across them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from functools import partial
+
+from objstore.cluster.control.proxy_store import STATE_WORD, ProxyEndpoint
+from objstore.cluster.control.replicated_store import ReplicatedControlStore
+from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
+from objstore.config.root_keys import copy_root_keys
+from objstore.config.settings import Settings
+from objstore.drives.control_store import open_control
+from objstore.drives.degraded import Availability
+from objstore.drives.directories import DataDirectories, DataDirectory
+from objstore.drives.local_catalog import NodeReplicas
+from objstore.drives.monitor import DriveMonitor
+from objstore.metadata.replicas.local_coordinator import LocalCoordinator
+from objstore.metadata.replicas.statistics import ReplicaStatistics
+from objstore.metadata.workers.serving_board import ServingBoard
+from objstore.metadata.workers.writer import WriterEndpoint
+from objstore.model.limits import INLINE_BYTES_REPLICATED
+from objstore.model.names import DriveId
+from objstore.observability.catalog_stats import CatalogStats
+from objstore.replication.data_rings import open_rings
+from objstore.rpc.shared_page import SharedPage
+from objstore.server.backends.interface import Backend, Methods, with_inline_limit
+from objstore.server.backends.standalone import add_health_checks, load_root_keys, startup_notices
+from objstore.server.request_path import Process
+from objstore.server.workers.drive_updates import DirectoryEndpoint
+
+__all__ = ["open_multidrive"]
+
+
+@dataclass(kw_only=True)
+class MultidriveBackend(Backend):
+    """No directory is special: any minority of them can fail."""
+
+    control: ReplicatedControlStore
+    host: LocalCoordinator
+
+    def catalog_writers(self) -> Iterable[CatalogStats]:
+        return [store.stats for store in self.host.stores]
+
+    def replica_statistics(self) -> ReplicaStatistics:
+        return self.host.statistics()
+
+    def share_with_workers(self, page: SharedPage) -> Methods:
+        board = ServingBoard(page, self.host.suspect)
+        self.host.publish_to(board.show)
+        self.control.publish_to(partial(page.__setitem__, STATE_WORD))
+        return {
+            **board.methods,
+            **ProxyEndpoint(self.control).methods,
+            **WriterEndpoint(self.catalog.submit_to).methods,
+            **DirectoryEndpoint(self.directories).methods,
+        }
+
+    def availability(self) -> Availability:
+        replicas, directories = self.replica_statistics(), self.directories
+        return Availability(
+            len(directories.sites) + len(directories.unnamed),
+            len(directories.away),
+            replicas.partitions,
+            replicas.states["leader"],
+            replicas.writable,
+        )
+
+
+async def open_multidrive(
+    process: Process, settings: Settings, directories: DataDirectories
+) -> Backend:
+    """Open the control store on the formatted drives, format new or wiped drives, then open the catalog."""
+    control = await open_control(process.stack, directories)
+
+    async def adopt(site: DataDirectory, instead_of: DriveId) -> None:
+        path = site.directory / CONTROL_FILE_NAME
+        await control.adopt(site.drive_id, path, instead_of=instead_of)
+
+    fresh = await directories.settle(control, adopt)
+    replicas = NodeReplicas(
+        control, node=directories.node_id, unnamed=tuple(directories.unnamed), clock=process.clock
+    )
+    process.stack.push_async_callback(replicas.close)
+    await replicas.open(directories.sites, fresh=fresh)
+    await process.start(replicas.keeper.run, replicas.catalog.run)
+    rings = await open_rings(control, directories.drives)
+    directories.end_founding()
+    root_keys = await load_root_keys(settings, control, directories)
+
+    def on_return(site: DataDirectory) -> None:
+        copy_root_keys(root_keys, [site.directory])
+
+    await process.start(DriveMonitor(directories, control, replicas, on_return=on_return).run)
+    backend = MultidriveBackend(
+        settings=with_inline_limit(settings, INLINE_BYTES_REPLICATED),
+        control=control,
+        catalog=replicas.catalog,
+        directories=directories,
+        drives=directories.drives,
+        rings=rings,
+        root_keys=root_keys,
+        notices=await startup_notices(control, rings, directories),
+        host=replicas.keeper,
+    )
+    add_health_checks(process.readiness, backend, backend.availability)
+    return backend

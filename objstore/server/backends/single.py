@@ -1,0 +1,123 @@
+"""The backend for one or two directories: the control store and the catalog are single files in the first one."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import apsw
+
+from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME, SqliteControlStore
+from objstore.config.settings import Settings
+from objstore.drives.catalog_monitor import CatalogDriveMonitor
+from objstore.drives.degraded import Availability
+from objstore.drives.directories import DataDirectories
+from objstore.metadata.lookups import CatalogStore, SqlCatalog
+from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
+from objstore.metadata.version_cache import VERSION_CACHE_BYTES, VersionCache
+from objstore.metadata.workers.writer import WriterEndpoint
+from objstore.model.errors import ObjstoreError
+from objstore.model.limits import INLINE_BYTES_ALONE
+from objstore.model.startup import StartupError
+from objstore.observability.catalog_stats import CatalogStats
+from objstore.observability.fatal import end_process
+from objstore.replication.data_rings import open_rings
+from objstore.server.backends.interface import Backend, Methods, with_inline_limit
+from objstore.server.backends.standalone import add_health_checks, load_root_keys, startup_notices
+from objstore.server.request_path import Process
+from objstore.sqlite.ballast import KEPT_BYTES
+
+if TYPE_CHECKING:
+    from objstore.rpc.shared_page import SharedPage
+
+__all__ = ["open_single"]
+
+
+@dataclass(kw_only=True)
+class SingleBackend(Backend):
+    """An unreplicated catalog. A second directory holds only copies of object data."""
+
+    store: CatalogStore
+    monitor: CatalogDriveMonitor
+
+    def catalog_writers(self) -> Iterable[CatalogStats]:
+        return [self.store.stats]
+
+    def share_with_workers(self, _page: SharedPage) -> Methods:
+        return WriterEndpoint(self.store.writer.submit).methods
+
+    def availability(self) -> Availability:
+        directories, is_up = self.directories, int(self.monitor.is_there)
+        offline = len(directories.away) + self.monitor.others_away + 1 - is_up
+        count = len(directories.sites) + len(directories.unnamed)
+        return Availability(count, offline, readable=is_up, writable=is_up)
+
+
+async def open_single(
+    process: Process, settings: Settings, directories: DataDirectories
+) -> Backend:
+    home, *others = directories.sites
+    if home.drive is None:
+        raise StartupError(
+            f"{home.directory} cannot be used: {home.cause}",
+            next_step="it holds the catalogue: end the other server that uses it, or mount its drive",
+        )
+    with _opening(home.directory / CONTROL_FILE_NAME) as path:
+        control = SqliteControlStore(path, on_fatal=end_process)
+    await process.stack.enter_async_context(control)
+    await directories.settle(control)
+    with _opening(home.directory / CATALOG_FILE_NAME) as path:
+        store = CatalogStore(
+            path,
+            on_fatal=end_process,
+            is_shared=settings.workers > 1,
+            kept_bytes=KEPT_BYTES,
+            reserve_bytes=directories.reserve_bytes,
+        )
+    versions = store.writer.versions = VersionCache(VERSION_CACHE_BYTES)
+    catalog = SqlCatalog([await process.stack.enter_async_context(store)], versions)
+    rings = await open_rings(control, directories.drives)
+    directories.end_founding()
+    root_keys = await load_root_keys(settings, control, directories)
+    notices = await startup_notices(control, rings, directories)
+    if len(rings.current.members) > 1:
+        notices.append(
+            f"Catalogue     (names, metadata, small objects) in {home.directory} only: its loss is not covered by the others"
+        )
+    copies = [site.drive for site in others if site.drive is not None]
+    monitor = CatalogDriveMonitor(home.drive, copies, on_fatal=end_process)
+    backend = SingleBackend(
+        settings=with_inline_limit(settings, INLINE_BYTES_ALONE),
+        control=control,
+        catalog=catalog,
+        directories=directories,
+        drives=directories.drives,
+        rings=rings,
+        root_keys=root_keys,
+        jobs=[monitor],
+        notices=notices,
+        store=store,
+        monitor=monitor,
+    )
+    add_health_checks(process.readiness, backend, backend.availability)
+    return backend
+
+
+@contextmanager
+def _opening(path: Path) -> Iterator[Path]:
+    """Turn a failure to open a database into a startup error with a remedy."""
+    try:
+        yield path
+    except apsw.FullError as error:
+        raise StartupError(
+            f"{path} cannot be opened: {error}",
+            next_step=f"make room on the drive of {path.parent}",
+        ) from error
+    except (apsw.Error, ObjstoreError, OSError) as error:
+        raise StartupError(
+            f"{path} cannot be opened: {error}",
+            next_step="mend what its drive says, or put the file back from a backup",
+        ) from error

@@ -1,0 +1,119 @@
+"""The startup steps that the two standalone backends share."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+import structlog
+
+from objstore.cluster.control.store import ControlStore
+from objstore.config.root_keys import RootKeys, find_root_keys_on
+from objstore.config.settings import Settings
+from objstore.drives.degraded import Availability, degraded_state, why_none
+from objstore.drives.directories import DataDirectories
+from objstore.drives.file_limit import drive_settings
+from objstore.drives.file_owners import foreign_files, refuse_foreign
+from objstore.drives.store_key import open_store_key
+from objstore.jobs.rebalance import is_balanced
+from objstore.observability.health import Readiness
+from objstore.replication import durability
+from objstore.replication.data_rings import DataRings
+from objstore.server.backends.interface import Backend, in_service
+from objstore.server.request_path import Process
+from objstore.storage.timed_system import TimedSystem
+
+__all__ = ["add_health_checks", "load_root_keys", "open_directories", "startup_notices"]
+
+_NAMES_LOGGED: Final = 100
+_log = structlog.get_logger("objstore.node")
+
+
+async def open_directories(
+    process: Process, settings: Settings
+) -> tuple[DataDirectories, Settings]:
+    """Open the directories. In the returned settings, the directory with the catalog comes first."""
+    storage = settings.storage
+    directories = await asyncio.to_thread(
+        DataDirectories.find,
+        storage.dirs,
+        process.clock,
+        drive_settings(settings),
+        TimedSystem(process.metrics.flush_seconds),
+        wanted=storage.store_id,
+    )
+    process.stack.callback(directories.close)
+    process.stack.callback(directories.record_clean_shutdown)
+    paths = tuple(site.directory for site in directories.sites)
+    _require_own_files(paths, is_replicated=directories.is_replicated)
+    directories.open()
+    return directories, replace(settings, storage=replace(storage, dirs=paths))
+
+
+def _require_own_files(paths: Sequence[Path], *, is_replicated: bool) -> None:
+    """Stop if files of another user keep the catalog from opening. A minority of its replicas is only logged."""
+    foreign = foreign_files(paths)
+    if is_replicated and 2 * len(foreign) < len(paths):
+        for directory, cause in foreign.items():
+            _log.error("files_of_others", directory=str(directory), cause=cause)
+    elif is_replicated or paths[0] in foreign:
+        raise refuse_foreign(foreign)
+
+
+async def load_root_keys(
+    settings: Settings, control: ControlStore, directories: DataDirectories
+) -> RootKeys:
+    """Read or create the root keys. They are kept in every directory that holds the catalog."""
+    paths = in_service(directories)
+    store_key = await open_store_key(control, paths)
+    holders = paths if directories.is_replicated else paths[:1]
+    keys = find_root_keys_on(settings.access, holders, is_dev=settings.dev)
+    return replace(keys, store_key=store_key)
+
+
+def add_health_checks(
+    readiness: Readiness, backend: Backend, availability: Callable[[], Availability]
+) -> None:
+    """Report on the readiness endpoint which requests fail while directories are offline."""
+    settings = backend.settings
+
+    def notice() -> str:
+        return degraded_state(
+            availability(),
+            backend.rings.scheme,
+            inline_limit_bytes=settings.storage.inline_bytes_max,
+            is_reduced=settings.s3.is_reduced,
+        )
+
+    readiness.add_check("directories", lambda: why_none(availability()))
+    readiness.add_notice("directories", notice)
+
+
+async def startup_notices(
+    control: ControlStore, rings: DataRings, directories: DataDirectories
+) -> list[str]:
+    """Return the banner lines about a pending rebalance and about a store that was copied while it ran."""
+    notices = []
+    before = rings.first_scheme
+    if before.width < rings.scheme.width and not await is_balanced(control, rings.version):
+        notices.append(
+            f"              What was stored before is brought to that in the background: {durability.describe(before)}"
+        )
+    if directories.is_live_copy:
+        notices.append(await _repair_live_copy(directories))
+    return notices
+
+
+async def _repair_live_copy(directories: DataDirectories) -> str:
+    """This must run before any job empties the trash, which can hold shards that the copied catalog needs."""
+    from objstore.integrity.copy_check import repair_copy  # noqa: PLC0415 - rarely needed
+
+    lost = await asyncio.to_thread(repair_copy, in_service(directories))
+    copy = "COPY          made while the store was running"
+    if not lost:
+        return f"{copy}; all objects that it names are there"
+    _log.error("copy_lacks_objects", count=len(lost), objects=lost[:_NAMES_LOGGED])
+    return f"{copy}: {len(lost)} objects cannot be read, the log names them"

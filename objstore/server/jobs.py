@@ -1,0 +1,73 @@
+"""The list of a node's background jobs."""
+
+from __future__ import annotations
+
+from objstore.jobs.bucket_recovery import BucketRecovery
+from objstore.jobs.drive_gauges import DriveGauges
+from objstore.jobs.gc import GarbageCollector, TrashPurger
+from objstore.jobs.job import Job
+from objstore.jobs.rebalance import Rebalancer
+from objstore.jobs.rebuild import Rebuilder
+from objstore.jobs.repair import Repairer
+from objstore.jobs.sweep import Places, Sweeper, SweepSettings
+from objstore.jobs.usage_history import UsageSampler
+from objstore.model.instant import Instant
+from objstore.observability.metrics import Gauge
+from objstore.server.backends.interface import Backend
+from objstore.server.request_path import RequestPath
+
+__all__ = ["node_jobs"]
+
+
+def node_jobs(
+    backend: Backend, path: RequestPath, repairer: Repairer, *, started_at: Instant
+) -> list[Job]:
+    """Return the jobs in the order in which the admin API lists them."""
+    control, catalog, rings, local = (
+        backend.control,
+        backend.catalog,
+        backend.rings,
+        backend.directories,
+    )
+    data, registry, ids, clock = path.data, path.gateway.registry, path.parts.ids, path.parts.clock
+    storage = backend.settings.storage
+    # In a cluster, writes and repairs of other nodes can be in flight at any time, also from before this start.
+    is_standalone = backend.peers is None
+    sweep = SweepSettings(
+        age_s=storage.sweep_age_s,
+        every_s=storage.sweep_every_s,
+        begun_at=started_at if is_standalone else Instant(0),
+        judges_copies=is_standalone,
+    )
+    rebalancer = Rebalancer(
+        control,
+        catalog,
+        data,
+        lambda: rings.version,
+        ids,
+        clock,
+        guard=repairer.guard,
+        node=local.node_id,
+        late_writes_s=0.0 if is_standalone else storage.sweep_age_s,
+    )
+    path.parts.metrics.add(
+        Gauge(
+            "objstore_data_in_place",
+            "1 if all data and the catalog match the current rings; 0 during a rebalance. Only the coordinator reports 1.",
+            lambda: float(rebalancer.is_done and backend.is_catalog_balanced()),
+        )
+    )
+    return [
+        repairer,
+        Rebuilder(control, catalog, data, rings),
+        rebalancer,
+        Sweeper(
+            catalog, Places(backend.drives, rings), ids, clock, settings=sweep, guard=repairer.guard
+        ),
+        GarbageCollector(catalog, data, ids, clock),
+        TrashPurger(local.drives.values(), clock, retention_s=storage.trash_retention_s),
+        BucketRecovery(control, registry, clock),
+        UsageSampler(control, registry, catalog, clock),
+        DriveGauges(local.drives),
+        *backend.jobs,
+    ]

@@ -1,0 +1,224 @@
+"""The composition root: opens a backend and builds a node on it. Every deployment mode and the test kit use `open_node`."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import AsyncIterator, Iterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
+from typing import TYPE_CHECKING
+
+import structlog
+from msgspec import Struct
+
+from objstore.api.app import NodeApp
+from objstore.api.fast_path import FastPath
+from objstore.config.root_keys import RootKeys
+from objstore.config.settings import Settings
+from objstore.drives.ephemeral import ephemeral_directories
+from objstore.jobs.activity import JobActivity
+from objstore.jobs.metrics_history import History
+from objstore.jobs.repair import Repairer
+from objstore.jobs.runner import JobRunner
+from objstore.metadata.metrics import register_catalog_metrics
+from objstore.model.errors import ObjstoreError
+from objstore.model.instant import Clock
+from objstore.model.names import BucketName
+from objstore.model.startup import StartupError
+from objstore.observability.health import Readiness, health_app
+from objstore.observability.metrics import Gauge, Metrics
+from objstore.s3.inputs import CreateBucketInput
+from objstore.s3.operations import require_sound_table
+from objstore.server.backends.interface import Backend, in_service
+from objstore.server.console.lazy import AdminApiRouter, ConsoleApps, LazyConsole
+from objstore.server.http.listener import AsgiApp
+from objstore.server.jobs import node_jobs
+from objstore.server.request_path import Process, RequestPath, new_ids, open_request_path
+from objstore.service.ports import Call
+
+if TYPE_CHECKING:
+    from objstore.server.workers.group import WorkerGroup
+
+__all__ = ["Node", "open_node"]
+
+_log = structlog.get_logger("objstore.node")
+
+
+class Node(Struct, frozen=True):
+    """An open node, ready to be served on a port."""
+
+    app: NodeApp
+    fast_path: FastPath | None
+    readiness: Readiness
+    root_keys: RootKeys
+    notices: tuple[str, ...]
+    """Lines for the start banner."""
+    metrics: Metrics
+    console: LazyConsole
+    workers: WorkerGroup | None
+
+
+@asynccontextmanager
+async def open_node(
+    settings: Settings, readiness: Readiness | None = None, *, clock: Clock
+) -> AsyncIterator[Node]:
+    """Keep a node open for the length of the block. Raises `StartupError`.
+
+    A caller that passes `readiness` can report the progress of the start.
+    """
+    require_sound_table()
+    started_at, metrics, readiness = clock.now(), Metrics(), readiness or Readiness()
+    async with AsyncExitStack() as stack:
+        process = Process(stack, clock, metrics, readiness)
+        backend = await _open_backend(process, settings)
+        register_catalog_metrics(metrics, backend.catalog_writers, backend.replica_statistics)
+        ids = await new_ids(in_service(backend.directories), clock)
+        repairer = Repairer(backend.catalog, ids, clock)
+        path = await open_request_path(
+            process, backend, ids=ids, on_damage=repairer.report_damage, host_id=os.urandom(24)
+        )
+        repairer.serve(path.data)
+        readiness.step = "making sure of buckets"
+        if (
+            backend.peers is None
+        ):  # No deletion is in progress yet. In a cluster, `BucketRecovery` waits to be sure.
+            await path.gateway.registry.recover(clock.now())
+        await _create_buckets(path)
+
+        console = LazyConsole()
+        endpoints, workers = await _open_endpoints(process, backend, path, repairer, console)
+        backend.serve_peers(path)
+        metrics.add(*_process_gauges(path.gateway.fast_path, workers))
+        gather = None if workers is None else workers.gather
+        history = History(
+            metrics, clock, backend.control, backend.directories.node_id, gather=gather
+        )
+        runner = JobRunner(
+            [*node_jobs(backend, path, repairer, started_at=started_at), history],
+            None if backend.peers is None else backend.is_coordinator,
+        )
+        metrics.add(*runner.gauges())
+        activity = JobActivity(runner, () if backend.peers is None else backend.peers.others)
+        if backend.peers is not None:
+            backend.peers.methods |= activity.methods
+        await process.start(runner.run)
+
+        app = path.gateway.application(backend.settings, endpoints)
+        console.make = partial(_make_console, backend, path, app, readiness, activity, history)
+        readiness.become_ready()
+        notices = tuple(_notices(backend))
+        yield Node(
+            app,
+            path.gateway.fast_path,
+            readiness,
+            backend.root_keys,
+            notices,
+            metrics,
+            console,
+            workers,
+        )
+
+
+async def _open_backend(process: Process, settings: Settings) -> Backend:
+    """Import and open the one backend that this node needs."""
+    if settings.workers > 1:
+        from objstore.server.workers.program import running
+
+        await asyncio.to_thread(running)  # Record the version before an upgrade can replace it.
+    if settings.cluster.join:
+        from objstore.server.backends.cluster import open_cluster
+
+        return await open_cluster(process, settings)
+    from objstore.server.backends.standalone import open_directories
+
+    process.readiness.step = "opening the directories"
+    directories, settings = await open_directories(process, settings)
+    process.readiness.step = "opening the catalogue"
+    if directories.is_replicated:
+        from objstore.server.backends.multidrive import open_multidrive
+
+        return await open_multidrive(process, settings, directories)
+    from objstore.server.backends.single import open_single
+
+    return await open_single(process, settings, directories)
+
+
+async def _create_buckets(path: RequestPath) -> None:
+    """Create the buckets of the setting `buckets`. An existing bucket is accepted, whatever its owner and region."""
+    parts, gateway = path.parts, path.gateway
+    identity = gateway.identities.identity_of(parts.root_keys.access_key)
+    for name in parts.settings.s3.buckets:
+        if await gateway.registry.find(name) is not None:
+            continue
+        call = Call(identity=identity, now=parts.clock.now())
+        try:
+            await gateway.services.buckets.create_bucket(call, CreateBucketInput(BucketName(name)))
+        except ObjstoreError as error:
+            raise StartupError(f"bucket {name} cannot be made: {error}") from error
+
+
+async def _open_endpoints(
+    process: Process, backend: Backend, path: RequestPath, repairer: Repairer, console: LazyConsole
+) -> tuple[AsgiApp, WorkerGroup | None]:
+    """Start the worker processes, if any. Return the application for `/_/`, which answers for all processes."""
+    health = partial(
+        health_app,
+        readiness=process.readiness,
+        metrics=process.metrics,
+        clock=process.clock,
+        cluster=backend.health,
+    )
+    if backend.settings.workers == 1:
+        return AdminApiRouter(health(), console), None
+    from objstore.server.worker_setup import make_workers
+    from objstore.server.workers.endpoints import PageEndpoint
+
+    process.readiness.step = "starting processes"
+    workers = make_workers(process, backend, path, repairer.report_damage)
+    endpoints = AdminApiRouter(health(gather=workers.gather), console)
+    workers.methods |= PageEndpoint(endpoints).methods
+    await process.stack.enter_async_context(workers)
+    return endpoints, workers
+
+
+def _process_gauges(fast_path: FastPath | None, workers: WorkerGroup | None) -> Iterator[Gauge]:
+    yield Gauge(
+        "objstore_requests_recognised",
+        "Requests served by the fast path since the start.",
+        lambda: 0 if fast_path is None else fast_path.taken_count,
+    )
+    yield Gauge(
+        "objstore_restart_wanted",
+        "1 if an upgrade replaced the program, so that workers that exit are not restarted.",
+        lambda: float(workers is not None and bool(workers.notice())),
+    )
+
+
+def _make_console(
+    backend: Backend,
+    path: RequestPath,
+    app: NodeApp,
+    readiness: Readiness,
+    activity: JobActivity,
+    history: History,
+) -> ConsoleApps:
+    from objstore.server.admin_operations import store_operations
+    from objstore.server.console.mount import mount_console
+
+    operations = list(store_operations(backend, path, readiness, activity, history))
+    return mount_console(path.parts, path.gateway, app, operations)
+
+
+def _notices(backend: Backend) -> Iterator[str]:
+    settings = backend.settings
+    yield f"Durability    {backend.describe_durability()}"
+    yield from backend.notices
+    if settings.workers > 1:
+        yield f"Workers       {settings.workers} processes serve S3 on one port"
+    if not settings.dev:
+        for directory, cause in ephemeral_directories(settings.storage.dirs).items():
+            _log.warning("data_will_not_last", directory=str(directory), cause=cause)
+            yield f"TEMPORARY     {directory} {cause}"
+    for name, cause in backend.directories.away.items():
+        yield f"OFFLINE       {name}: {cause}"

@@ -1,0 +1,101 @@
+"""The request path of a process: data store and gateway. The main process and its workers build it with the same code."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Callable, Sequence
+from contextlib import AsyncExitStack
+from dataclasses import dataclass
+from pathlib import Path
+from typing import NamedTuple
+
+from objstore.cluster.control.store import ControlStore
+from objstore.config.root_keys import RootKeys
+from objstore.config.settings import Settings
+from objstore.drives.write_fence import write_fence
+from objstore.metadata.catalog import Catalog
+from objstore.model.instant import Clock
+from objstore.model.names import DriveId
+from objstore.observability.health import Readiness
+from objstore.observability.metrics import Metrics
+from objstore.replication.data_rings import DataRings
+from objstore.replication.locations import DamageReport, Drives
+from objstore.replication.store import DataStore
+from objstore.server.gateway.build import Gateway, GatewayParts, open_gateway
+from objstore.service.ports import Ids
+from objstore.tasks import Loop, background
+
+__all__ = ["Process", "RequestPath", "Stores", "new_ids", "open_request_path"]
+
+
+class Process(NamedTuple):
+    """What every component of a process needs while it opens."""
+
+    stack: AsyncExitStack
+    """Closes the components in the reverse order of their opening."""
+    clock: Clock
+    metrics: Metrics
+    readiness: Readiness
+
+    async def start(self, *loops: Loop) -> None:
+        """Run loops until the stack closes. A loop that fails stops the process."""
+        await self.stack.enter_async_context(background(*loops))
+
+
+@dataclass(kw_only=True)
+class Stores:
+    """The open stores below a gateway."""
+
+    settings: Settings
+    control: ControlStore
+    catalog: Catalog
+    drives: Drives
+    """The drives of all nodes."""
+    rings: DataRings
+    root_keys: RootKeys
+    distance: Callable[[DriveId], int] | None = None
+    """Ranks drives for reads, if some are remote."""
+
+
+class RequestPath(NamedTuple):
+    """The result of `open_request_path`."""
+
+    data: DataStore
+    parts: GatewayParts
+    gateway: Gateway
+
+
+async def new_ids(directories: Sequence[Path], clock: Clock) -> Ids:
+    """Return a source of IDs that are newer than the write fence of these directories."""
+    return Ids(os.urandom, floor=await asyncio.to_thread(write_fence, directories, clock.now()))
+
+
+async def open_request_path(
+    process: Process, stores: Stores, *, ids: Ids, on_damage: DamageReport, host_id: bytes
+) -> RequestPath:
+    """Return when the gateway has loaded its users and can serve."""
+    data = DataStore(
+        stores.drives,
+        stores.rings,
+        on_damage=on_damage,
+        block_bytes=stores.settings.storage.block_bytes,
+        distance=stores.distance,
+    )
+    await process.stack.enter_async_context(data)
+    parts = GatewayParts(
+        settings=stores.settings,
+        control=stores.control,
+        catalog=stores.catalog,
+        data=data,
+        ids=ids,
+        clock=process.clock,
+        root_keys=stores.root_keys,
+        metrics=process.metrics,
+        host_id=host_id,
+    )
+    gateway = process.stack.enter_context(open_gateway(parts))
+    process.readiness.on_drain(gateway.pipeline.drain)
+    await process.start(process.metrics.sample_loop_lag, gateway.follow, stores.rings.follow)
+    await gateway.directory.loaded()
+    return RequestPath(data, parts, gateway)

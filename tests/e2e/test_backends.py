@@ -1,0 +1,228 @@
+"""Every backend, with and without workers, reports the same metrics, warnings and job status, and recovers the same way.
+
+The servers are real processes started by the command line. The test supplies no wiring.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import tempfile
+from collections import Counter
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+from botocore.exceptions import BotoCoreError, ClientError
+from prometheus_client.parser import text_string_to_metric_families
+
+from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster, http_get, wait_until
+from tests.needs import TMPFS, require
+
+PARTITIONS = 256
+BACKENDS = {"single": (1, 1), "multidrive": (1, 3), "cluster": (3, 1)}
+"""Nodes, and drives per node."""
+COORDINATOR_JOBS = {"rebuilder", "mover", "sweeper", "bucket-recovery", "growth-sampler"}
+TAGS = {"TagSet": [{"Key": "state", "Value": "recovered"}]}
+"""A bucket that is marked for deletion rejects configuration changes."""
+NODE_JOBS = {"repairer", "garbage-collector", "trash-purger", "drive-gauges", "metrics-history"}
+
+FAULTS = """
+import os, signal
+from objstore.jobs import bucket_recovery, gc
+from objstore.model.errors import DriveUnavailable
+from objstore.service.registry import BucketRegistry
+
+bucket_recovery.ABANDONED_S = 1.0
+bucket_recovery.BucketRecovery.interval_s = 0.2
+finish, purge = BucketRegistry._finish_removal, gc.TrashPurger.work
+
+async def crash(self, *args, is_late=False):
+    if not is_late:
+        os.kill(os.getpid(), signal.SIGKILL)
+    await finish(self, *args, is_late=True)
+
+async def fail(self):
+    if os.path.exists(os.environ["PYTHONPATH"] + "/fail"):
+        raise DriveUnavailable("injected fault")
+    return await purge(self)
+
+BucketRegistry._finish_removal, gc.TrashPurger.work = crash, fail
+"""
+"""Runs in every server process. DeleteBucket kills its process after it marks the bucket, and one job fails on request."""
+
+
+@pytest.fixture(params=BACKENDS)
+def backend(request):
+    require("tmpfs")
+    if request.param == "cluster":
+        require("etcd")
+    return request.param
+
+
+@pytest.fixture
+def code(tmp_path):
+    (tmp_path / "objstore").symlink_to(CURRENT / "objstore")
+    (tmp_path / "sitecustomize.py").write_text(FAULTS)
+    return tmp_path
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("workers", [1, 2])
+def test_backend(backend, workers, code):
+    """The checks share one deployment, because its start takes most of the time."""
+    nodes, drives = BACKENDS[backend]
+    options = ["--workers", str(workers), "--sweep-every-s", "1", "--trash-retention-s", "2"]
+    with (
+        tempfile.TemporaryDirectory(dir=TMPFS) as folder,
+        MixedCluster(Path(folder), nodes=nodes, drives=drives) as store,
+    ):
+        store.start_all(code, options)
+        check_warnings(store, workers)
+        check_request_metrics(store)
+        check_catalog_metrics(store, is_replicated=backend != "single")
+        check_jobs(store)
+        check_failing_job(store, code / "fail")
+        check_bucket_recovery(store, code, options)
+        if backend == "cluster":
+            check_offline_replicas(store)
+
+
+def scrape(store, node):
+    """Return the samples of a node by name and label values."""
+    families = text_string_to_metric_families(http_get(f"{store.url(node)}/_/metrics").decode())
+    return {
+        (sample.name, *(value for _, value in sorted(sample.labels.items()))): sample.value
+        for family in families
+        for sample in family.samples
+    }
+
+
+def totals(store):
+    """Return the samples summed over the running nodes. A name alone gives the sum over its labels."""
+    found = Counter()
+    for node in store.processes:
+        for (name, *labels), value in scrape(store, node).items():
+            found[name] += value
+            if labels:
+                found[name, *labels] += value
+    return found
+
+
+def jobs(store, node):
+    activity = store.admin(node, "activity")
+    return {job["name"]: job for job in activity["jobs"] + activity["other_jobs"]}
+
+
+def check_warnings(store, workers):
+    for node in store.nodes:
+        wait_until(lambda node=node: "Durability" in store.log(node), "the banner")
+        log = store.log(node)
+        assert "data_will_not_last" in log
+        assert all(f"TEMPORARY     {path} is in memory" in log for path in store.directories(node))
+        assert ("2 processes serve S3" in log) == (workers == 2)
+        health = json.loads(http_get(f"{store.url(node)}/_/health/cluster"))
+        assert (health["drives"], health["drives_offline"]) == (len(store.directories(node)), 0)
+
+
+def check_request_metrics(store):
+    store.client(0).create_bucket(Bucket="metrics")
+    for number in range(6):  # Each client has a new connection, which can reach any process.
+        store.client(number % len(store.nodes)).put_object(
+            Bucket="metrics", Key=str(number), Body=bytes(200_000)
+        )
+    wait_until(
+        lambda: totals(store)["objstore_requests_total", "PutObject", "200"] == 6,
+        "the request count",
+    )
+    found = totals(store)
+    assert found["objstore_received_bytes_total", "PutObject"] >= 6 * 200_000
+    assert found["objstore_drive_up"] == len(store.nodes) * len(store.directories(0))
+    for name in (
+        "commit_seconds_count",
+        "flush_seconds_count",
+        "catalogue_wal_bytes",
+        "drive_free_bytes",
+    ):
+        assert found[f"objstore_{name}"] > 0, name
+    documented = set(re.findall(r"`(objstore_\w+)`", (CURRENT / "docs" / "metrics.md").read_text()))
+    page = http_get(f"{store.url(0)}/_/metrics").decode()
+    assert set(re.findall(r"^# TYPE (objstore_\w+)", page, re.MULTILINE)) == documented
+
+
+def replicas(store):
+    found = totals(store)
+    return [
+        found[f"objstore_metadata_replicas_{state}"] for state in ("leader", "follower", "offline")
+    ]
+
+
+def check_catalog_metrics(store, *, is_replicated):
+    leaders = PARTITIONS if is_replicated else 0
+    wait_until(lambda: replicas(store) == [leaders, 2 * leaders, 0], "the replica counts")
+    wait_until(
+        lambda: totals(store)["objstore_metadata_leaders"] == leaders, "the leaders by drive"
+    )
+    wait_until(lambda: totals(store)["objstore_data_in_place"] == 1, "a balanced store")
+    assert totals(store)["objstore_metadata_partitions_to_align"] == 0
+
+
+def check_jobs(store):
+    """Node jobs run on every node and coordinator jobs on one. Every node reports the sweep, wherever it ran."""
+    expected = dict.fromkeys(COORDINATOR_JOBS, 1) | dict.fromkeys(NODE_JOBS, len(store.nodes))
+
+    def active():
+        found = totals(store)
+        return {name: found["objstore_job_active", name] for name in expected}
+
+    wait_until(lambda: active() == expected, "the jobs to start")
+    wait_until(lambda: totals(store)["objstore_sweep_ended_seconds"] > 0, "a sweep")
+    for node in store.nodes:
+        listed = jobs(store, node)
+        assert list(listed)[:5] == ["repair", "rebuild", "move", "sweep", "garbage"]
+        assert listed["sweep"]["ended"] is not None
+        assert (listed["move"]["is_running"], listed["move"]["left"]) == (False, 0)
+
+
+def check_failing_job(store, switch):
+    assert totals(store)["objstore_job_errors", "trash-purger"] == 0
+    switch.touch()
+    wait_until(lambda: "trash-purger" in jobs(store, 0), "the job to fail")
+    assert jobs(store, 0)["trash-purger"]["error"] == "injected fault"
+    assert totals(store)["objstore_job_errors", "trash-purger"] > 0
+    switch.unlink()
+    wait_until(lambda: "trash-purger" not in jobs(store, 0), "the job to recover")
+
+
+def check_bucket_recovery(store, code, options):
+    """An interrupted deletion is completed for an empty bucket and rolled back for one with objects."""
+
+    def eventually(request):
+        def succeeds():
+            if (
+                store.processes[0].poll() is not None
+            ):  # The request reached the main process, not a worker.
+                store.start(0, code, options)
+                store.wait_ready(0)
+            with suppress(BotoCoreError, ClientError):
+                return request(store.client(0))
+            return False
+
+        wait_until(succeeds, "the recovery")
+
+    store.client(0).create_bucket(Bucket="empty")
+    with pytest.raises(BotoCoreError):
+        store.client(0).delete_bucket(Bucket="empty")
+    eventually(
+        lambda s3: [bucket["Name"] for bucket in s3.list_buckets()["Buckets"]] == ["metrics"]
+    )
+    with pytest.raises(BotoCoreError):
+        store.client(0).delete_bucket(Bucket="metrics")
+    eventually(lambda s3: s3.put_bucket_tagging(Bucket="metrics", Tagging=TAGS))
+    assert store.client(0).list_objects_v2(Bucket="metrics")["KeyCount"] == 6
+
+
+def check_offline_replicas(store):
+    """The documented alert fires when a node is down."""
+    store.stop(2)
+    wait_until(lambda: replicas(store) == [PARTITIONS] * 3, "the offline replicas")
