@@ -1,64 +1,176 @@
-"""The level by which all nodes speak, so that two versions can run side by side.
+"""Cluster feature level, which allows mixed releases during a rolling upgrade.
 
-A version may know commands, fields and formats that the one before it does not know. It uses them only when the level says that
-every node knows them. The level rises when the last node can, never falls, and is known to whoever starts: a program that cannot
-speak it is refused before it reads anything wrong.
+Each node records the highest level that its release supports. The store's level rises when a client first uses a feature that
+needs it (`objstore.model.features`), and only if all nodes support it. Until then any node can be rolled back. The level never
+falls, and a release refuses to open a store above its own.
 
-    1    nodes have names
+A node that changes its recorded level then rewrites the level item, and raising is a compare-and-set on that item. If an older
+node starts during a raise, either the raise fails and counts that node, or the node sees the new level and stops.
 """
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Final
 
 import msgspec
+import structlog
 
-from objstore.cluster.control.store import ControlStore
-from objstore.cluster.nodes import NodeRecord, list_nodes, record_node
-from objstore.model.errors import LevelTooHigh
+from objstore.cluster.control.store import CLUSTER_KEY, ControlStore, Item
+from objstore.cluster.nodes import REMOVED, list_nodes, record_node
+from objstore.model.errors import UpgradeIncomplete
+from objstore.model.features import BASE_LEVEL, SUPPORTED_LEVEL, Feature, required_feature
 from objstore.model.names import NodeId
+from objstore.model.startup import StartupError
 
-__all__ = ["LEVEL_KEY", "OWN_LEVEL", "join_level", "require_level"]
+__all__ = [
+    "FEATURE_LEVEL",
+    "LEVEL_KEY",
+    "FeatureGate",
+    "LevelStatus",
+    "OutdatedNode",
+    "check_level",
+    "join_level",
+    "level_methods",
+]
 
 LEVEL_KEY: Final = "level"
-OWN_LEVEL: Final = 1
-"""The highest level that this program can speak."""
+FEATURE_LEVEL: Final = "cluster.feature_level"
+"""RPC without arguments that returns `LevelStatus`."""
+
+_log = structlog.get_logger("objstore.cluster")
 
 
-async def require_level(control: ControlStore, *, own: int = OWN_LEVEL) -> None:
-    """Raise `LevelTooHigh` where the nodes already speak a level that this program does not know."""
-    await _read(control, own)
+class OutdatedNode(msgspec.Struct, frozen=True):
+    """A node that last started with a release that lacks a level."""
+
+    node_id: NodeId
+    address: str
+    level: int
+    is_removed: bool
+    """Removed nodes do not hold the level back."""
 
 
-async def join_level(control: ControlStore, node_id: NodeId, *, own: int = OWN_LEVEL) -> int:
-    """Record what a node can speak, raise the level as far as all can, and return it. Raises `LevelTooHigh`."""
+class LevelStatus(msgspec.Struct, frozen=True):
+    """The store's level, the highest level that the reporting node supports, and the nodes that lack the latter."""
 
-    def speaks(record: NodeRecord) -> NodeRecord:
-        return msgspec.structs.replace(record, level=own)
-
-    known = (await list_nodes(control)).get(node_id)
-    is_news = known is None or known.level != own
-    if is_news:
-        await record_node(control, node_id, speaks)
-    while True:
-        level, revision = await _read(control, own)
-        possible = min(record.level for record in (await list_nodes(control)).values())
-        risen = max(level, possible)
-        if risen == level and not is_news:
-            return level
-        # Also where it stays: whoever raises it at this moment has counted without this node, and has to count again.
-        data = b"%d" % risen
-        if await control.put(LEVEL_KEY, data, expected_revision=revision) is not None:
-            return risen
+    level: int
+    supported: int
+    outdated: tuple[OutdatedNode, ...]
 
 
-async def _read(control: ControlStore, own: int) -> tuple[int, int]:
-    """Return the level and the revision of its item."""
-    item = await control.get(LEVEL_KEY)
-    if item is None:
-        return 0, 0
-    if int(item.value) > own:
-        raise LevelTooHigh(
-            "the nodes of this store speak a newer level", level=int(item.value), own=own
+def check_level(item: Item | None) -> None:
+    """Raise `StartupError` if the level item is above what this release supports."""
+    level = _level_in(item)
+    if level > SUPPORTED_LEVEL:
+        raise StartupError(
+            f"a newer version of objstore has changed the store: its feature level is {level}, "
+            f"and this version supports levels up to {SUPPORTED_LEVEL}",
+            next_step="use the newer version",
         )
-    return int(item.value), item.revision
+
+
+async def join_level(control: ControlStore, node_id: NodeId) -> None:
+    """Record the level that this node supports. Call before serving. Raises `StartupError` if the store's is higher."""
+    known = (await list_nodes(control)).get(node_id)
+    is_changed = known is None or known.level != SUPPORTED_LEVEL
+    if is_changed:
+        await record_node(
+            control, node_id, lambda record: msgspec.structs.replace(record, level=SUPPORTED_LEVEL)
+        )
+    while True:
+        item = await control.get(LEVEL_KEY)
+        check_level(item)
+        if (item is not None and not is_changed) or await _swap(control, item, _level_in(item)):
+            return
+
+
+class FeatureGate:
+    """Admits writes that need a feature level, and raises the level on first use.
+
+    It holds no state, because every process reads the control store from a local copy. Any code with a `ControlStore` can
+    create one. The copy can lag, but a level that is too low only leads to a compare-and-set that finds the current one.
+    """
+
+    def __init__(self, control: ControlStore) -> None:
+        self._control = control
+
+    async def level(self) -> int:
+        """Return the store's current level."""
+        return _level_in(await self._control.get(LEVEL_KEY))
+
+    async def is_enabled(self, value: msgspec.Struct) -> bool:
+        """Return whether a command or record can be written without raising the level."""
+        feature = required_feature(value)
+        return feature is None or feature.level <= await self.level()
+
+    async def admit(self, value: msgspec.Struct) -> None:
+        """Call `require` for the feature that a command or record uses, if any."""
+        feature = required_feature(value)
+        if feature is not None:
+            await self.require(feature)
+
+    async def require(self, feature: Feature) -> None:
+        """Raise the level to that of a feature if necessary. Raises `UpgradeIncomplete` while a node lacks it."""
+        is_current = False
+        while True:
+            item = await self._control.get(LEVEL_KEY)
+            level = _level_in(item)
+            if level >= feature.level:
+                return
+            outdated = await self._outdated(level, feature.level)
+            if names := ", ".join(node.node_id for node in outdated if not node.is_removed):
+                raise UpgradeIncomplete(
+                    f"This request uses {feature.name}, which needs cluster feature level {feature.level}. "
+                    f"These nodes run an older version: {names}. "
+                    "Finish the upgrade, or remove the nodes that will not return."
+                )
+            if not is_current:
+                # Any write brings the local copy up to date, so that the node records are checked again without lag.
+                await _swap(self._control, item, level)
+                is_current = True
+            elif await _swap(self._control, item, feature.level):
+                _log.info("feature_level_raised", feature_level=feature.level, feature=feature.name)
+                return
+
+    async def status(self) -> LevelStatus:
+        """Return what `cluster status` shows."""
+        level = await self.level()
+        return LevelStatus(level, SUPPORTED_LEVEL, await self._outdated(level, SUPPORTED_LEVEL))
+
+    async def _outdated(self, level: int, wanted: int) -> tuple[OutdatedNode, ...]:
+        """Return the nodes below the wanted level, whether they are online or not.
+
+        A node that is recorded below the store's level was refused or has not finished its first start, and has to pass
+        `join_level` before it serves. A standalone store has only this node, whatever other records it has kept.
+        """
+        if await self._control.get(CLUSTER_KEY) is None:
+            return ()
+        return tuple(
+            OutdatedNode(node.node_id, node.address, node.level, node.out == REMOVED)
+            for node in (await list_nodes(self._control)).values()
+            if node.level < wanted and (node.level >= level or node.out == REMOVED)
+        )
+
+
+def level_methods(control: ControlStore) -> Mapping[str, Callable[[bytes], Awaitable[bytes]]]:
+    """Return the RPC handler of `FEATURE_LEVEL` under its method name."""
+
+    async def handle(_body: bytes) -> bytes:
+        return msgspec.msgpack.encode(await FeatureGate(control).status())
+
+    return {FEATURE_LEVEL: handle}
+
+
+def _level_in(item: Item | None) -> int:
+    return BASE_LEVEL if item is None else max(BASE_LEVEL, int(item.value))
+
+
+async def _swap(control: ControlStore, item: Item | None, level: int) -> bool:
+    revision = 0 if item is None else item.revision
+    return await control.put(LEVEL_KEY, b"%d" % level, expected_revision=revision) is not None
+
+
+async def require_level(control: ControlStore) -> None:
+    """Raise `StartupError` if the store's level is above what this release supports."""
+    check_level(await control.get(LEVEL_KEY))

@@ -1,4 +1,4 @@
-"""What all nodes know of each other: an item `nodes/<id>` of the control store for each.
+"""Node records: one control-store item `nodes/<id>` for each node.
 
 Several write it, the node itself and whoever looks after the cluster, so every change is made to what is recorded then, by
 compare-and-set.
@@ -63,7 +63,7 @@ class NodeRecord(msgspec.Struct, frozen=True, array_like=True):
     roles: tuple[str, ...] = ()
     """What it does: `gateway`, `STORAGE`, `witness`."""
     level: int = 0
-    """The highest level of the cluster that its program can speak."""
+    """The highest cluster feature level that the release it last started with supports; 0 before its first start."""
     out: str = ""
     """Why it holds no data, or gives away what it has: one of the values above; empty for a node like all others."""
     root_key: str = ""

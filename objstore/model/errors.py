@@ -451,6 +451,10 @@ class OperationAborted(Conflict):
     """Another change of the same resource is under way."""
 
 
+class UpgradeIncomplete(Conflict):
+    """The request needs a cluster feature level that some node does not support."""
+
+
 class DeleteMarkerNotAllowed(Conflict):
     """The named version is a delete marker (`method`, `resource_type`)."""
 
@@ -471,7 +475,7 @@ class NotLeader(Unavailable):
 
 
 class LevelTooHigh(Unavailable):
-    """The nodes of a cluster speak a level that this program does not know: it has to be upgraded."""
+    """The cluster feature level is above what a release supports. Only older releases raise this."""
 
 
 class RingUnknown(Unavailable):

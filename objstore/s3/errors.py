@@ -337,6 +337,9 @@ ERROR_CODES: Final[dict[type[ObjstoreError], S3ErrorCode]] = {
         412,
         "At least one of the pre-conditions you specified did not hold",
     ),
+    model.UpgradeIncomplete: S3ErrorCode(
+        "UpgradeIncomplete", 409, "This request needs a feature that some nodes do not support."
+    ),
     # --- later
     model.Unavailable: _AWAY,
     model.ClientDisconnected: S3ErrorCode("RequestTimeout", 400, "The client went away."),

@@ -5,14 +5,13 @@ from __future__ import annotations
 import msgspec
 
 from objstore.metadata.catalog import Catalog
-from objstore.metadata.state_machine.commands import SetTags, Written
-from objstore.model.errors import InvariantError
 from objstore.model.names import CanonicalId, ObjectKey, VersionId, is_version_id
 from objstore.model.objects import BucketRecord, ObjectVersion
 from objstore.s3.acl import WITHOUT_OWNER, for_others, judge_list, kept_acl, owner_of, takes_acls
 from objstore.s3.inputs import AclInput, BucketInput, ObjectInput
 from objstore.s3.outputs import AclOutput, EmptyOutput
-from objstore.service.ports import Call, Ids
+from objstore.service.attribute_updates import AttributeUpdater
+from objstore.service.ports import Call
 from objstore.service.registry import BucketRegistry
 from objstore.service.tagging import visible_for_tags
 from objstore.service.versions import shown_id, visible
@@ -23,10 +22,12 @@ __all__ = ["AclService"]
 class AclService:
     """GetBucketAcl, PutBucketAcl, GetObjectAcl, PutObjectAcl."""
 
-    def __init__(self, registry: BucketRegistry, catalog: Catalog, ids: Ids) -> None:
+    def __init__(
+        self, registry: BucketRegistry, catalog: Catalog, updater: AttributeUpdater
+    ) -> None:
         self._registry = registry
         self._catalog = catalog
-        self._ids = ids
+        self._updater = updater
 
     async def get_bucket_acl(self, call: Call, _: BucketInput) -> AclOutput:
         """Show who may do what; where lists are not in force, that is the owner alone."""
@@ -63,19 +64,7 @@ class AclService:
         acl = _wanted(call.bucket, owner_of(call.bucket, version), request)
         if acl == version.acl:
             return EmptyOutput(shown_id(state.versioning, version.version_id))
-        command = SetTags(
-            op_id=self._ids.op(),
-            at=call.now,
-            bucket_id=call.bucket.bucket_id,
-            key=key,
-            version_id=request.version_id,
-            tags=version.tags,
-            acl=acl,
-        )
-        result = await self._catalog.submit(call.bucket, key, command)
-        if not isinstance(result, Written):
-            raise InvariantError("a list of access was answered with something else")
-        return EmptyOutput(shown_id(result.versioning, result.version_id))
+        return EmptyOutput(await self._updater.update(call, version, request.version_id, acl=acl))
 
     async def find_version(
         self, bucket: BucketRecord, key: ObjectKey, version_id: str | None

@@ -23,6 +23,7 @@ import msgspec
 
 from objstore.cluster.control.reader import ControlReader
 from objstore.cluster.control.store import ControlStore, Item
+from objstore.cluster.feature_level import FeatureGate
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.state_machine.commands import CloseShard, DropShard, OpenShard, ReopenShard
 from objstore.model.errors import (
@@ -63,6 +64,7 @@ class BucketRegistry:
         self._control = control
         self._catalog = catalog
         self._ids = ids
+        self._features = FeatureGate(control)
         self._is_alone = is_alone
         self._known: dict[str, BucketRecord] = {}
         self._changing = anyio.Lock()
@@ -128,6 +130,7 @@ class BucketRegistry:
 
     async def publish(self, record: BucketRecord, now: Instant) -> bool:
         """Create the bucket; False if the name is taken."""
+        await self._features.admit(record)
         await self._catalog.submit_all(record, OpenShard, op_id=self._ids.op(), at=now)
         key = BUCKETS + record.name
         revision = await self._control.put(key, _CODEC.encode(record), expected_revision=0)
@@ -151,6 +154,7 @@ class BucketRegistry:
                 if present.is_deleting:
                     break
                 changed = change(present)
+                await self._features.admit(changed)
                 revision = await self._control.put(
                     item.key, _CODEC.encode(changed), expected_revision=item.revision
                 )

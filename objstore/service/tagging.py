@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from objstore.metadata.catalog import Catalog, VersionState
-from objstore.metadata.state_machine.commands import SetTags, Written
-from objstore.model.errors import InvariantError
 from objstore.model.instant import Instant
 from objstore.model.names import ObjectKey, VersionId
 from objstore.model.objects import ObjectVersion, Tags
 from objstore.s3.inputs import ObjectInput, PutObjectTaggingInput
 from objstore.s3.outputs import EmptyOutput, TaggingOutput
-from objstore.service.ports import Call, Ids
+from objstore.service.attribute_updates import AttributeUpdater
+from objstore.service.ports import Call
 from objstore.service.versions import shown_id, visible
 
 __all__ = ["TaggingService"]
@@ -19,9 +18,9 @@ __all__ = ["TaggingService"]
 class TaggingService:
     """GetObjectTagging, PutObjectTagging, DeleteObjectTagging."""
 
-    def __init__(self, catalog: Catalog, ids: Ids) -> None:
+    def __init__(self, catalog: Catalog, updater: AttributeUpdater) -> None:
         self._catalog = catalog
-        self._ids = ids
+        self._updater = updater
 
     async def get_object_tagging(self, call: Call, request: ObjectInput) -> TaggingOutput:
         """Return the tags; an untagged object has none."""
@@ -45,19 +44,8 @@ class TaggingService:
     ) -> EmptyOutput:
         state = await self._catalog.find(call.bucket, key, version_id)
         call.permission.to_use(state.version)
-        visible_for_tags(state, key, version_id, method=method, now=call.now)
-        command = SetTags(
-            op_id=self._ids.op(),
-            at=call.now,
-            bucket_id=call.bucket.bucket_id,
-            key=key,
-            version_id=version_id,
-            tags=tags,
-        )
-        result = await self._catalog.submit(call.bucket, key, command)
-        if not isinstance(result, Written):
-            raise InvariantError("tagging was answered with something else")
-        return EmptyOutput(shown_id(result.versioning, result.version_id))
+        version = visible_for_tags(state, key, version_id, method=method, now=call.now)
+        return EmptyOutput(await self._updater.update(call, version, version_id, tags=tags))
 
 
 def visible_for_tags(

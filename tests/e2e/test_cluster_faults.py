@@ -43,11 +43,10 @@ import threading
 import time
 from pathlib import Path
 
-from objstore.cluster import level
+from objstore.cluster import feature_level
 from objstore.clock import SystemClock
 
-for function in (level.join_level, level.require_level):
-    function.__kwdefaults__["own"] = level.OWN_LEVEL + int(os.environ.get("NEWER", 0))
+feature_level.SUPPORTED_LEVEL += int(os.environ.get("NEWER", 0))
 
 ahead_ms, now = 0, SystemClock.now
 SystemClock.now = lambda clock: now(clock) + ahead_ms
@@ -222,7 +221,6 @@ def test_no_fault_of_one_machine_takes_what_was_acknowledged(cluster, pattern):
     load.check([cluster.client(number) for number in cluster.nodes])
     assert not load.errors, (SEED, load.errors)
     await_whole(cluster)
-    assert_no_way_back(cluster)
     missing, damaged = shards_of_new_objects(cluster, 1, count=2)
     missing.unlink()
     damaged.write_bytes(damaged.read_bytes()[:-1])
@@ -245,22 +243,6 @@ def shards_of_new_objects(cluster, number, *, count):
         assert time.monotonic() < until, new
         time.sleep(0.1)
     return new
-
-
-def assert_no_way_back(cluster):
-    """Upgrade all nodes: an older program that is started after that says so, instead of reading what it cannot."""
-    for number in cluster.nodes:
-        with upgraded(cluster, number, None):
-            pass
-    cluster.stop(0)
-    cluster.environment[0]["NEWER"] = "0"
-    cluster.start(0)
-    with pytest.raises(RuntimeError, match="speak a newer level"):
-        cluster.wait_ready(0)
-    cluster.environment[0]["NEWER"] = "1"
-    cluster.start(0)
-    cluster.wait_ready(0)
-    await_whole(cluster)
 
 
 def await_whole(cluster):

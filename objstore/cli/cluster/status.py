@@ -1,4 +1,4 @@
-"""Asks a node how the others are, and writes that down for people and for programs."""
+"""Requests and output of `objstore-node cluster status`."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ import msgspec
 
 from objstore import __version__
 from objstore.clock import SystemClock
+from objstore.cluster.feature_level import FEATURE_LEVEL, LevelStatus
 from objstore.cluster.peers.credentials import credentials_of
 from objstore.cluster.peers.dial import dial
 from objstore.cluster.peers.handshake import CLOCK_ALARM_MS, Handshake
@@ -30,12 +31,14 @@ from objstore.service.policy_warnings import PolicyWarning
 
 __all__ = [
     "Given",
+    "ask_for_level",
     "ask_for_nodes",
     "ask_for_policy_warnings",
     "ask_for_safety",
     "ask_node",
     "dial_node",
     "json_of",
+    "level_lines",
     "lines_of",
 ]
 
@@ -74,6 +77,17 @@ def ask_for_policy_warnings(
     except StartupError:
         return []
     return msgspec.msgpack.decode(answer, type=list[PolicyWarning])
+
+
+def ask_for_level(
+    given: Given, environ: Mapping[str, str], config: Path | None
+) -> LevelStatus | None:
+    """Return the cluster feature level. An older node, or one that is still starting, reports none."""
+    try:
+        answer = ask_node(given, environ, config, FEATURE_LEVEL)
+    except StartupError:
+        return None
+    return msgspec.msgpack.decode(answer, type=LevelStatus)
 
 
 def ask_node(
@@ -136,9 +150,10 @@ def json_of(
     views: Sequence[NodeView],
     safety: Redundancy | None = None,
     warnings: Sequence[PolicyWarning] = (),
+    level: LevelStatus | None = None,
 ) -> str:
     """Return one document."""
-    told = {"nodes": views, "safety": safety, "policy_warnings": warnings}
+    told = {"nodes": views, "safety": safety, "policy_warnings": warnings, "feature_level": level}
     return msgspec.json.format(msgspec.json.encode(told), indent=2).decode()
 
 
@@ -151,6 +166,23 @@ def lines_of(views: Sequence[NodeView]) -> Iterator[str]:
         yield "  ".join(cell.ljust(width) for cell, width in cells).rstrip()
         if number and (problem := views[number - 1].problem):
             yield f"  {problem}"
+
+
+def level_lines(status: LevelStatus | None, views: Sequence[NodeView]) -> Iterator[str]:
+    """Yield the cluster feature level, and the nodes that need an upgrade."""
+    if status is None:
+        return
+    blocking = [node.address or node.node_id for node in status.outdated if not node.is_removed]
+    line = f"Feature level {status.level}"
+    if blocking:
+        line += f"; level {status.supported} needs an upgrade of {', '.join(blocking)}"
+    elif status.level < status.supported:
+        line += f"; rises to {status.supported} when a client first uses a feature that needs it"
+    yield line
+    online = {view.node_id for view in views if view.state == "alive"}
+    for node in status.outdated:
+        if node.is_removed and node.node_id in online:
+            yield f"  {node.address} was removed but still runs an older version: stop or upgrade it"
 
 
 def _row(view: NodeView) -> tuple[str, ...]:

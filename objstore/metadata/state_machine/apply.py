@@ -39,6 +39,7 @@ from objstore.metadata.state_machine.commands import (
     ReplaceExtent,
     SetTags,
     SetVersioning,
+    UpdateAttributes,
 )
 from objstore.metadata.state_machine.maintenance import (
     forget_garbage,
@@ -51,6 +52,7 @@ from objstore.metadata.state_machine.objects import (
     delete_version,
     put_version,
     set_tags,
+    update_attributes,
 )
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
 from objstore.metadata.state_machine.uploads import (
@@ -80,6 +82,7 @@ _ON_SHARD: Final[
     DeleteKey: delete_key,
     DeleteVersion: delete_version,
     SetTags: set_tags,
+    UpdateAttributes: update_attributes,
     CreateUpload: create_upload,
     PutPart: put_part,
     CompleteUpload: complete_upload,

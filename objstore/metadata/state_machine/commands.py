@@ -57,6 +57,7 @@ __all__ = [
     "ReopenShard",
     "SetTags",
     "SetVersioning",
+    "UpdateAttributes",
     "Written",
     "weight_of",
 ]
@@ -126,10 +127,9 @@ class DeleteVersion(Command, frozen=True, array_like=True, tag=True, kw_only=Tru
 
 
 class SetTags(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Replace the tags of a version (None = current), or its access control list. -> `Written`.
+    """Replace the tags or the ACL of a version (None = current) below the feature level of `UpdateAttributes`. -> `Written`.
 
-    A command of its own for the list would be one that earlier versions cannot read: they would take the log for damaged. So
-    they find the tags that the version has.
+    An ACL change also carries the version's present tags, for releases that do not know `acl`.
     """
 
     key: ObjectKey
@@ -137,6 +137,18 @@ class SetTags(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     tags: Tags
     acl: str | None = None
     """The new list; the tags stay as they are then, whatever `tags` says."""
+
+
+class UpdateAttributes(Command, frozen=True, array_like=True, tag=True, kw_only=True):
+    """Replace attributes of a version (None = current). -> `Written`.
+
+    Each field after `version_id` is named after a field of `ObjectAttributes`. None leaves that attribute unchanged.
+    """
+
+    key: ObjectKey
+    version_id: VersionId | None
+    tags: Tags | None = None
+    acl: str | None = None
 
 
 class CreateUpload(Command, frozen=True, array_like=True, tag=True, kw_only=True):
@@ -293,9 +305,10 @@ AnyCommand: TypeAlias = (
     | MoveShards
     | RaiseFence
     | ReplaceExtent
+    | UpdateAttributes
 )
 """Every command there is: what a proposal may hold."""
-GROWING: Final = (PutVersion, PutPart, CreateUpload, SetTags)
+GROWING: Final = (PutVersion, PutPart, CreateUpload, SetTags, UpdateAttributes)
 """Commands that are refused while there still is room for those that make some."""
 COMMAND_BYTES: Final = 512
 """What a command weighs in a queue without its inline bytes."""

@@ -12,6 +12,7 @@ Order of steps of each command: read, judge (conditions, records that must decod
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Final
 
 import msgspec
@@ -23,6 +24,7 @@ from objstore.metadata.state_machine.commands import (
     DeleteVersion,
     PutVersion,
     SetTags,
+    UpdateAttributes,
     Written,
 )
 from objstore.metadata.state_machine.records import (
@@ -49,6 +51,7 @@ from objstore.model.objects import (
     Extent,
     ExtentBody,
     InlineBody,
+    ObjectAttributes,
     ObjectVersion,
     PartsBody,
     Quota,
@@ -67,6 +70,7 @@ __all__ = [
     "key_text",
     "put_version",
     "set_tags",
+    "update_attributes",
 ]
 
 NOTHING_DELETED: Final = Deleted(found=False, is_delete_marker=False, version_id=None)
@@ -261,12 +265,29 @@ def delete_version(state: CatalogState, shard: BucketPartition, command: DeleteV
 
 
 def set_tags(state: CatalogState, shard: BucketPartition, command: SetTags) -> Written:
-    """Replace the tags of a version, or its list; neither ETag nor last modified change (s3 rule 3.6.3)."""
+    """Replace the ACL of a version if the command has one, and otherwise its tags."""
+    changes = {"tags": command.tags} if command.acl is None else {"acl": command.acl}
+    return _update(state, shard, command, changes)
+
+
+def update_attributes(
+    state: CatalogState, shard: BucketPartition, command: UpdateAttributes
+) -> Written:
+    """Replace the attributes that the command sets."""
+    values = ((name, getattr(command, name, None)) for name in ObjectAttributes.__struct_fields__)
+    changes = {name: value for name, value in values if value is not None}
+    return _update(state, shard, command, changes)
+
+
+def _update(
+    state: CatalogState,
+    shard: BucketPartition,
+    command: SetTags | UpdateAttributes,
+    changes: Mapping[str, object],
+) -> Written:
+    """Change fields of a version. Its ETag and modification time stay the same (s3 rule 3.6.3)."""
     row, is_current = _find(state, shard, command.key, command.version_id)
-    version = version_of(row)
-    tags = command.tags if command.acl is None else version.tags
-    acl = version.acl if command.acl is None else command.acl
-    version = replace(version, tags=tags, acl=acl)
+    version = replace(version_of(row), **changes)
     changed = version_row(version, row.inline_id)
     if is_current:
         state.put_current(shard, changed)

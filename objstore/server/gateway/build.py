@@ -1,4 +1,4 @@
-"""What every process that serves S3 is made of, whether it owns the files or asks the one that does.
+"""Assembly of the S3 gateway, shared by main processes and workers.
 
 The composition root hands in the parts that differ (catalogue, control store, data); what is built of them here is the same
 everywhere, so that a request is answered the same, whoever gets it.
@@ -23,6 +23,7 @@ from objstore.api.fast_path import FastPath
 from objstore.api.pipeline import Pipeline
 from objstore.api.query_api import QueryApi
 from objstore.cluster.control.store import ControlStore
+from objstore.cluster.feature_level import FeatureGate
 from objstore.config.addresses import ANY_HOST, host_names, parse_address
 from objstore.config.root_keys import RootKeys
 from objstore.config.settings import ListenSettings, Settings
@@ -38,6 +39,7 @@ from objstore.server.gateway.services import Services
 from objstore.server.http.memory_limit import limit_uploads
 from objstore.service.account_quota import GROWING, AccountQuotas
 from objstore.service.fast_path import FastObjectService, ImmediateCatalog
+from objstore.service.gated_catalog import gated_catalog
 from objstore.service.iam.denials import DenialLog
 from objstore.service.iam.directory import Directory
 from objstore.service.iam.principals import PrincipalIds
@@ -89,6 +91,8 @@ class Gateway(Struct, frozen=True):
     """The same as requests."""
     names: HostNames
     """Below which a host names a bucket."""
+    catalog: Catalog
+    """`GatewayParts.catalog` behind the feature gate. All code that submits commands must use this one."""
 
     def application(self, settings: Settings, pages: Asgi) -> NodeApp:
         """Return what the server runs, with the node's own pages."""
@@ -107,7 +111,9 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
     """Build a gateway; its threads end with the block."""
     settings = parts.settings
     hash_pool = ThreadPool(_HASH_THREADS, thread_name_prefix="hash")
-    registry = BucketRegistry(parts.control, parts.catalog, parts.ids, is_alone=settings.is_alone)
+    features = FeatureGate(parts.control)
+    catalog = gated_catalog(parts.catalog, features)
+    registry = BucketRegistry(parts.control, catalog, parts.ids, is_alone=settings.is_alone)
     sealer = Sealer(bytes.fromhex(parts.root_keys.store_key.reveal()), os.urandom)
     directory = Directory(parts.control, sealer, jitter=random.Random())  # noqa: S311 - spreads retries
     identities = _identities(settings, parts.root_keys, directory)
@@ -117,11 +123,12 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
     services = Services(
         settings,
         registry=registry,
-        catalog=parts.catalog,
+        catalog=catalog,
         data=parts.data,
         ids=parts.ids,
         hash_pool=hash_pool,
         principals=PrincipalIds(directory),
+        features=features,
     )
     names = host_names(settings.listen, machine=socket.gethostname())
     refused = DenialLog(directory, parts.clock)
@@ -164,6 +171,7 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
             actions,
             queries,
             names,
+            catalog,
         )
     finally:
         hash_pool.shutdown(wait=False)

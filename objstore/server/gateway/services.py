@@ -7,12 +7,14 @@ from concurrent.futures import Executor
 from typing import Any
 
 from objstore.api.pipeline import Handler
+from objstore.cluster.feature_level import FeatureGate
 from objstore.config.settings import Settings
 from objstore.metadata.catalog import Catalog
 from objstore.model.errors import check
 from objstore.s3.operations import OPERATIONS
 from objstore.s3.signature.outcome import RegionPolicy
 from objstore.service.acl import AclService
+from objstore.service.attribute_updates import AttributeUpdater
 from objstore.service.bucket_access import BucketAccessService
 from objstore.service.buckets import BucketService
 from objstore.service.copying import CopyService, CopySources
@@ -47,6 +49,7 @@ class Services:
         ids: Ids,
         hash_pool: Executor,
         principals: PrincipalIds,
+        features: FeatureGate,
     ) -> None:
         ingest = Ingest(
             data,
@@ -63,7 +66,8 @@ class Services:
             spread=1,
             ownership="BucketOwnerPreferred" if settings.s3.takes_acls else "",
         )
-        self.lists = AclService(registry, catalog, ids)
+        updater = AttributeUpdater(catalog, ids, features)
+        self.lists = AclService(registry, catalog, updater)
         self._all: tuple[object, ...] = (
             self.buckets,
             BucketAccessService(registry, principals),
@@ -71,7 +75,7 @@ class Services:
             CopyService(catalog, ingest, sources, ids),
             MultipartService(catalog, ingest, sources, ids),
             ListingService(catalog),
-            TaggingService(catalog, ids),
+            TaggingService(catalog, updater),
             self.lists,
             CorsService(registry),
             QuotaService(registry, catalog),

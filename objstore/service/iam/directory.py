@@ -19,6 +19,7 @@ import msgspec
 
 from objstore.cluster.control.store import VALUE_BYTES_MAX, Change, ControlStore, Item
 from objstore.cluster.control.view import ControlView
+from objstore.cluster.feature_level import FeatureGate
 from objstore.model.errors import CorruptRecord
 from objstore.model.names import AccountId, CanonicalId
 from objstore.model.objects import Identity, Quota
@@ -458,6 +459,7 @@ class Directory:
         value = _CODECS[kind].encode(record)
         if len(value) > VALUE_BYTES_MAX:
             raise LimitExceeded(f"The {kind.value} {record.name} would exceed 1 MiB of storage.")
+        await FeatureGate(self._control).admit(record)
         written = await self._control.put(key, value, expected_revision=revision)
         if written is None:
             raise _changed(record.name)

@@ -1,55 +1,158 @@
-"""The level of a cluster: as high as its oldest program can speak, and never lower than it was."""
+"""The cluster feature level rises on first use, and only when every node supports it."""
 
 from __future__ import annotations
 
 import asyncio
 
 import pytest
+from msgspec.structs import replace
 
-from objstore.cluster import feature_level as level
+from objstore.cluster import feature_level
 from objstore.cluster.control.sqlite_store import SqliteControlStore
-from objstore.cluster.feature_level import LEVEL_KEY, join_level, require_level
-from objstore.model.errors import LevelTooHigh
+from objstore.cluster.control.store import CLUSTER_KEY
+from objstore.cluster.feature_level import LEVEL_KEY, FeatureGate, OutdatedNode, join_level
+from objstore.cluster.nodes import ABSENT, DRAINED, NEW, NODES, REMOVED, record_node
+from objstore.model.errors import UpgradeIncomplete
+from objstore.model.features import SUPPORTED_LEVEL, Feature
+from objstore.model.startup import StartupError
+
+SECOND, THIRD = Feature("something", 2, ()), Feature("something later", 3, ())
 
 
-def test_it_rises_with_the_last_node_and_never_falls(tmp_path):
-    """A rolling upgrade: until its last step nobody may say what the oldest program would take for damage."""
+class Cluster:
+    """A control store that nodes of several releases join."""
 
-    async def story():
+    def __init__(self, control, monkeypatch):
+        self.control, self.gate, self._monkeypatch = control, FeatureGate(control), monkeypatch
+
+    async def start(self, **levels):
+        for node, level in levels.items():
+            with self._monkeypatch.context() as patch:
+                patch.setattr(feature_level, "SUPPORTED_LEVEL", level)
+                await join_level(self.control, node)
+
+    async def mark(self, node, out):
+        await record_node(self.control, node, lambda record: replace(record, out=out))
+
+
+@pytest.fixture
+def run(tmp_path, monkeypatch):
+    async def main(story):
         async with SqliteControlStore.open(tmp_path / "control.sqlite") as control:
-            assert await join_level(control, "a", own=1) == 1
-            assert await join_level(control, "b", own=1) == 1
-            assert await join_level(control, "a", own=2) == 1
-            assert await join_level(control, "a", own=1) == 1  # back again, before it rose
-            assert await join_level(control, "a", own=2) == 1
-            assert await join_level(control, "b", own=3) == 2
-            before = await control.revision()
-            assert await join_level(control, "b", own=3) == 2
-            assert await control.revision() == before
-            for refused in (require_level(control, own=1), join_level(control, "c", own=1)):
-                with pytest.raises(LevelTooHigh):
-                    await refused
+            await control.put(CLUSTER_KEY, b"cluster")
+            await story(Cluster(control, monkeypatch))
 
-    asyncio.run(story())
+    return lambda story: asyncio.run(main(story))
 
 
-def test_a_node_that_joins_while_the_level_rises_is_counted(tmp_path, monkeypatch):
-    """Who raises it has looked at the nodes before the new one was there: the new one would not understand the others."""
+def test_level_rises_on_first_use_after_the_last_upgrade(run):
+    async def story(cluster):
+        await cluster.start(a=1, b=1, c=1)
+        await cluster.start(a=2)
+        before = await cluster.control.revision()
+        with pytest.raises(UpgradeIncomplete, match="older version: b, c. Finish"):
+            await cluster.gate.require(SECOND)
+        assert await cluster.control.revision() == before
+        await cluster.start(b=2, c=3)
+        await cluster.start(a=1)  # A rollback is possible until the first use.
+        with pytest.raises(UpgradeIncomplete, match="older version: a. "):
+            await cluster.gate.require(SECOND)
+        await cluster.start(a=2)
+        assert await cluster.gate.level() == 1
+        await asyncio.gather(*(cluster.gate.require(SECOND) for _ in range(20)))
+        before = await cluster.control.revision()
+        await cluster.gate.require(SECOND)
+        await cluster.start(c=3)
+        assert (await cluster.gate.level(), await cluster.control.revision()) == (2, before)
+        for node in ("a", "new"):
+            with pytest.raises(StartupError, match="feature level is 2"):
+                await cluster.start(**{node: 1})
+        await cluster.start(a=3, b=3)
+        await cluster.gate.require(THIRD)  # The node that was refused does not hold it back.
+        assert await cluster.gate.level() == 3
 
-    async def story():
-        async with SqliteControlStore.open(tmp_path / "control.sqlite") as control:
-            await join_level(control, "a", own=1)
-            look, joined = level.list_nodes, []
+    run(story)
 
-            async def look_before_another_joins(control):
-                nodes = await look(control)
-                if not joined and nodes["a"].level == 2:
-                    joined.append("b")
-                    assert await join_level(control, "b", own=1) == 1
-                return nodes
 
-            monkeypatch.setattr(level, "list_nodes", look_before_another_joins)
-            assert await join_level(control, "a", own=2) == 1
-            assert (await control.get(LEVEL_KEY)).value == b"1"
+@pytest.mark.parametrize("out", ["", NEW, DRAINED, ABSENT])
+def test_only_removal_stops_an_old_node_from_holding_the_level_back(run, out):
+    """A node that is offline or holds no data may still serve clients."""
 
-    asyncio.run(story())
+    async def story(cluster):
+        await cluster.start(a=SUPPORTED_LEVEL, b=1)
+        await cluster.mark("b", out)
+        await cluster.mark("never started", "")
+        assert (await cluster.gate.status()).outdated == (OutdatedNode("b", "", 1, False),)
+        with pytest.raises(UpgradeIncomplete):
+            await cluster.gate.require(SECOND)
+        await cluster.mark("b", REMOVED)
+        await cluster.gate.require(SECOND)
+        assert (await cluster.gate.status()).outdated == (OutdatedNode("b", "", 1, True),)
+
+    run(story)
+
+
+def test_stale_node_record_does_not_hold_back_a_standalone_store(run):
+    async def story(cluster):
+        await cluster.control.delete(CLUSTER_KEY)
+        await cluster.start(earlier=1, own=2)
+        await cluster.gate.require(SECOND)
+
+    run(story)
+
+
+@pytest.mark.parametrize("node", ["a", "new"])
+@pytest.mark.parametrize("step", range(8))
+def test_old_node_that_starts_during_a_raise_is_counted_or_refused(run, node, step):
+    """The old node starts after the gate's nth control-store call. Exactly one of the two succeeds."""
+
+    async def story(cluster):
+        await cluster.start(a=2, b=2)
+        calls, started = [], []
+
+        class Interrupted:
+            def __getattr__(self, name):
+                async def call(*arguments, **named):
+                    result = await getattr(cluster.control, name)(*arguments, **named)
+                    calls.append(name)
+                    if len(calls) == step + 1:
+                        outcome = await asyncio.gather(
+                            cluster.start(**{node: 1}), return_exceptions=True
+                        )
+                        started.append(outcome == [None])
+                    return result
+
+                return call
+
+        (error,) = await asyncio.gather(
+            FeatureGate(Interrupted()).require(SECOND), return_exceptions=True
+        )
+        outcome = (started, type(error), await cluster.gate.level())
+        assert outcome in (([True], UpgradeIncomplete, 1), ([False], type(None), 2))
+
+    run(story)
+
+
+def test_raise_does_not_trust_lagging_node_records(run):
+    """A node was rolled back, and crashed before it rewrote the level item. The gate's local copy shows neither."""
+
+    async def story(cluster):
+        await cluster.start(a=2, b=2)
+        control, lagging = cluster.control, [await cluster.control.list(NODES)]
+        await record_node(control, "b", lambda record: replace(record, level=1))
+
+        class Mirror:
+            get = control.get
+
+            async def list(self, prefix):
+                return lagging[0] if lagging else await control.list(prefix)
+
+            async def put(self, *arguments, **named):
+                lagging.clear()
+                return await control.put(*arguments, **named)
+
+        with pytest.raises(UpgradeIncomplete):
+            await FeatureGate(Mirror()).require(SECOND)
+        assert (await control.get(LEVEL_KEY)).value == b"1"
+
+    run(story)

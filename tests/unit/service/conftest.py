@@ -13,6 +13,7 @@ import pytest
 
 from objstore.api.body import RequestBody
 from objstore.cluster.control.sqlite_store import SqliteControlStore
+from objstore.cluster.feature_level import FeatureGate
 from objstore.metadata import CatalogStore, SqlCatalog
 from objstore.model.checksum import Checksum, ChecksumType
 from objstore.model.instant import Instant
@@ -30,6 +31,7 @@ from objstore.s3.inputs import (
     PutObjectInput,
 )
 from objstore.s3.signature.outcome import RegionPolicy
+from objstore.service.attribute_updates import AttributeUpdater
 from objstore.service.buckets import BucketService
 from objstore.service.copying import CopyService, CopySources
 from objstore.service.ingest import Ingest
@@ -149,7 +151,8 @@ class World:
         self.copies = CopyService(self.catalog, self.ingest, self.sources, self.ids)
         self.uploads = MultipartService(self.catalog, self.ingest, self.sources, self.ids)
         self.listings = ListingService(self.catalog)
-        self.tagging = TaggingService(self.catalog, self.ids)
+        self.updater = AttributeUpdater(self.catalog, self.ids, FeatureGate(self.control))
+        self.tagging = TaggingService(self.catalog, self.updater)
         self.asked = []
         """What callers wanted beyond their target: (bucket, key, version), or (key, version)."""
 

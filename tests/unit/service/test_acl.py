@@ -16,7 +16,7 @@ def test_lists_of_access_are_those_of_the_owner(run):
 
     async def story(world):
         bucket = await world.bucket(versioning=Versioning.ENABLED)
-        service = AclService(world.registry, world.catalog, world.ids)
+        service = AclService(world.registry, world.catalog, world.updater)
         call = world.call(bucket)
         key = ObjectKey(b"k")
         own = ((bucket.owner, "FULL_CONTROL"),)

@@ -7,6 +7,7 @@ from typing import get_args
 import msgspec
 
 from objstore.metadata.state_machine.commands import AnyCommand, MoveShards, SetTags
+from objstore.model.features import feature_of
 from objstore.model.instant import Instant
 from objstore.model.names import BucketId, ObjectKey, OpId
 from objstore.model.objects import Misplaced
@@ -34,6 +35,7 @@ class FirstSetTags(msgspec.Struct, frozen=True, array_like=True, tag="SetTags"):
 def test_no_log_has_commands_that_earlier_versions_cannot_read() -> None:
     """They take such a log for damaged, and its objects are away: whoever goes back after a bad upgrade loses them."""
     names = {command.__name__ for command in get_args(AnyCommand)}
+    names = {name for name in names if feature_of(name) is None}
     assert names - ONLY_AFTER_GROWTH == KNOWN_FROM_THE_START
 
 

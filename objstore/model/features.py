@@ -1,0 +1,104 @@
+"""The table of features that older releases do not understand, with the cluster feature level that each needs.
+
+An older node treats an unknown catalog command as corruption, and drops unknown fields when it rewrites a record. Every new
+command, stored field and bucket configuration therefore has a row here. `objstore.cluster.feature_level.FeatureGate` rejects
+writes that use it until all nodes support its level, and `objstore.model.versioned` stores the fields.
+
+A released level is closed: a new feature takes the level after that of the last release.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import cache
+from operator import attrgetter
+from typing import Final, NamedTuple
+
+from msgspec import Struct, structs
+
+__all__ = [
+    "BASE_LEVEL",
+    "FEATURES",
+    "SUPPORTED_LEVEL",
+    "Feature",
+    "GatedField",
+    "feature_of",
+    "gated_fields",
+    "required_feature",
+]
+
+
+class Feature(NamedTuple):
+    """A set of formats that may be written only at or above a cluster feature level."""
+
+    name: str
+    """Shown to clients whose request is rejected."""
+    level: int
+    formats: tuple[str, ...]
+    """`Command` for a catalog command, `Record.field` for a field, `?subresource` for a bucket configuration."""
+
+
+BASE_LEVEL: Final = 1
+"""The level of a store that has not used any of the features."""
+
+FEATURES: Final = (
+    Feature("object attribute updates", 2, ("UpdateAttributes",)),
+)  # fmt: skip
+
+SUPPORTED_LEVEL: Final = max(feature.level for feature in FEATURES)
+"""The highest level that this release can read and write."""
+
+
+class GatedField(NamedTuple):
+    """A field that needs a feature whenever it differs from its default."""
+
+    name: str
+    default: object
+    feature: Feature
+
+
+def feature_of(name: str) -> Feature | None:
+    """Return the feature that lists a format, or None."""
+    return next((feature for feature in FEATURES if name in feature.formats), None)
+
+
+def gated_fields(kind: type[Struct]) -> tuple[GatedField, ...]:
+    """Return the fields of a record or command that belong to a feature, in stored order."""
+    defaults = kind.__struct_defaults__
+    names = kind.__struct_fields__[len(kind.__struct_fields__) - len(defaults) :]
+    return tuple(
+        GatedField(name, default, feature)
+        for name, default in zip(names, defaults, strict=True)
+        if (feature := feature_of(f"{kind.__name__}.{name}"))
+    )
+
+
+def required_feature(value: Struct) -> Feature | None:
+    """Return the feature with the highest level that a command or record uses, or None at the base level.
+
+    This covers its type, its fields, and the fields of records that it holds directly, such as `PutVersion.version`.
+    """
+    for feature, is_used in _probes(type(value)):
+        if is_used(value):
+            return feature
+    return None
+
+
+@cache
+def _probes(kind: type[Struct]) -> tuple[tuple[Feature, Callable[[Struct], bool]], ...]:
+    """Return the features that values of a type can use, highest level first, each with a test for its use."""
+    probes = [(field.feature, _is_set(field.name, field.default)) for field in gated_fields(kind)]
+    if own := feature_of(kind.__name__):
+        probes.append((own, lambda _: True))
+    for member in structs.fields(kind):
+        if isinstance(member.type, type) and issubclass(member.type, Struct):
+            probes += [
+                (field.feature, _is_set(f"{member.name}.{field.name}", field.default))
+                for field in gated_fields(member.type)
+            ]
+    return tuple(sorted(probes, key=lambda probe: -probe[0].level))
+
+
+def _is_set(path: str, default: object) -> Callable[[Struct], bool]:
+    read = attrgetter(path)
+    return lambda value: bool(read(value) != default)

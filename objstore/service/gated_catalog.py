@@ -1,0 +1,46 @@
+"""A `Catalog` that passes every command through the feature gate before proposing it."""
+
+from __future__ import annotations
+
+from typing import Any, cast
+
+from objstore.cluster.feature_level import FeatureGate
+from objstore.metadata.catalog import Catalog
+from objstore.metadata.state_machine.commands import Command, CommandResult
+from objstore.model.features import required_feature
+from objstore.model.names import ObjectKey, PartitionId
+from objstore.model.objects import BucketRecord
+
+__all__ = ["gated_catalog"]
+
+
+def gated_catalog(catalog: Catalog, gate: FeatureGate) -> Catalog:
+    """Return the catalog with its writes gated. They raise `UpgradeIncomplete` while a node lacks what a command uses."""
+    return cast("Catalog", _GatedCatalog(catalog, gate))
+
+
+class _GatedCatalog:
+    def __init__(self, catalog: Catalog, gate: FeatureGate) -> None:
+        self._catalog = catalog
+        self._gate = gate
+
+    def __getattr__(self, name: str) -> Any:
+        """Forward a read. Its method is cached, so that later calls cost nothing extra."""
+        if name.startswith("submit"):
+            raise AttributeError(f"{name} would bypass the feature gate")
+        method = getattr(self._catalog, name)
+        setattr(self, name, method)
+        return method
+
+    async def submit(self, bucket: BucketRecord, key: ObjectKey, command: Command) -> CommandResult:
+        if feature := required_feature(command):
+            await self._gate.require(feature)
+        return await self._catalog.submit(bucket, key, command)
+
+    async def submit_all(self, bucket: BucketRecord, make: type[Command], **fields: Any) -> None:
+        await self._gate.admit(make(bucket_id=bucket.bucket_id, **fields))
+        await self._catalog.submit_all(bucket, make, **fields)
+
+    async def submit_to(self, partition: PartitionId, command: Command) -> CommandResult:
+        await self._gate.admit(command)
+        return await self._catalog.submit_to(partition, command)

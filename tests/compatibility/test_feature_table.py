@@ -1,0 +1,101 @@
+"""Every format that the last release lacks must have a row in `objstore.model.features`."""
+
+from __future__ import annotations
+
+from typing import get_args
+
+import msgspec
+
+from objstore.metadata.state_machine.commands import AnyCommand, Command
+from objstore.model.features import FEATURES, feature_of, gated_fields
+from objstore.model.objects import BucketRecord, ObjectVersion, Part, Upload
+from objstore.service.fast_path import ALLOWED_FIELDS
+from objstore.service.iam.directory import Record as IamRecord
+from tests.compatibility import discovery
+from tests.compatibility.test_formats import RECORDS, short, successors
+
+RELEASED_LEVEL = 1
+"""The highest level that the release of the samples supports."""
+
+SAFE_TO_DROP = {
+    # Revocation does not depend on the count, except for console sessions (docs/cluster.md).
+    "AccessKey.deactivations",
+    # An older node that rewrites the provider can revive sessions until they expire (docs/cluster.md).
+    "Provider.client_versions",
+    # No release rewrites a share.
+    "Share.parent",
+    "Share.parent_fingerprint",
+    "Share.bucket_account",
+}
+"""Stored fields that are written at any level, although an older node drops them."""
+
+GATED_RECORDS = {ObjectVersion, Upload, Part, BucketRecord, *get_args(IamRecord)}
+"""The records whose every write passes `FeatureGate`, and that `RecordCodec` stores without unused fields."""
+
+
+def structs_in(kind, found):
+    """Add the struct types that a type contains at any depth."""
+    if isinstance(kind, type) and issubclass(kind, msgspec.Struct) and kind not in found:
+        found.add(kind)
+        for field in msgspec.structs.fields(kind):
+            structs_in(field.type, found)
+    for argument in get_args(kind):
+        structs_in(argument, found)
+    return found
+
+
+def released_fields():
+    """Return, for each class that the release has, the names of the fields that it knows."""
+    return {
+        kind: set(kind.__struct_fields__[: len(record["fields"])])
+        for name, record in RECORDS.items()
+        for kind in successors(name)
+        if issubclass(kind, msgspec.Struct)
+    }
+
+
+def new_formats():
+    """Return the commands, and the fields of commands and stored records, that the release does not know."""
+    discovery.modules()
+    released, stored = released_fields(), set()
+    for codec in discovery.record_codecs():
+        structs_in(codec._decoder.type, stored)
+    commands = {kind for kind in discovery.classes() if issubclass(kind, Command)} - {Command}
+    assert commands == set(get_args(AnyCommand))
+    released_names = {short(name) for name in RECORDS}
+    return {kind.__name__ for kind in commands if kind.__name__ not in released_names} | {
+        f"{kind.__name__}.{field}"
+        for kind in stored & released.keys()
+        for field in set(kind.__struct_fields__) - released[kind]
+    }
+
+
+def test_new_commands_and_stored_fields_belong_to_a_feature():
+    """Without a row in `FEATURES`, an older node would drop the field, or treat the command as corruption."""
+    new = new_formats()
+    assert new >= SAFE_TO_DROP
+    levels = {name: feature.level for feature in FEATURES for name in feature.formats}
+    assert {name for name in new - SAFE_TO_DROP if levels.get(name, 0) <= RELEASED_LEVEL} == set()
+
+
+def test_gate_sees_every_format_in_the_table():
+    """The gate cannot see a misspelled name, a nested record's field, or a record that is written around it."""
+    commands = set(get_args(AnyCommand))
+    seen = {kind.__name__ for kind in commands if feature_of(kind.__name__)}
+    for kind in commands | GATED_RECORDS:
+        seen |= {f"{kind.__name__}.{field.name}" for field in gated_fields(kind)}
+    assert sorted(name for feature in FEATURES for name in feature.formats) == sorted(seen)
+
+
+def test_gated_fields_are_last_and_in_order_of_level():
+    """`RecordCodec` omits them from the end, and takes the format version from the last one that is set."""
+    for kind in GATED_RECORDS:
+        levels = {field.name: field.feature.level for field in gated_fields(kind)}
+        in_order = [levels.get(name, 0) for name in kind.__struct_fields__]
+        assert in_order == sorted(in_order), kind
+
+
+def test_fast_path_allows_no_gated_field():
+    """The fast path submits commands without passing the gate."""
+    gated = {field.name for field in gated_fields(ObjectVersion)}
+    assert gated.isdisjoint(name for allowed in ALLOWED_FIELDS.values() for name in allowed)
