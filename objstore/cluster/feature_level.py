@@ -169,8 +169,3 @@ def _level_in(item: Item | None) -> int:
 async def _swap(control: ControlStore, item: Item | None, level: int) -> bool:
     revision = 0 if item is None else item.revision
     return await control.put(LEVEL_KEY, b"%d" % level, expected_revision=revision) is not None
-
-
-async def require_level(control: ControlStore) -> None:
-    """Raise `StartupError` if the store's level is above what this release supports."""
-    check_level(await control.get(LEVEL_KEY))

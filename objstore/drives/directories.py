@@ -35,7 +35,7 @@ from objstore.cluster.drive_records import (
     records_in,
     slot_of,
 )
-from objstore.cluster.feature_level import join_level, require_level
+from objstore.cluster.feature_level import LEVEL_KEY, check_level, join_level
 from objstore.cluster.nodes import GATEWAY, STORAGE, NodeRecord, record_node
 from objstore.drives.discovery import discover_directories
 from objstore.drives.failed_mount import FailedMount
@@ -43,7 +43,7 @@ from objstore.drives.file_owners import user_name
 from objstore.drives.startup_plan import Action, Place, StartupPlan, decide
 from objstore.jobs.rebuild import mark_for_rebuild
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
-from objstore.model.errors import DriveUnavailable, LevelTooHigh, StorageFull
+from objstore.model.errors import DriveUnavailable, StorageFull
 from objstore.model.instant import Clock
 from objstore.model.names import DriveId, NodeId
 from objstore.model.startup import StartupError
@@ -171,7 +171,7 @@ class DataDirectories:
         `adopt` is called for each of them with the drive that it comes instead of, itself where it is one more: the control
         store must know it before anything is put on it. Raises `StartupError`.
         """
-        await _require_level(control)
+        check_level(await control.get(LEVEL_KEY))
         records = await self._own_records(control)
         for site, place in zip(self.sites, self._opening.places, strict=True):
             known = records.get(place.replaces)
@@ -394,16 +394,6 @@ class DataDirectories:
             return
         site.drive_id, site.cause, site.failed_mount = site.drive.drive_id, "", None
         site.device, site.inode = status.st_dev, status.st_ino
-
-
-async def _require_level(control: ControlStore) -> None:
-    try:
-        await require_level(control)
-    except LevelTooHigh as error:
-        raise StartupError(
-            f"a newer version of objstore has changed the store: {error}",
-            next_step="start that version again",
-        ) from error
 
 
 def _serves_and_stores(record: NodeRecord) -> NodeRecord:

@@ -19,6 +19,7 @@ from objstore.cluster.control.reader import ControlReader
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.control.store import CLUSTER_KEY
 from objstore.cluster.drive_records import DRIVES, RUNS, DriveRecord, Runs, slot_of
+from objstore.cluster.feature_level import LEVEL_KEY, check_level
 from objstore.cluster.rings import DATA_RINGS, METADATA_RINGS
 from objstore.config.text import printable
 from objstore.drives.control_mirror import cluster_known_in
@@ -88,6 +89,7 @@ def read_layout(directories: Sequence[Path]) -> StoreLayout | None:
             suppress(ObjstoreError, apsw.Error, OSError, ValueError, KeyError),
             closing(ControlReader(path)) as reader,
         ):
+            check_level(reader.get(LEVEL_KEY))
             term = reader.get("control/term")
             age = (0 if term is None else int(term.value), reader.revision())
             if age > newest:

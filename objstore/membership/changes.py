@@ -15,6 +15,7 @@ import msgspec
 
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_records import nodes_of, slot_of
+from objstore.cluster.feature_level import level_methods
 from objstore.cluster.nodes import DRAINED, REMOVED, STORAGE, NodeRecord, list_nodes, record_node
 from objstore.cluster.peers.peer import NodeView
 from objstore.cluster.rings import DATA_RINGS, read_rings
@@ -115,7 +116,7 @@ class RingChanges:
         self._stored_bytes = stored_bytes
         self._forget_etcd = forget_etcd
         self._is_reduced = is_reduced
-        self.methods = {CHANGE: self._answer}
+        self.methods = {CHANGE: self._answer, **level_methods(control)}
         """For the talk connections of other nodes, and of people."""
 
     async def _answer(self, body: bytes) -> bytes:

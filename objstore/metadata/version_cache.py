@@ -34,6 +34,7 @@ from objstore.metadata.state_machine.commands import (
     RaiseFence,
     ReplaceExtent,
     SetTags,
+    UpdateAttributes,
 )
 from objstore.model.limits import MIB
 from objstore.model.names import BucketId, ObjectKey, PartitionId
@@ -46,7 +47,15 @@ VERSION_CACHE_BYTES: Final = 32 * MIB
 ENTRY_BYTES: Final = 1024
 """What a version weighs without its inline bytes."""
 
-_WITH_KEY: Final = (DeleteKey, DeleteVersion, SetTags, CompleteUpload, MoveShards, ReplaceExtent)
+_WITH_KEY: Final = (
+    DeleteKey,
+    DeleteVersion,
+    SetTags,
+    CompleteUpload,
+    MoveShards,
+    ReplaceExtent,
+    UpdateAttributes,
+)
 _WITHOUT_VERSION: Final = (CreateUpload, PutPart, AbortUpload, ForgetGarbage, RaiseFence)
 
 Where = tuple[BucketId, ObjectKey]

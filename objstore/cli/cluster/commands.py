@@ -200,9 +200,11 @@ def status(config: Path | None, *, is_json: bool, **given: str | None) -> int:
     safety = told.ask_for_safety(given, os.environ, config)
     warnings = told.ask_for_policy_warnings(given, os.environ, config)
     warned = [line for warning in warnings for line in warning.lines()]
-    lines = [*told.lines_of(views), *warned, *([line_of(safety)] if safety else [])]
+    level = told.ask_for_level(given, os.environ, config)
+    lines = [*told.lines_of(views), *told.level_lines(level, views), *warned]
+    lines += [line_of(safety)] if safety else []
     if is_json:
-        echo_json(told.json_of(views, safety, warnings))
+        echo_json(told.json_of(views, safety, warnings, level))
     for line in [] if is_json else lines:
         echo(line)
     return 0 if all(view.state in {"self", "alive"} for view in views) else 1
