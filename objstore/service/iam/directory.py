@@ -162,7 +162,7 @@ class Directory:
         return caller
 
     def binding(self, access_key: str) -> str | None:
-        """Return a secret that changes when a long-term key is replaced or deactivated; None for a key that is not usable."""
+        """Return what console sessions are bound to: it changes when a key is replaced or deactivated. None if unusable."""
         secret = self.fixed_secret(access_key)
         if secret is not None:
             return secret
@@ -173,11 +173,17 @@ class Directory:
         return f"{secret}:{deactivations}" if deactivations else secret
 
     def fingerprint(self, access_key: str) -> str | None:
-        """Return a short keyed hash of `binding`, which sessions and share links store."""
-        binding = self.binding(access_key)
-        if binding is None:
+        """Return a short keyed hash that changes when a key is replaced or deactivated; None for a key that is not usable.
+
+        Sessions and share links store it. It covers the sealed secret, which is sealed again on deactivation, instead of
+        `AccessKey.deactivations`, which older releases reset when they rewrite the record.
+        """
+        secret = self.fixed_secret(access_key)
+        if secret is None and self.secret_of(access_key) is not None:
+            secret = self._holders[access_key].key.secret.hex()
+        if secret is None:
             return None
-        return self.sealer.derive(f"fingerprint {access_key} {binding}")[:_FINGERPRINT_DIGITS]
+        return self.sealer.derive(f"fingerprint {access_key} {secret}")[:_FINGERPRINT_DIGITS]
 
     def _is_usable(self, holder: _Holder) -> bool:
         """Tell whether a key is active, and the settings entry or the access key that it depends on is still there."""

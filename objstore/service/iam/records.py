@@ -63,7 +63,7 @@ class AccessKey(msgspec.Struct, frozen=True, array_like=True):
     created: Instant
     is_active: bool = True
     deactivations: int = 0
-    """Sessions and share links are bound to this count, so activating the key again does not revive them."""
+    """Console sessions are bound to this count, so activating the key again does not revive them."""
 
 
 class Entity(msgspec.Struct, frozen=True, array_like=True):

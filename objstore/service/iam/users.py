@@ -172,12 +172,17 @@ class UserActions:
             raise ValidationError("Status must be Active or Inactive.")
         wanted = self._named_key(call, held.record)
         is_active = _STATUS[status]
-        if is_active and self._directory.unsealed(wanted) is None:
+        secret = self._directory.unsealed(wanted)
+        if is_active and secret is None:
             raise ValidationError(
                 "The secret of this access key was lost with the store key. Delete the key and create a new one."
             )
         deactivations = wanted.deactivations + (not is_active)
         changed = msgspec.structs.replace(wanted, is_active=is_active, deactivations=deactivations)
+        if secret is not None and is_active != wanted.is_active:
+            # This changes the key's fingerprint. Doing it on activation too covers a deactivation by an older release.
+            sealed = self._directory.sealer.seal(secret, wanted.access_key)
+            changed = msgspec.structs.replace(changed, secret=sealed)
         keys = tuple(changed if key is wanted else key for key in held.record.keys)
         await self._save_keys(call, held, keys)
         return {}
