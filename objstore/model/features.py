@@ -43,7 +43,8 @@ BASE_LEVEL: Final = 1
 
 FEATURES: Final = (
     Feature("object attribute updates", 2, ("UpdateAttributes",)),
-)  # fmt: skip
+    Feature("separately stored bucket configurations", 2, ("BucketRecord.configurations",)),
+)
 
 SUPPORTED_LEVEL: Final = max(feature.level for feature in FEATURES)
 """The highest level that this release can read and write."""

@@ -375,3 +375,5 @@ class BucketRecord(msgspec.Struct, frozen=True, array_like=True):
     quota: Quota | None = None
     policy_ids: tuple[tuple[str, str], ...] = ()
     """Users and roles that the policy names, with the ids that they had when it came."""
+    configurations: tuple[tuple[str, str], ...] = ()
+    """Subresource and item ID of each configuration that is stored separately (`objstore.service.configurations`)."""

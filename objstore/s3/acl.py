@@ -29,6 +29,7 @@ __all__ = [
     "FOR_OWNER_OF_BUCKET",
     "GRANTED",
     "GRANT_HEADERS",
+    "OWNERSHIPS",
     "WITHOUT_OWNER",
     "WITH_LISTS",
     "acl_of",
@@ -44,6 +45,7 @@ __all__ = [
 
 WITH_LISTS: Final = frozenset({"BucketOwnerPreferred", "ObjectWriter"})
 """Ownerships under which lists of access are in force."""
+OWNERSHIPS: Final = WITH_LISTS | {"BucketOwnerEnforced"}
 
 WITHOUT_OWNER: Final = "-"
 """Before a list that does not name the owner's full control. He has it all the same: lists only allow (s3 rule 4.18.8)."""

@@ -11,12 +11,10 @@ from typing import Final
 import msgspec
 
 from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
-from objstore.model.cors import CorsConfiguration
 from objstore.model.names import BucketName, ObjectKey, UploadId, VersionId
 from objstore.model.objects import (
     Conditions,
     ObjectAttributes,
-    PublicAccessBlock,
     Quota,
     Tags,
     Versioning,
@@ -49,15 +47,12 @@ __all__ = [
     "ObjectInput",
     "PostObjectInput",
     "PreflightInput",
-    "PutBucketCorsInput",
-    "PutBucketOwnershipInput",
     "PutBucketPolicyInput",
     "PutBucketQuotaInput",
     "PutBucketTaggingInput",
     "PutBucketVersioningInput",
     "PutObjectInput",
     "PutObjectTaggingInput",
-    "PutPublicAccessBlockInput",
     "RangeSpec",
     "ReadConditions",
     "UnsetSettingInput",
@@ -134,13 +129,6 @@ class PutBucketVersioningInput(msgspec.Struct, frozen=True, gc=False):
     versioning: Versioning
 
 
-class PutBucketCorsInput(msgspec.Struct, frozen=True, gc=False):
-    """s3 rule 6.5.1."""
-
-    bucket: BucketName
-    configuration: CorsConfiguration
-
-
 class PutBucketTaggingInput(msgspec.Struct, frozen=True, gc=False):
     """s3 rule 4.8.6."""
 
@@ -162,20 +150,6 @@ class PutBucketPolicyInput(msgspec.Struct, frozen=True, gc=False):
     text: bytes
     confirms_removal: bool = False
     """The author knows that he may not be able to change it again (s3 rule 6.3.12)."""
-
-
-class PutPublicAccessBlockInput(msgspec.Struct, frozen=True, gc=False):
-    """s3 rule 6.2.3."""
-
-    bucket: BucketName
-    block: PublicAccessBlock
-
-
-class PutBucketOwnershipInput(msgspec.Struct, frozen=True, gc=False):
-    """s3 rule 6.2.2."""
-
-    bucket: BucketName
-    ownership: str
 
 
 class PutObjectInput(msgspec.Struct, frozen=True, gc=False):

@@ -13,12 +13,14 @@ from typing import Final
 import msgspec
 
 from objstore.model.errors import NotImplementedByStore, check
+from objstore.s3.configurations import KINDS
 from objstore.s3.control import CONTROL_OPERATIONS
 from objstore.s3.decode import DECODERS
 from objstore.s3.encode import ENCODERS
-from objstore.s3.operation import Access, BodyKind, Further, Operation, row
+from objstore.s3.operation import Access, BodyKind, Further, Operation, Scope, row
 from objstore.s3.operations_bucket import BUCKET_OPERATIONS
 from objstore.s3.operations_object import OBJECT_OPERATIONS, WITH_NEW_OBJECT
+from objstore.s3.reply import Reply
 from objstore.s3.unset import DELETES_OF_NOTHING, UNSET_SETTINGS
 
 __all__ = [
@@ -98,20 +100,38 @@ OPERATIONS_BESIDE_THE_MODEL: Final[tuple[Operation, ...]] = (
 
 _HANDLERS_OF_UNSET: Final[Mapping[str, str]] = {
     **dict.fromkeys((row.get for row in UNSET_SETTINGS), "get_unset_setting"),
+    **dict.fromkeys((row.put for row in UNSET_SETTINGS if row.put), "put_unset_setting"),
     **dict.fromkeys(DELETES_OF_NOTHING, "delete_unset_setting"),
 }
 
 
+def _with_configuration(operation: Operation) -> Operation:
+    """Connect a row to the generic handlers if its subresource is a registered bucket configuration."""
+    kind = KINDS.get(operation.flags[0]) if operation.flags else None
+    if kind is None or operation.scope is not Scope.BUCKET or operation.superseded_by:
+        return operation
+    check(operation.handler is None, f"{operation.name}: has a handler and a configuration kind")
+    check(not operation.query, f"{operation.name}: a kind has one configuration for each bucket")
+    is_get = operation.method == "GET"
+    return msgspec.structs.replace(
+        operation,
+        handler="get_bucket_configuration" if is_get else "set_bucket_configuration",
+        decode=kind.decode,
+        encode=kind.encode if is_get else lambda _, __: Reply(operation.success_status, []),
+    )
+
+
 def _wired(operation: Operation) -> Operation:
-    """Put the decoder and the encoder into a row, and the handler of what the store does not keep."""
+    """Complete a row with its decoder and encoder, and with a generic handler if one serves it."""
+    operation = _with_configuration(operation)
     name = operation.name
     of_unset = _HANDLERS_OF_UNSET.get(name)
     check(of_unset is None or operation.handler is None, f"{name}: built, and said to be unset")
     return msgspec.structs.replace(
         operation,
         handler=operation.handler or of_unset,
-        decode=DECODERS.get(name),
-        encode=ENCODERS.get(name),
+        decode=DECODERS.get(name, operation.decode),
+        encode=ENCODERS.get(name, operation.encode),
     )
 
 

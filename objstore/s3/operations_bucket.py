@@ -119,15 +119,8 @@ BUCKET_OPERATIONS: Final[tuple[Operation, ...]] = (
         body=XML,
         success_status=204,
     ),
-    row(
-        "DeleteBucketCors",
-        "DELETE /B?cors",
-        "s3:PutBucketCORS",
-        OWNER,
-        success_status=204,
-        handler="delete_bucket_cors",
-    ),
-    row("GetBucketCors", "GET /B?cors", "s3:GetBucketCORS", OWNER, handler="get_bucket_cors"),
+    row("DeleteBucketCors", "DELETE /B?cors", "s3:PutBucketCORS", OWNER, success_status=204),
+    row("GetBucketCors", "GET /B?cors", "s3:GetBucketCORS", OWNER),
     row(
         "PutBucketCors",
         "PUT /B?cors",
@@ -136,7 +129,6 @@ BUCKET_OPERATIONS: Final[tuple[Operation, ...]] = (
         body=XML,
         body_bytes_max=CORS_XML_BYTES_MAX,
         needs_checksum=True,
-        handler="put_bucket_cors",
     ),
     row(
         "DeleteObjects",
@@ -280,7 +272,6 @@ BUCKET_OPERATIONS: Final[tuple[Operation, ...]] = (
         OWNER,
         body=XML,
         needs_checksum=True,
-        handler="put_unset_setting",
     ),
     row(
         "UpdateBucketMetadataAnnotationTableConfiguration",
@@ -401,7 +392,6 @@ BUCKET_OPERATIONS: Final[tuple[Operation, ...]] = (
         "s3:PutBucketNotification",
         OWNER,
         body=XML,
-        handler="put_unset_setting",
     ),
     row(
         "GetObjectLockConfiguration",
@@ -423,14 +413,12 @@ BUCKET_OPERATIONS: Final[tuple[Operation, ...]] = (
         "s3:PutBucketOwnershipControls",
         OWNER,
         success_status=204,
-        handler="delete_bucket_ownership_controls",
     ),
     row(
         "GetBucketOwnershipControls",
         "GET /B?ownershipControls",
         "s3:GetBucketOwnershipControls",
         OWNER,
-        handler="get_bucket_ownership_controls",
     ),
     row(
         "PutBucketOwnershipControls",
@@ -439,7 +427,6 @@ BUCKET_OPERATIONS: Final[tuple[Operation, ...]] = (
         OWNER,
         body=XML,
         needs_checksum=True,
-        handler="put_bucket_ownership_controls",
     ),
     row(
         "DeleteBucketPolicy",
@@ -475,15 +462,8 @@ BUCKET_OPERATIONS: Final[tuple[Operation, ...]] = (
         "s3:PutBucketPublicAccessBlock",
         OWNER,
         success_status=204,
-        handler="delete_public_access_block",
     ),
-    row(
-        "GetPublicAccessBlock",
-        "GET /B?publicAccessBlock",
-        "s3:GetBucketPublicAccessBlock",
-        OWNER,
-        handler="get_public_access_block",
-    ),
+    row("GetPublicAccessBlock", "GET /B?publicAccessBlock", "s3:GetBucketPublicAccessBlock", OWNER),
     row(
         "PutPublicAccessBlock",
         "PUT /B?publicAccessBlock",
@@ -491,7 +471,6 @@ BUCKET_OPERATIONS: Final[tuple[Operation, ...]] = (
         OWNER,
         body=XML,
         needs_checksum=True,
-        handler="put_public_access_block",
     ),
     row(
         "DeleteBucketReplication",
@@ -517,7 +496,6 @@ BUCKET_OPERATIONS: Final[tuple[Operation, ...]] = (
         OWNER,
         body=XML,
         needs_checksum=True,
-        handler="put_unset_setting",
     ),
     row("CreateSession", "GET /B?session", "s3express:CreateSession", READ),
     row(

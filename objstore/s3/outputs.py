@@ -17,7 +17,6 @@ from objstore.model.objects import (
     BucketRecord,
     ObjectVersion,
     Part,
-    PublicAccessBlock,
     Quota,
     Tags,
     Upload,
@@ -52,11 +51,9 @@ __all__ = [
     "ListPartsOutput",
     "ListRow",
     "ObjectHead",
-    "OwnershipOutput",
     "PolicyOutput",
     "PolicyStatusOutput",
     "PostObjectOutput",
-    "PublicAccessBlockOutput",
     "PutObjectOutput",
     "QuotaOutput",
     "TaggingOutput",
@@ -315,15 +312,3 @@ class PolicyStatusOutput(msgspec.Struct, frozen=True, gc=False):
     """Whether the policy lets in everybody."""
 
     is_public: bool
-
-
-class PublicAccessBlockOutput(msgspec.Struct, frozen=True, gc=False):
-    """s3 rule 6.2.3."""
-
-    block: PublicAccessBlock
-
-
-class OwnershipOutput(msgspec.Struct, frozen=True, gc=False):
-    """s3 rule 6.2.2."""
-
-    ownership: str

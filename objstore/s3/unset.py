@@ -1,21 +1,20 @@
-"""What S3 answers about a setting that nobody made, for the settings that this store does not keep (s3 rule 6.1).
+"""Responses for the bucket configurations that this store does not implement (s3 rule 6.1).
 
-Tools read every setting of a bucket on every run. They take an error code of its own for "not set", and stop at any other. So
-a read answers what an untouched bucket of S3 answers: the code of what is missing, or the document that says that nothing is
-on. A removal has nothing to remove and succeeds. Nothing is ever stored: a write that asks for more than is in force has no row
-here, and is refused by its name.
+Tools read every configuration of a bucket on each run, and stop at any error other than S3's own "not set". So Get responds like
+an unconfigured S3 bucket, and Delete succeeds. Put succeeds only if it asks for the state that is in force anyway.
 
-A setting that the store comes to keep leaves this table.
+A configuration leaves this table when it enters `objstore.s3.configurations`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Final
 
 from msgspec import Struct
 
 from objstore.model.errors import (
+    MalformedXml,
     NoSuchConfiguration,
     NoSuchEncryptionConfiguration,
     NoSuchLifecycleConfiguration,
@@ -24,6 +23,7 @@ from objstore.model.errors import (
     NoSuchWebsiteConfiguration,
     NotFound,
 )
+from objstore.s3.xml import Element
 
 __all__ = ["DELETES_OF_NOTHING", "EMPTY_DOCUMENTS", "MISSING", "UNSET_SETTINGS", "UnsetSetting"]
 
@@ -40,6 +40,9 @@ class UnsetSetting(Struct, frozen=True):
     """What a removal answers; None = 204 (s3 rule 6.1.1)."""
     root: str = ""
     inner: str = ""
+    put: str | None = None
+    """Name of the Put operation, if it accepts a document for which `is_in_force` is true."""
+    is_in_force: Callable[[Element], bool] = lambda document: not document.children
 
 
 def _by_id(get: str, delete: str) -> UnsetSetting:
@@ -51,6 +54,13 @@ def _by_id(get: str, delete: str) -> UnsetSetting:
 
 def _list(get: str, root: str) -> UnsetSetting:
     return UnsetSetting(get, root=root, inner="<IsTruncated>false</IsTruncated>")
+
+
+def _is_owner_the_payer(document: Element) -> bool:
+    payer = document.text_of("Payer")
+    if payer not in {"BucketOwner", "Requester"}:
+        raise MalformedXml
+    return payer == "BucketOwner"
 
 
 UNSET_SETTINGS: Final[tuple[UnsetSetting, ...]] = (
@@ -75,10 +85,14 @@ UNSET_SETTINGS: Final[tuple[UnsetSetting, ...]] = (
         "DeleteBucketLifecycle",
         missing=NoSuchLifecycleConfiguration,
     ),
-    UnsetSetting("GetBucketLogging", root="BucketLoggingStatus"),
+    UnsetSetting("GetBucketLogging", root="BucketLoggingStatus", put="PutBucketLogging"),
     _by_id("GetBucketMetricsConfiguration", "DeleteBucketMetricsConfiguration"),
     _list("ListBucketMetricsConfigurations", "ListMetricsConfigurationsResult"),
-    UnsetSetting("GetBucketNotificationConfiguration", root="NotificationConfiguration"),
+    UnsetSetting(
+        "GetBucketNotificationConfiguration",
+        root="NotificationConfiguration",
+        put="PutBucketNotificationConfiguration",
+    ),
     UnsetSetting("GetObjectLockConfiguration", missing=NoSuchObjectLockConfiguration),
     UnsetSetting(
         "GetBucketReplication", "DeleteBucketReplication", missing=NoSuchReplicationConfiguration
@@ -87,6 +101,8 @@ UNSET_SETTINGS: Final[tuple[UnsetSetting, ...]] = (
         "GetBucketRequestPayment",
         root="RequestPaymentConfiguration",
         inner="<Payer>BucketOwner</Payer>",
+        put="PutBucketRequestPayment",
+        is_in_force=_is_owner_the_payer,
     ),
     UnsetSetting("GetBucketWebsite", "DeleteBucketWebsite", missing=NoSuchWebsiteConfiguration),
 )

@@ -1,14 +1,10 @@
-"""Rules for pages of other origins: kept in the record of their bucket, so that whoever has the bucket has them (s3 rule 6.5)."""
+"""CORS preflight requests (s3 rule 6.5)."""
 
 from __future__ import annotations
 
-import msgspec
-
-from objstore.model.cors import CORS_CODEC, CorsConfiguration
-from objstore.model.errors import CorsForbidden, NoSuchCorsConfiguration
+from objstore.model.errors import CorsForbidden
 from objstore.s3.cors import Grant, configuration_of, grant_of
-from objstore.s3.inputs import BucketInput, PreflightInput, PutBucketCorsInput
-from objstore.s3.outputs import EmptyOutput
+from objstore.s3.inputs import PreflightInput
 from objstore.service.ports import Call
 from objstore.service.registry import BucketRegistry
 
@@ -21,30 +17,10 @@ _REFUSED = (
 
 
 class CorsService:
-    """GetBucketCors, PutBucketCors, DeleteBucketCors, and the questions of browsers."""
+    """Evaluates preflight requests against the bucket's CORS rules."""
 
     def __init__(self, registry: BucketRegistry) -> None:
         self._registry = registry
-
-    async def get_bucket_cors(self, call: Call, request: BucketInput) -> CorsConfiguration:
-        """Return the rules. Raises `NoSuchCorsConfiguration`."""
-        if not call.bucket.cors:
-            raise NoSuchCorsConfiguration(bucket_name=request.bucket)
-        return configuration_of(call.bucket.cors)
-
-    async def put_bucket_cors(self, call: Call, request: PutBucketCorsInput) -> EmptyOutput:
-        """Replace all rules."""
-        return await self._set(call, CORS_CODEC.encode(request.configuration))
-
-    async def delete_bucket_cors(self, call: Call, _: BucketInput) -> EmptyOutput:
-        """Remove all rules."""
-        return await self._set(call, b"")
-
-    async def _set(self, call: Call, cors: bytes) -> EmptyOutput:
-        await self._registry.change(
-            call.bucket, lambda present: msgspec.structs.replace(present, cors=cors)
-        )
-        return EmptyOutput()
 
     async def preflight_request(self, _: Call, request: PreflightInput) -> Grant:
         """Tell what a page may do. Raises `CorsForbidden` where no rule allows what it wants (s3 rule 6.5.2)."""

@@ -38,9 +38,10 @@ from objstore.model.objects import BucketRecord
 from objstore.model.versioned import RecordCodec
 from objstore.service.ports import Ids
 
-__all__ = ["BUCKETS", "BUCKETS_AT_ONCE", "BucketRegistry", "read_buckets"]
+__all__ = ["BUCKETS", "BUCKETS_AT_ONCE", "BucketRegistry", "configuration_prefix", "read_buckets"]
 
 BUCKETS = "buckets/"
+CONFIGURATIONS: Final = "bucket-configurations/"
 _CODEC = RecordCodec(BucketRecord, version=1)
 BUCKETS_AT_ONCE: Final = 1_000
 """Read before others get their turn: that takes 4 ms."""
@@ -52,6 +53,11 @@ def read_buckets(reader: ControlReader) -> dict[BucketId, str]:
     """Return the names of all buckets by their ids, from the control store's file itself."""
     records = [_CODEC.decode(item.value) for item in reader.list(BUCKETS, after="", limit=0)]
     return {record.bucket_id: record.name for record in records}
+
+
+def configuration_prefix(bucket: BucketRecord) -> str:
+    """Return the key prefix of a bucket's configuration items. A later bucket of the same name has another one."""
+    return f"{CONFIGURATIONS}{bucket.bucket_id.hex()}/"
 
 
 class BucketRegistry:
@@ -170,6 +176,12 @@ class BucketRegistry:
         marked = msgspec.structs.replace(_CODEC.decode(item.value), is_deleting=True)
         revision = await self._swap(item, marked)
         await self._finish_removal(marked, revision, now)
+        await self._delete_configurations(marked)
+
+    async def _delete_configurations(self, dropped: BucketRecord) -> None:
+        """Delete the configuration items of a bucket whose partitions are dropped, including unreferenced ones."""
+        for item in await self._control.list(configuration_prefix(dropped)):
+            await self._control.delete(item.key)
 
     async def deleting(self) -> Sequence[Item]:
         """Return the items of the buckets whose removal is in progress or was interrupted."""

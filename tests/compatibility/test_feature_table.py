@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import enum
+from functools import cache
 from typing import get_args
 
 import msgspec
 
 from objstore.metadata.state_machine.commands import AnyCommand, Command
+from objstore.metadata.state_machine.records import Outcome
 from objstore.model.features import FEATURES, feature_of, gated_fields
 from objstore.model.objects import BucketRecord, ObjectVersion, Part, Upload
+from objstore.s3.configurations import KINDS
 from objstore.service.fast_path import ALLOWED_FIELDS
 from objstore.service.iam.directory import Record as IamRecord
 from tests.compatibility import discovery
-from tests.compatibility.test_formats import RECORDS, short, successors
+from tests.compatibility.test_formats import FORMATS, RECORDS, short, successors
 
 RELEASED_LEVEL = 1
 """The highest level that the release of the samples supports."""
@@ -29,7 +33,10 @@ SAFE_TO_DROP = {
 }
 """Stored fields that are written at any level, although an older node drops them."""
 
-GATED_RECORDS = {ObjectVersion, Upload, Part, BucketRecord, *get_args(IamRecord)}
+ITEM_KINDS = {f"?{name}": kind for name, kind in KINDS.items() if not kind.field}
+GATED_RECORDS = {ObjectVersion, Upload, Part, BucketRecord, *get_args(IamRecord)} | {
+    kind.codec._decoder.type for kind in ITEM_KINDS.values()
+}
 """The records whose every write passes `FeatureGate`, and that `RecordCodec` stores without unused fields."""
 
 
@@ -44,6 +51,15 @@ def structs_in(kind, found):
     return found
 
 
+def stored_structs():
+    """Return the struct types that any `RecordCodec` of the product writes, including commands and their results."""
+    product, found = set(discovery.classes()), set()
+    for codec in discovery.record_codecs():
+        structs_in(codec._decoder.type, found)
+    return found & product
+
+
+@cache
 def released_fields():
     """Return, for each class that the release has, the names of the fields that it knows."""
     return {
@@ -56,10 +72,7 @@ def released_fields():
 
 def new_formats():
     """Return the commands, and the fields of commands and stored records, that the release does not know."""
-    discovery.modules()
-    released, stored = released_fields(), set()
-    for codec in discovery.record_codecs():
-        structs_in(codec._decoder.type, stored)
+    released, stored = released_fields(), stored_structs()
     commands = {kind for kind in discovery.classes() if issubclass(kind, Command)} - {Command}
     assert commands == set(get_args(AnyCommand))
     released_names = {short(name) for name in RECORDS}
@@ -81,7 +94,7 @@ def test_new_commands_and_stored_fields_belong_to_a_feature():
 def test_gate_sees_every_format_in_the_table():
     """The gate cannot see a misspelled name, a nested record's field, or a record that is written around it."""
     commands = set(get_args(AnyCommand))
-    seen = {kind.__name__ for kind in commands if feature_of(kind.__name__)}
+    seen = {kind.__name__ for kind in commands if feature_of(kind.__name__)} | ITEM_KINDS.keys()
     for kind in commands | GATED_RECORDS:
         seen |= {f"{kind.__name__}.{field.name}" for field in gated_fields(kind)}
     assert sorted(name for feature in FEATURES for name in feature.formats) == sorted(seen)
@@ -99,3 +112,23 @@ def test_fast_path_allows_no_gated_field():
     """The fast path submits commands without passing the gate."""
     gated = {field.name for field in gated_fields(ObjectVersion)}
     assert gated.isdisjoint(name for allowed in ALLOWED_FIELDS.values() for name in allowed)
+
+
+def test_released_fields_take_no_new_types_or_enum_values():
+    """The gate cannot see these, and an older node cannot decode them. Put the new value into a new field."""
+    released = released_fields()
+    known = {*released, *get_args(AnyCommand)}
+    pending = [
+        field.type
+        for kind in stored_structs() & released.keys()
+        for field in msgspec.structs.fields(kind)
+        if field.name in released[kind]
+    ] + list(get_args(Outcome))
+    values = [set(members.values()) for members in FORMATS["enums"].values()]
+    while pending:
+        kind = pending.pop()
+        pending += get_args(kind)
+        if isinstance(kind, type) and issubclass(kind, msgspec.Struct):
+            assert kind in known
+        elif isinstance(kind, enum.EnumType):
+            assert {member.value for member in kind} in values, kind

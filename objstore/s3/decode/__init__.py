@@ -46,15 +46,12 @@ OperationInput: TypeAlias = (
     | inputs.ObjectInput
     | inputs.PostObjectInput
     | inputs.PreflightInput
-    | inputs.PutBucketCorsInput
-    | inputs.PutBucketOwnershipInput
     | inputs.PutBucketPolicyInput
     | inputs.PutBucketQuotaInput
     | inputs.PutBucketTaggingInput
     | inputs.PutBucketVersioningInput
     | inputs.PutObjectInput
     | inputs.PutObjectTaggingInput
-    | inputs.PutPublicAccessBlockInput
     | inputs.UnsetSettingInput
     | inputs.UntagResourceInput
     | inputs.UploadPartCopyInput
@@ -70,18 +67,13 @@ DECODERS: Final[Mapping[str, Decoder]] = {
     "CreateBucket": buckets.create_bucket,
     "CreateMultipartUpload": multipart.create_multipart_upload,
     "DeleteBucket": buckets.bucket_input,
-    "DeleteBucketCors": buckets.bucket_input,
-    "DeleteBucketOwnershipControls": buckets.bucket_input,
     "DeleteBucketPolicy": buckets.bucket_input,
     "DeleteBucketTagging": buckets.bucket_input,
     "DeleteObject": objects.delete_object,
     "DeleteObjectTagging": objects.object_input,
     "DeleteObjects": objects.delete_objects,
-    "DeletePublicAccessBlock": buckets.bucket_input,
     "GetBucketAcl": buckets.bucket_input,
-    "GetBucketCors": buckets.bucket_input,
     "GetBucketLocation": buckets.bucket_input,
-    "GetBucketOwnershipControls": buckets.bucket_input,
     "GetBucketPolicy": buckets.bucket_input,
     "GetBucketPolicyStatus": buckets.bucket_input,
     "GetBucketQuota": buckets.bucket_input,
@@ -93,7 +85,6 @@ DECODERS: Final[Mapping[str, Decoder]] = {
     "GetObjectLegalHold": objects.object_input,
     "GetObjectRetention": objects.object_input,
     "GetObjectTagging": objects.object_input,
-    "GetPublicAccessBlock": buckets.bucket_input,
     "HeadBucket": buckets.bucket_input,
     "HeadObject": objects.get_object,
     "ListBuckets": buckets.list_buckets,
@@ -106,13 +97,8 @@ DECODERS: Final[Mapping[str, Decoder]] = {
     "PostObject": objects.post_object,
     "PreflightRequest": cors.preflight,
     "PutBucketAcl": settings.put_acl,
-    "PutBucketCors": cors.put_cors,
-    "PutBucketLogging": settings.put_logging,
-    "PutBucketNotificationConfiguration": settings.put_notification,
-    "PutBucketOwnershipControls": bucket_access.put_ownership,
     "PutBucketPolicy": bucket_access.put_policy,
     "PutBucketQuota": quota.put_quota,
-    "PutBucketRequestPayment": settings.put_request_payment,
     "PutBucketTagging": tags.put_bucket_tagging,
     "PutBucketVersioning": buckets.put_bucket_versioning,
     "PutObject": objects.put_object,
@@ -120,7 +106,6 @@ DECODERS: Final[Mapping[str, Decoder]] = {
     "PutObjectLegalHold": objects.object_input,
     "PutObjectRetention": objects.object_input,
     "PutObjectTagging": tags.put_object_tagging,
-    "PutPublicAccessBlock": bucket_access.put_public_access_block,
     "RestoreObject": objects.restore_object,
     "TagResource": tags.tag_resource,
     "UntagResource": tags.untag_resource,

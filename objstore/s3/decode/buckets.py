@@ -14,11 +14,10 @@ from objstore.model.errors import (
 from objstore.model.limits import BUCKETS_PER_PAGE_MAX
 from objstore.model.names import is_bucket_name
 from objstore.model.objects import Tags, Versioning
-from objstore.s3.acl import acl_of
+from objstore.s3.acl import OWNERSHIPS, acl_of
 from objstore.s3.arguments import invalid_argument
 from objstore.s3.decode import unsupported as refusals
 from objstore.s3.decode.address import bucket_of, document_of
-from objstore.s3.decode.bucket_access import OWNERSHIPS
 from objstore.s3.inputs import (
     BucketInput,
     CreateBucketInput,

@@ -5,8 +5,9 @@ A write is judged here and let through only if it asks for what is in force anyw
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from objstore.model.errors import (
     MalformedAcl,
@@ -21,64 +22,36 @@ from objstore.s3.decode import unsupported as refusals
 from objstore.s3.decode.address import bucket_of, document_of, required, version_of
 from objstore.s3.inputs import AclInput, BucketInput, UnsetSettingInput
 from objstore.s3.request import S3Request
-from objstore.s3.unset import DELETES_OF_NOTHING, UNSET_SETTINGS
+from objstore.s3.unset import DELETES_OF_NOTHING, UNSET_SETTINGS, UnsetSetting
 from objstore.s3.xml import Element
 
-__all__ = [
-    "UNSET_DECODERS",
-    "put_acl",
-    "put_logging",
-    "put_notification",
-    "put_request_payment",
-]
+__all__ = ["UNSET_DECODERS", "put_acl"]
 
 _ACL: Final = "x-amz-acl"
 _PERMISSIONS: Final = frozenset({"FULL_CONTROL", "READ", "READ_ACP", "WRITE", "WRITE_ACP"})
-_PAYERS: Final = frozenset({"BucketOwner", "Requester"})
 
 
 def _unset(request: S3Request, _document: Element | None, *, operation: str) -> UnsetSettingInput:
     return UnsetSettingInput(bucket_of(request), operation)
 
 
-UNSET_DECODERS: Final = {
-    name: partial(_unset, operation=name)
-    for name in (*(row.get for row in UNSET_SETTINGS), *sorted(DELETES_OF_NOTHING))
+def _put_unset(request: S3Request, document: Element | None, *, row: UnsetSetting) -> BucketInput:
+    """Accept only a document that asks for the state that is in force (s3 rules 6.4.2, 6.4.4)."""
+    if not row.is_in_force(document_of(document, row.root)):
+        raise NotImplementedByStore(
+            f"The operation {row.put} is not implemented by this server.", operation=row.put or ""
+        )
+    return BucketInput(bucket_of(request))
+
+
+UNSET_DECODERS: Final[Mapping[str, Callable[[S3Request, Any], UnsetSettingInput | BucketInput]]] = {
+    **{
+        name: partial(_unset, operation=name)
+        for name in (*(row.get for row in UNSET_SETTINGS), *sorted(DELETES_OF_NOTHING))
+    },
+    **{row.put: partial(_put_unset, row=row) for row in UNSET_SETTINGS if row.put},
 }
 """For every operation of `objstore.s3.unset`."""
-
-
-# --- writes of what is in force -----------------------------------------------------------------------------------
-
-
-def put_logging(request: S3Request, document: Element | None) -> BucketInput:
-    """Take an empty document, which switches logging off (s3 rule 6.4.4)."""
-    if document_of(document, "BucketLoggingStatus").children:
-        raise _not_built("PutBucketLogging")
-    return BucketInput(bucket_of(request))
-
-
-def put_notification(request: S3Request, document: Element | None) -> BucketInput:
-    """Take an empty document, which asks for no events."""
-    if document_of(document, "NotificationConfiguration").children:
-        raise _not_built("PutBucketNotificationConfiguration")
-    return BucketInput(bucket_of(request))
-
-
-def put_request_payment(request: S3Request, document: Element | None) -> BucketInput:
-    """Take the owner as payer (s3 rule 6.4.2)."""
-    payer = document_of(document, "RequestPaymentConfiguration").text_of("Payer")
-    if payer not in _PAYERS:
-        raise MalformedXml
-    if payer != "BucketOwner":
-        raise _not_built("PutBucketRequestPayment")
-    return BucketInput(bucket_of(request))
-
-
-def _not_built(operation: str) -> NotImplementedByStore:
-    return NotImplementedByStore(
-        f"The operation {operation} is not implemented by this server.", operation=operation
-    )
 
 
 # --- access control lists -----------------------------------------------------------------------------------------

@@ -111,8 +111,7 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
     """Build a gateway; its threads end with the block."""
     settings = parts.settings
     hash_pool = ThreadPool(_HASH_THREADS, thread_name_prefix="hash")
-    features = FeatureGate(parts.control)
-    catalog = gated_catalog(parts.catalog, features)
+    catalog = gated_catalog(parts.catalog, FeatureGate(parts.control))
     registry = BucketRegistry(parts.control, catalog, parts.ids, is_alone=settings.is_alone)
     sealer = Sealer(bytes.fromhex(parts.root_keys.store_key.reveal()), os.urandom)
     directory = Directory(parts.control, sealer, jitter=random.Random())  # noqa: S311 - spreads retries
@@ -128,7 +127,7 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
         ids=parts.ids,
         hash_pool=hash_pool,
         principals=PrincipalIds(directory),
-        features=features,
+        control=parts.control,
     )
     names = host_names(settings.listen, machine=socket.gethostname())
     refused = DenialLog(directory, parts.clock)

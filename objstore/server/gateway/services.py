@@ -1,4 +1,4 @@
-"""The services of a node, wired to each other, and the table from handler names to their methods."""
+"""Construction of the S3 services, and the table from handler names to their methods."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from concurrent.futures import Executor
 from typing import Any
 
 from objstore.api.pipeline import Handler
+from objstore.cluster.control.store import ControlStore
 from objstore.cluster.feature_level import FeatureGate
 from objstore.config.settings import Settings
 from objstore.metadata.catalog import Catalog
@@ -17,6 +18,7 @@ from objstore.service.acl import AclService
 from objstore.service.attribute_updates import AttributeUpdater
 from objstore.service.bucket_access import BucketAccessService
 from objstore.service.buckets import BucketService
+from objstore.service.configurations import ConfigurationService
 from objstore.service.copying import CopyService, CopySources
 from objstore.service.cors import CorsService
 from objstore.service.iam.principals import PrincipalIds
@@ -49,7 +51,7 @@ class Services:
         ids: Ids,
         hash_pool: Executor,
         principals: PrincipalIds,
-        features: FeatureGate,
+        control: ControlStore,
     ) -> None:
         ingest = Ingest(
             data,
@@ -66,8 +68,9 @@ class Services:
             spread=1,
             ownership="BucketOwnerPreferred" if settings.s3.takes_acls else "",
         )
-        updater = AttributeUpdater(catalog, ids, features)
+        updater = AttributeUpdater(catalog, ids, FeatureGate(control))
         self.lists = AclService(registry, catalog, updater)
+        self.configurations = ConfigurationService(registry, control, ids)
         self._all: tuple[object, ...] = (
             self.buckets,
             BucketAccessService(registry, principals),
@@ -77,6 +80,7 @@ class Services:
             ListingService(catalog),
             TaggingService(catalog, updater),
             self.lists,
+            self.configurations,
             CorsService(registry),
             QuotaService(registry, catalog),
             UnsetService(catalog),

@@ -7,6 +7,7 @@ import pytest
 
 from objstore.model.errors import InvariantError, NotImplementedByStore
 from objstore.s3 import operations as table
+from objstore.s3.configurations import KINDS
 from objstore.s3.decode import DECODERS
 from objstore.s3.encode import ENCODERS
 from objstore.s3.operation import Access, BodyKind, Scope, row
@@ -44,25 +45,27 @@ SHARED = {
     "PutObjectLegalHold": "refuse_without_object_lock",
     "PutObjectRetention": "refuse_without_object_lock",
 }
-BUILT = [
+CONFIGURATIONS = [
+    *("DeleteBucketCors", "GetBucketCors", "PutBucketCors"),
     *("DeleteBucketOwnershipControls", "GetBucketOwnershipControls", "PutBucketOwnershipControls"),
+    *("DeletePublicAccessBlock", "GetPublicAccessBlock", "PutPublicAccessBlock"),
+]
+"""Served by the generic handlers of `objstore.s3.configurations`."""
+BUILT = [
     *("DeleteBucketPolicy", "GetBucketPolicy", "GetBucketPolicyStatus", "PutBucketPolicy"),
     *("GetBucketQuota", "PutBucketQuota"),
     *("ListTagsForResource", "TagResource", "UntagResource"),
-    *("DeletePublicAccessBlock", "GetPublicAccessBlock", "PutPublicAccessBlock"),
     "AbortMultipartUpload",
     "CompleteMultipartUpload",
     "CopyObject",
     "CreateBucket",
     "CreateMultipartUpload",
     "DeleteBucket",
-    "DeleteBucketCors",
     "DeleteBucketTagging",
     "DeleteObject",
     "DeleteObjectTagging",
     "DeleteObjects",
     "GetBucketAcl",
-    "GetBucketCors",
     "GetBucketLocation",
     "GetBucketTagging",
     "GetBucketVersioning",
@@ -80,7 +83,6 @@ BUILT = [
     "ListParts",
     "PostObject",
     "PreflightRequest",
-    "PutBucketCors",
     "PutBucketAcl",
     "PutBucketTagging",
     "PutBucketVersioning",
@@ -127,7 +129,7 @@ def test_nine_rows_catch_everything_without_discriminator() -> None:
 def test_what_is_built_has_handler_decoder_and_encoder() -> None:
     """A decoder without a row, or a row without a decoder, is a misspelt name."""
     names = {*BUILT, *UNSET, *SHARED}
-    assert {row.name for row in OPERATIONS if row.handler is not None} == names
+    assert {row.name for row in OPERATIONS if row.handler is not None} == names | {*CONFIGURATIONS}
     assert set(DECODERS) == set(ENCODERS) == names
 
 
@@ -138,6 +140,10 @@ def test_handler_names_are_the_operation_names_in_snake_case() -> None:
         assert handler.replace("_", "") == name.removesuffix("V2").lower()
     for name, shared in SHARED.items():
         assert OPERATIONS_BY_NAME[name].handler == shared
+    for name in CONFIGURATIONS:
+        verb = "get" if name.startswith("Get") else "set"
+        assert OPERATIONS_BY_NAME[name].handler == f"{verb}_bucket_configuration"
+    assert {OPERATIONS_BY_NAME[name].flags[0] for name in CONFIGURATIONS} == set(KINDS)
     for name in UNSET:
         verb = "delete" if name.startswith("Delete") else "get"
         assert OPERATIONS_BY_NAME[name].handler == f"{verb}_unset_setting"

@@ -3,10 +3,12 @@
 import pytest
 
 from objstore.model.cors import CorsConfiguration, CorsRule
-from objstore.model.errors import CorsForbidden, NoSuchCorsConfiguration
+from objstore.model.errors import CorsForbidden
 from objstore.model.names import BucketName
+from objstore.s3.configurations.cors import CORS
 from objstore.s3.cors import Question
-from objstore.s3.inputs import BucketInput, PreflightInput, PutBucketCorsInput
+from objstore.s3.inputs import PreflightInput
+from objstore.service.configurations import ConfigurationService
 from objstore.service.cors import CorsService
 
 PAGE = "https://a.example"
@@ -18,22 +20,16 @@ def test_rules_come_and_go(run):
 
     async def story(world):
         await world.bucket()
-        service, registry = CorsService(world.registry), world.registry
-
-        async def call():
-            return world.call(await registry.find("box"))
-
-        box = BucketInput(BucketName("box"))
-        question = PreflightInput(box.bucket, Question(PAGE, "PUT"))
-        with pytest.raises(NoSuchCorsConfiguration):
-            await service.get_bucket_cors(await call(), box)
-        await service.put_bucket_cors(await call(), PutBucketCorsInput(box.bucket, RULES))
-        assert await service.get_bucket_cors(await call(), box) == RULES
-        assert (await service.preflight_request(await call(), question)).origin == PAGE
+        bucket, service = await world.registry.find("box"), CorsService(world.registry)
+        configurations = ConfigurationService(world.registry, world.control, world.ids)
+        question = PreflightInput(bucket.name, Question(PAGE, "PUT"))
+        await configurations.write(bucket, CORS, RULES)
+        assert await configurations.read(await world.registry.find("box"), CORS) == RULES
+        assert (await service.preflight_request(world.call(), question)).origin == PAGE
         for _ in range(2):
-            await service.delete_bucket_cors(await call(), box)
+            await configurations.write(bucket, CORS, None)
         with pytest.raises(CorsForbidden, match="not enabled"):
-            await service.preflight_request(await call(), question)
+            await service.preflight_request(world.call(), question)
 
     run(story)
 
@@ -45,7 +41,9 @@ def test_a_refused_question_names_what_it_was_about(run, is_object, kind):
     async def story(world):
         await world.bucket()
         service, call = CorsService(world.registry), world.call(await world.registry.find("box"))
-        await service.put_bucket_cors(call, PutBucketCorsInput(BucketName("box"), RULES))
+        await ConfigurationService(world.registry, world.control, world.ids).write(
+            call.bucket, CORS, RULES
+        )
         for name, text, resource in (("box", "not allowed", kind), ("none", "not found", "BUCKET")):
             asked = PreflightInput(BucketName(name), Question(PAGE, "GET"), is_object)
             with pytest.raises(CorsForbidden, match=text) as caught:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from objstore.s3.decode import DECODERS
+from objstore.s3.operations import OPERATIONS_BY_NAME
 from objstore.s3.request import Query, RawRequest, S3Request
 from objstore.s3.xml import decode as decode_xml
 
@@ -25,6 +25,7 @@ def _decode():
 
     def decode(operation, *, xml=None, **request):
         document = None if xml is None else decode_xml(xml.encode(), bytes_max=4 << 20)
-        return DECODERS[operation](make_request(**request), document)
+        row = OPERATIONS_BY_NAME[operation]
+        return row.decode(make_request(**{"method": row.method, **request}), document)
 
     return decode

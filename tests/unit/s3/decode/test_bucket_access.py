@@ -4,7 +4,7 @@ import pytest
 
 from objstore.model.errors import MalformedXml
 from objstore.model.objects import PublicAccessBlock
-from objstore.s3.decode.bucket_access import OWNERSHIPS
+from objstore.s3.acl import OWNERSHIPS
 
 BLOCK = "<PublicAccessBlockConfiguration>{}</PublicAccessBlockConfiguration>"
 RULE = "<Rule><ObjectOwnership>{}</ObjectOwnership></Rule>"
@@ -15,7 +15,7 @@ def test_a_missing_switch_is_off(decode):
     """Whoever sends one switch does not mean the others (s3 rule 6.2.3)."""
     inner = "<IgnorePublicAcls>true</IgnorePublicAcls><BlockPublicAcls>FALSE</BlockPublicAcls>"
     read = decode("PutPublicAccessBlock", xml=BLOCK.format(inner))
-    assert read.block == PublicAccessBlock(ignore_public_acls=True)
+    assert read.value == PublicAccessBlock(ignore_public_acls=True)
     with pytest.raises(MalformedXml):
         decode("PutPublicAccessBlock", xml=BLOCK.format("<IgnorePublicAcls/>"))
 
@@ -24,7 +24,7 @@ def test_a_missing_switch_is_off(decode):
 def test_each_ownership_is_kept_as_it_is_called(decode, ownership):
     """Terraform compares what it reads with what it wrote (s3 rule 6.2.2)."""
     xml = CONTROLS.format(RULE.format(ownership))
-    assert decode("PutBucketOwnershipControls", xml=xml).ownership == ownership
+    assert decode("PutBucketOwnershipControls", xml=xml).value == ownership
 
 
 @pytest.mark.parametrize("rules", ["", RULE.format("Mine"), 2 * RULE.format("BucketOwnerEnforced")])

@@ -4,8 +4,8 @@ import pytest
 
 from objstore.model.cors import CorsConfiguration, CorsRule
 from objstore.model.errors import BadRequestError, InsufficientPreflight, MalformedXml
+from objstore.s3.configurations.cors import CORS
 from objstore.s3.cors import Question
-from objstore.s3.encode import ENCODERS
 from objstore.s3.inputs import PreflightInput
 
 LEAST = "<AllowedOrigin>*</AllowedOrigin><AllowedMethod>GET</AllowedMethod>"
@@ -23,15 +23,15 @@ def test_rules_come_back_as_they_were_set(decode, request_of):
         "<AllowedMethod>PUT</AllowedMethod><AllowedMethod>GET</AllowedMethod><AllowedHeader>X-Amz-*</AllowedHeader>"
         "<ExposeHeader>ETag</ExposeHeader><MaxAgeSeconds>0</MaxAgeSeconds>"
     )
-    got = decode("PutBucketCors", xml=document(whole, LEAST), key=None).configuration
+    got = decode("PutBucketCors", xml=document(whole, LEAST), key=None).value
     assert got == CorsConfiguration(
         (
             CorsRule(("https://A.example", ""), ("PUT", "GET"), ("X-Amz-*",), ("ETag",), 0, "one"),
             CorsRule(("*",), ("GET",)),
         )
     )
-    shown = ENCODERS["GetBucketCors"](got, request_of()).body.decode()
-    assert decode("PutBucketCors", xml=shown, key=None).configuration == got
+    shown = CORS.encode(got, request_of()).body.decode()
+    assert decode("PutBucketCors", xml=shown, key=None).value == got
 
 
 @pytest.mark.parametrize(
@@ -75,7 +75,7 @@ def test_values_are_refused_in_the_words_of_s3(decode, rule, text):
 def test_a_hundred_rules_are_the_most(decode):
     """S3's limit (6.5.1)."""
     full = decode("PutBucketCors", xml=document(*[LEAST] * 100), key=None)
-    assert len(full.configuration.rules) == 100
+    assert len(full.value.rules) == 100
     with pytest.raises(BadRequestError, match="allowed limit of 100 rules"):
         decode("PutBucketCors", xml=document(*[LEAST] * 101), key=None)
 

@@ -5,7 +5,7 @@ import botocore.session
 import pytest
 from botocore.awsrequest import HeadersDict
 
-from objstore.s3.encode import ENCODERS
+from objstore.s3.operations import OPERATIONS_BY_NAME
 from objstore.s3.request import Query, RawRequest, S3Request
 
 
@@ -22,7 +22,7 @@ def _service_model():
 @pytest.fixture(name="encode")
 def _encode():
     """Encode an output by operation name."""
-    return lambda operation, output: ENCODERS[operation](output, make_request(operation))
+    return lambda name, output: OPERATIONS_BY_NAME[name].encode(output, make_request(name))
 
 
 @pytest.fixture(name="seen_by_client")

@@ -2,12 +2,7 @@
 
 from objstore.model.objects import PublicAccessBlock
 from objstore.s3.encode import bucket_access
-from objstore.s3.outputs import (
-    OwnershipOutput,
-    PolicyOutput,
-    PolicyStatusOutput,
-    PublicAccessBlockOutput,
-)
+from objstore.s3.outputs import PolicyOutput, PolicyStatusOutput
 
 
 def test_clients_read_what_is_set(seen_by_client):
@@ -19,9 +14,9 @@ def test_clients_read_what_is_set(seen_by_client):
         "BlockPublicPolicy": True,
         "RestrictPublicBuckets": False,
     }
-    shown = seen_by_client("GetPublicAccessBlock", PublicAccessBlockOutput(block))
+    shown = seen_by_client("GetPublicAccessBlock", block)
     assert shown == {"PublicAccessBlockConfiguration": expected}
-    shown = seen_by_client("GetBucketOwnershipControls", OwnershipOutput("BucketOwnerEnforced"))
+    shown = seen_by_client("GetBucketOwnershipControls", "BucketOwnerEnforced")
     rule = {"ObjectOwnership": "BucketOwnerEnforced"}
     assert shown == {"OwnershipControls": {"Rules": [rule]}}
     for is_public in (True, False):

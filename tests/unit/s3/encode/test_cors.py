@@ -1,8 +1,6 @@
 """How rules for pages of other origins are shown (s3 rule 6.5.1)."""
 
 from objstore.model.cors import CorsConfiguration, CorsRule
-from objstore.s3.encode import ENCODERS
-from objstore.s3.encode.cors import configuration
 
 
 def test_what_was_not_set_is_not_shown(encode):
@@ -11,7 +9,6 @@ def test_what_was_not_set_is_not_shown(encode):
     whole = CorsRule(("*",), ("GET", "PUT"), ("a",), ("b",), 0, "one")
     output = CorsConfiguration((least, whole))
     body = encode("GetBucketCors", output).body.decode()
-    assert ENCODERS["GetBucketCors"] is configuration
     first, second = body.split("<CORSRule>")[1:]
     assert (
         first == "<AllowedOrigin>&lt;*</AllowedOrigin><AllowedMethod>GET</AllowedMethod></CORSRule>"

@@ -1,0 +1,18 @@
+"""Registry of bucket configurations: one `ConfigurationKind` for each subresource that the generic handlers serve."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from objstore.s3.configurations.cors import CORS
+from objstore.s3.configurations.kind import ConfigurationKind
+from objstore.s3.configurations.ownership import OWNERSHIP_CONTROLS
+from objstore.s3.configurations.public_access_block import PUBLIC_ACCESS_BLOCK
+
+__all__ = ["KINDS"]
+
+KINDS: Final[Mapping[str, ConfigurationKind[Any]]] = {
+    kind.subresource: kind for kind in (CORS, OWNERSHIP_CONTROLS, PUBLIC_ACCESS_BLOCK)
+}
+"""By subresource."""
