@@ -1,7 +1,7 @@
-"""Is everything there, whole, and the same in all its copies? What a node answers to `objstore-node cluster check`.
+"""The server side of `objstore-node cluster check`: verifies shards and compares catalog replicas.
 
-Whoever asks goes through the catalogue in slices and says each time how far that is: nodes remember nothing, and the check ends
-with the command.
+The command walks the catalog in slices and sends its position with each request. Nodes keep no state, so the check ends with the
+command.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from objstore.cluster.peers.peers import Peers
 from objstore.config.text import printable
 from objstore.drives.cluster_drives import ClusterDrives
 from objstore.drives.directories import DataDirectories
+from objstore.integrity.extent_check import DriveFindings, ExtentCheck
 from objstore.metadata.nodes.node import CatalogNode
 from objstore.metadata.nodes.requests import position_bytes, position_of
 from objstore.metadata.replicas.comparison import ReplicaReading, judge, read_replicas
@@ -26,11 +27,11 @@ from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.metadata.sqlite.reference_walk import Reference
 from objstore.model.errors import DriveUnavailable, ObjstoreError, ShardMissing
 from objstore.model.names import BucketId, DriveId, PartitionId
+from objstore.model.objects import Extent
 from objstore.replication.data_rings import DataRings
-from objstore.replication.locations import located, shard_ids
 from objstore.storage import ShardId
 
-__all__ = ["SLICE", "CheckRequest", "ClusterCheck", "SeenDrive", "SeenSlice"]
+__all__ = ["SLICE", "CheckRequest", "ClusterCheck", "SeenSlice"]
 
 SLICE: Final = "cluster.check"
 """Looks at a slice of the catalogue, and at all that it names: `CheckRequest` -> `SeenSlice`."""
@@ -54,17 +55,6 @@ class CheckRequest(msgspec.Struct, frozen=True):
     """What the last answer ended with; empty at the beginning of a partition."""
 
 
-class SeenDrive(msgspec.Struct):
-    """What a drive has of what it should."""
-
-    shards: int = 0
-    """Found and verified, byte by byte."""
-    problem: str = ""
-    """Why it cannot be looked at."""
-    missing: list[str] = msgspec.field(default_factory=list)
-    damaged: list[str] = msgspec.field(default_factory=list)
-
-
 class SeenSlice(msgspec.Struct, kw_only=True):
     """What was found."""
 
@@ -72,7 +62,7 @@ class SeenSlice(msgspec.Struct, kw_only=True):
     """How many there are."""
     after: bytes = b""
     """Where to go on; empty at the end of the partition."""
-    drives: dict[str, SeenDrive] = msgspec.field(default_factory=dict)
+    drives: dict[str, DriveFindings] = msgspec.field(default_factory=dict)
     """By their places, as people know them."""
     unreadable: list[str] = msgspec.field(default_factory=list)
     """Objects of which too little is left."""
@@ -114,40 +104,34 @@ class ClusterCheck:
             seen.agreement, seen.finding = await self._compare(look.partition)
         after = position_of(look.after)
         found, further = await self._catalog.readable(look.partition, after, limit=_REFERENCES)
-        faults = await asyncio.gather(*(self._verify(one, seen) for one in found))
-        if any(faults):
-            # What was deleted or moved meanwhile is no fault.
+        checks = await asyncio.gather(*(self._verify(one.extent, seen) for one in found))
+        if any(check.has_faults for check in checks):
+            # An extent that was deleted or moved meanwhile is not a fault.
             now, _ = await self._catalog.readable(look.partition, after, limit=_REFERENCES)
             names = await self._bucket_names()
-            for reference, fault in zip(found, faults, strict=True):
+            for reference, check in zip(found, checks, strict=True):
                 if reference in now:
-                    fault.tell()
-                    if fault.is_fatal:
+                    check.report()
+                    if not check.is_readable:
                         seen.unreadable.append(_name(reference, names))
         seen.after = position_bytes(further)
         return seen
 
-    async def _verify(self, reference: Reference, seen: SeenSlice) -> _Fault:
-        """Verify all shards of an extent; what is right is counted, and what is not returned."""
-        extent, fault = reference.extent, _Fault()
+    async def _verify(self, extent: Extent, seen: SeenSlice) -> ExtentCheck:
         await self._rings.catch_up(extent.ring_version)
-        places = self._places()
-        for block in range(extent.blocks_count):
-            shards = list(
-                zip(shard_ids(extent, block), located(self._rings, extent, block), strict=True)
+        check, names = ExtentCheck(extent, self._rings), self._places()
+        for block in check.blocks():
+            errors = await asyncio.gather(
+                *(self._state(place.shard, place.slot) for place in block)
             )
-            states = await asyncio.gather(*(self._state(shard, slot) for shard, slot in shards))
-            for (shard, slot), state in zip(shards, states, strict=True):
-                place = places.get(slot, f"drive {slot}") if slot else "no drive"
-                drive = seen.drives.setdefault(place, SeenDrive())
-                if state is None:
-                    drive.shards += 1
-                elif isinstance(state, DriveUnavailable):
-                    drive.problem = str(state)
+            for place, error in zip(block, errors, strict=True):
+                name = names.get(place.slot, f"drive {place.slot}") if place.slot else "no drive"
+                drive = seen.drives.setdefault(name, DriveFindings())
+                if isinstance(error, DriveUnavailable):
+                    drive.problem = str(error)
                 else:
-                    fault.shards.append((drive, shard.name, state))
-            fault.is_fatal = fault.is_fatal or states.count(None) < extent.scheme.k
-        return fault
+                    check.record(place, drive, error)
+        return check
 
     async def _state(self, shard: ShardId, slot: DriveId | None) -> ObjstoreError | None:
         """Return what is wrong with a shard."""
@@ -212,26 +196,6 @@ class ClusterCheck:
         }
         readings = await asyncio.to_thread(lambda: dict(_read(files, partition)))
         return msgspec.msgpack.encode(readings)
-
-
-class _Fault:
-    """What is wrong with the shards of an extent."""
-
-    def __init__(self) -> None:
-        self.shards: list[tuple[SeenDrive, str, ObjstoreError]] = []
-        self.is_fatal = False
-        """Whether too little is left of a block."""
-
-    def __bool__(self) -> bool:
-        return self.is_fatal or bool(self.shards)
-
-    def tell(self) -> None:
-        """Write it down where it was found."""
-        for drive, name, error in self.shards:
-            if isinstance(error, ShardMissing):
-                drive.missing.append(name)
-            else:
-                drive.damaged.append(f"{name}: {error}")
 
 
 def _read(

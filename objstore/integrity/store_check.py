@@ -1,7 +1,7 @@
-"""`objstore-node check`: is everything there, whole, and the same in all its copies?
+"""The consistency check of a standalone store (`objstore-node check`): shards, catalog replicas, databases and store key.
 
-It reads files and changes nothing, so that it runs beside a server as well as without one. Beside a server that is written
-to, replicas are a moment behind, and a shard may be named that was deleted in the meantime: look again.
+It only reads files, so it can run while the server is running. During writes a replica can lag, and a shard that was just deleted
+can be reported as missing. Run the check again to confirm.
 """
 
 from __future__ import annotations
@@ -11,12 +11,14 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import Final
 
 from objstore.cluster.drive_records import DriveRecord, slot_of
 from objstore.drives.store_key import inspect_store_key
 from objstore.integrity.database_check import check_databases
+from objstore.integrity.extent_check import DriveFindings, ExtentCheck
 from objstore.integrity.store_reader import StoreLayout, catalog_walks, read_layout, why_no_layout
 from objstore.metadata.replicas.comparison import Agreement, ReplicaReading, judge, read_replicas
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
@@ -27,28 +29,19 @@ from objstore.model.objects import Extent
 from objstore.model.startup import StartupError
 from objstore.placement import Ring
 from objstore.replication.data_rings import DataRings
-from objstore.replication.locations import located, shard_ids
 from objstore.storage.layout import read_identity
 from objstore.storage.shard_directory import ShardDirectory
 from objstore.storage.system import SYSTEM
 
 __all__ = ["CheckedDirectory", "StoreCheck", "check_store"]
 
-_BATCH: Final = 1_000
 _FINDINGS_SHOWN: Final = 20
 
 
-@dataclass(slots=True)
-class CheckedDirectory:
-    """What a directory holds, of what it should."""
+class CheckedDirectory(DriveFindings, kw_only=True):
+    """The findings for one directory."""
 
     directory: Path
-    problem: str = ""
-    """Why it cannot be checked."""
-    shards: int = 0
-    """Found and verified, byte by byte."""
-    missing: list[str] = field(default_factory=list)
-    damaged: list[str] = field(default_factory=list)
 
 
 @dataclass(slots=True)
@@ -104,7 +97,7 @@ def check_store(directories: Sequence[Path]) -> StoreCheck:
             *(f"{d}: {why_no_layout(d)}" for d in directories),
             next_step="name all directories of the store; one of several machines is checked with `objstore-node cluster check`",
         )
-    result = StoreCheck([CheckedDirectory(directory) for directory in directories])
+    result = StoreCheck([CheckedDirectory(directory=directory) for directory in directories])
     readings: dict[DriveId, dict[PartitionId, ReplicaReading]] = {}
     files: dict[DriveId, CheckedDirectory] = {}
     by_slot: dict[DriveId, tuple[CheckedDirectory, ShardDirectory]] = {}
@@ -184,7 +177,7 @@ def _not_named(
     for record in layout.records.values():
         path, slot = Path(record.path), slot_of(record)
         if slot in members - found and path.absolute() not in named:
-            yield CheckedDirectory(path, "belongs to the store and was not named")
+            yield CheckedDirectory(directory=path, problem="belongs to the store and was not named")
 
 
 def _homes(
@@ -202,24 +195,17 @@ def _check_extent(
     by_slot: Mapping[DriveId, tuple[CheckedDirectory, ShardDirectory]],
     extent: Extent,
 ) -> bool:
-    """Verify all shards of an extent; tell whether enough of each block is there."""
-    is_readable = True
-    for block in range(extent.blocks_count):
-        intact = 0
-        for shard_id, slot in zip(
-            shard_ids(extent, block), located(rings, extent, block), strict=True
-        ):
-            if slot is None or slot not in by_slot:
-                continue
-            checked, shards = by_slot[slot]
-            try:
-                shards.verify(shard_id)
-            except ShardMissing:
-                checked.missing.append(shard_id.name)
-            except (Corrupt, DriveUnavailable) as error:
-                checked.damaged.append(f"{shard_id.name}: {error}")
-            else:
-                intact += 1
-                checked.shards += 1
-        is_readable = is_readable and intact >= extent.scheme.k
-    return is_readable
+    """Verify the shards in the given directories. Return whether the extent is readable."""
+    check = ExtentCheck(extent, rings)
+    for place in chain.from_iterable(check.blocks()):
+        if place.slot is None or place.slot not in by_slot:
+            continue
+        findings, shards = by_slot[place.slot]
+        try:
+            shards.verify(place.shard)
+        except (ShardMissing, Corrupt, DriveUnavailable) as error:
+            check.record(place, findings, error)
+        else:
+            check.record(place, findings, None)
+    check.report()
+    return check.is_readable

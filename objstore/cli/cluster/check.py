@@ -59,11 +59,7 @@ async def _check(node: FramedConnection) -> StoreCheck:
 def _add(result: StoreCheck, drives: dict[str, CheckedDirectory], seen: SeenSlice) -> None:
     """Add what was found in a slice."""
     for place, found in seen.drives.items():
-        checked = drives.setdefault(place, CheckedDirectory(Path(place)))
-        checked.shards += found.shards
-        checked.problem = checked.problem or found.problem
-        checked.missing += found.missing
-        checked.damaged += found.damaged
+        drives.setdefault(place, CheckedDirectory(directory=Path(place))).add(found)
     result.unreadable += seen.unreadable
 
 

@@ -9,12 +9,13 @@ import msgspec
 
 from objstore.cli.cluster import check as cluster_check
 from objstore.cli.cluster.check import check_cluster, json_of
-from objstore.integrity.cluster_check import CheckRequest, SeenDrive, SeenSlice
+from objstore.integrity.cluster_check import CheckRequest, SeenSlice
+from objstore.integrity.extent_check import DriveFindings
 
 
 def test_all_slices_of_all_partitions_are_put_together(monkeypatch):
     """One that is left out hides what is wrong in it."""
-    whole, torn = SeenDrive(shards=2), SeenDrive(shards=1, damaged=["x: torn"])
+    whole, torn = DriveFindings(shards=2), DriveFindings(shards=1, damaged=["x: torn"])
     answers = [
         SeenSlice(partitions=2, after=b"more", drives={"a /d": whole}, agreement="the same"),
         SeenSlice(partitions=2, drives={"a /d": torn}),
