@@ -1,4 +1,4 @@
-"""The catalogue of a node with three or more directories: a store on each, a ring, a keeper.
+"""The replicated catalog of a standalone node with three or more directories: one replica store on each."""
 
 The ring says which three drives hold a partition. It is published in the control store, like the data ring, and changes
 when drives come or go for good; the keeper then moves the replicas.
@@ -27,10 +27,11 @@ from objstore.metadata.version_cache import VERSION_CACHE_BYTES
 from objstore.model.instant import Clock
 from objstore.model.names import DriveId, NodeId, PartitionId
 from objstore.placement import METADATA_PARTITIONS, ONE_ZONE, Member, Ring, assign, in_domains
+from functools import partial
+from objstore.cluster.ring_builder import METADATA_WIDTH, local_metadata_ring
 
 __all__ = ["NodeReplicas"]
 
-WIDTH: Final = 3
 _ALONE: Final = NodeId("")
 _FOUNDED: Final = "metadata/founded"
 _log = structlog.get_logger("objstore.replicas")
@@ -77,18 +78,9 @@ class NodeReplicas(ReplicaStores):
 
         Where too few are named to hold all replicas, those that are missing keep theirs.
         """
-        if len(drives) < WIDTH:
+        if len(drives) < METADATA_WIDTH:
             drives = [*drives, *self._unnamed]
-
-        async def decide(newest: Ring | None) -> Ring | None:
-            nodes = await nodes_of(self._control, lambda record: record.drive_id)
-            known = () if newest is None else newest.members
-            others = [m for m in known if nodes.get(m.drive, self._node) != self._node]
-            own = [Member(drive, self._node, ONE_ZONE) for drive in drives]
-            zones = await zones_of(self._control)
-            members = in_domains([*others, *own], nodes, zones, alone="site")
-            return _next_ring(newest, members)
-
+        decide = partial(local_metadata_ring, self._control, node=self._node, drives=drives)
         rings = await publish_ring(self._control, METADATA_RINGS, decide)
         self._ring = rings[max(rings)]
         self.keeper.want(_replicas(self._ring))
@@ -127,18 +119,6 @@ class NodeReplicas(ReplicaStores):
             own = {p: m for p, m in founders.items() if m.is_voter(ReplicaId(drive))}
             await store.found(own)
         await self._control.put(_FOUNDED, b"1")
-
-
-def _next_ring(newest: Ring | None, members: tuple[Member, ...]) -> Ring | None:
-    if newest is not None and newest.members == members:
-        return None
-    return assign(
-        members,
-        newest,
-        partitions_count=METADATA_PARTITIONS,
-        width=WIDTH,
-        version=1 if newest is None else newest.version + 1,
-    )
 
 
 def _replicas(ring: Ring) -> dict[PartitionId, tuple[ReplicaId, ...]]:

@@ -26,10 +26,11 @@ from objstore.model.names import DriveId, NodeId
 from objstore.observability.health import Readiness
 from objstore.placement import METADATA_PARTITIONS, ONE_ZONE, Member, Ring, assign, sort_members
 from objstore.tasks import background
+from functools import partial
+from objstore.cluster.ring_builder import cluster_metadata_ring
 
-__all__ = ["next_ring", "open_catalog", "publisher", "reach_problem", "standalone_ring"]
+__all__ = ["open_catalog", "publisher", "reach_problem"]
 
-WIDTH: Final = 3
 _LOOK_S: Final = 0.1
 
 _log = structlog.get_logger("objstore.replicas")
@@ -83,66 +84,13 @@ def reach_problem(ring: Ring | None, is_reached: Callable[[NodeId], bool]) -> st
     return "too few of the machines that have the catalogue can be reached from here: nothing can be read or written"
 
 
-def publisher(
-    others_count: int,
-) -> Callable[[ControlStore], Coroutine[None, None, None]]:
-    """Return the duty of a steward to say which drives hold the catalogue."""
+def publisher(others_count: int) -> Callable[[ControlStore], Coroutine[None, None, None]]:
+    """Return the coordinator's task of publishing the metadata ring."""
 
     async def publish(control: ControlStore) -> None:
         if await control.list(METADATA_RINGS, limit=1) and await control.get(FOUNDED) is None:
-            return  # replicas are made by the first ring, on all its nodes
-        nodes = await list_nodes(control)
-        # Who has not come yet may have a drive; who is there and has none is not waited for.
-        without = sum(not record.has_drives for record in nodes.values())
-        nodes_min = max(1, min(WIDTH, 1 + others_count - without))
-        members = sort_members(
-            Member(drive, record.node, nodes[record.node].zone)
-            for drive, record in records_in(await control.list(DRIVES)).items()
-            if record.node in nodes
-        )
-        out = {node for node, record in nodes.items() if record.out}
-
-        async def decide(newest: Ring | None) -> Ring | None:
-            return next_ring(newest, members, nodes_min=nodes_min, out=out)
-
+            return  # The nodes of the first ring are still creating its replicas.
+        decide = partial(cluster_metadata_ring, control, listed_count=1 + others_count)
         await publish_ring(control, METADATA_RINGS, decide)
 
     return publish
-
-
-def next_ring(
-    newest: Ring | None,
-    members: tuple[Member, ...],
-    *,
-    nodes_min: int,
-    out: Collection[NodeId] = (),
-) -> Ring | None:
-    """Return the ring that follows, None where the newest is right, or too few nodes have come to begin with.
-
-    Nodes that are to hold nothing are left `out` as soon as enough others are there.
-    """
-    staying = tuple(member for member in members if member.node not in out)
-    if len({member.node for member in staying}) >= nodes_min:
-        members = staying
-    nodes = {member.node for member in members}
-    if len(nodes) < nodes_min or (newest is not None and newest.members == members):
-        return None
-    return assign(
-        members,
-        newest,
-        partitions_count=METADATA_PARTITIONS,
-        width=min(WIDTH, len(nodes)),
-        version=1 if newest is None else newest.version + 1,
-    )
-
-
-def standalone_ring(newest: Ring | None, home: DriveId, node: NodeId) -> Ring:
-    """Return the first ring of a cluster that goes on with the store of a node: every replica is where it was.
-
-    `newest` is the last ring of that store; where it had none its `home` has the whole catalogue.
-    """
-    if newest is None:
-        whole = Member(home, node, ONE_ZONE)
-        return assign([whole], None, partitions_count=METADATA_PARTITIONS, width=1, version=1)
-    members = tuple(msgspec.structs.replace(member, node=node) for member in newest.members)
-    return replace(newest, members=members)

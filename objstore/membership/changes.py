@@ -29,7 +29,7 @@ from objstore.jobs.rebalance_progress import (
 from objstore.model.errors import InvalidArgument
 from objstore.model.names import DriveId, NodeId
 from objstore.model.objects import Scheme
-from objstore.model.startup import StartupError
+from objstore.cluster.ring_builder import PlacementError
 from objstore.placement import Ring, plan
 from objstore.replication.data_rings import open_rings, wanted_ring
 from objstore.replication.durability import describe
@@ -139,8 +139,8 @@ class RingChanges:
         before = rings[max(rings)]
         try:
             after = await wanted_ring(self._control, before, change=change) or before
-        except StartupError as refusal:
-            raise InvalidArgument(str(refusal)) from refusal
+        except PlacementError as error:
+            raise InvalidArgument(error.message) from error
         moves_bytes = (
             0 if after is before else self._moved_bytes(before, after, await self._stored_bytes())
         )

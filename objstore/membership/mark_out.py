@@ -80,10 +80,7 @@ class MarkOutJob(Job):
 
         _log.warning("node_given_up" if out else "node_is_back", address=record.address)
         await record_node(self._control, record.node_id, change)
-        try:
-            await open_rings(self._control, ())
-        except StartupError as refusal:  # nobody starts here: it is tried again
-            raise Unavailable(str(refusal)) from refusal
+        await open_rings(self._control, ())
 
     async def _may_go(self, record: NodeRecord) -> bool:
         """Tell whether most of the others miss a node, too, and enough would be left without it."""

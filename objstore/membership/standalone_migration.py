@@ -32,7 +32,7 @@ from objstore.drives.directories import DataDirectories
 from objstore.drives.discovery import discover_directories
 from objstore.drives.file_limit import drive_settings
 from objstore.drives.startup_plan import StartupPlan, decide
-from objstore.membership.catalog import standalone_ring
+from objstore.cluster.ring_builder import migrated_metadata_ring
 from objstore.membership.local_replicas import STORES
 from objstore.metadata.nodes.bootstrap import FOUNDED
 from objstore.model.errors import DriveUnavailable, ObjstoreError
@@ -100,7 +100,7 @@ def content_of(items: Iterable[Item], node: NodeId, home: DriveId) -> dict[str, 
     rings = [Ring.decode(found.pop(key)) for key in sorted(found) if key.startswith(METADATA_RINGS)]
     drives = {key: _of_node(found[key], node) for key in found if key.startswith(DRIVES)}
     own = [record.drive_id for record in drives.values() if record.node == node]
-    ring = standalone_ring(rings[-1] if rings else None, home, node)
+    ring = migrated_metadata_ring(rings[-1] if rings else None, home, node)
     return {
         **found,
         **{key: msgspec.json.encode(record) for key, record in drives.items()},

@@ -7,7 +7,7 @@ wrong table cannot pass because the same mistake was made twice.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from enum import Enum
 from typing import TypeVar
 
@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from objstore.model.errors import NotEnoughDrives
 from objstore.model.names import PartitionId
-from objstore.placement.members import member_problems
+from objstore.placement.members import Member, member_problems
 from objstore.placement.ring import Ring
 from objstore.placement.shares import Domains, find_domains, find_shares
 
@@ -53,12 +53,11 @@ def validate(ring: Ring) -> list[Violation]:
     sound.
     """
     violations = [Violation(Rule.MEMBERS, text) for text in member_problems(ring.members)]
-    violations.extend(_check_drives(ring))
     try:
         domains = find_domains(ring.members, width=ring.width)
     except NotEnoughDrives as error:
-        return [*violations, Violation(Rule.ENOUGH_DRIVES, str(error))]
-    violations.extend(_check_spread(ring, domains))
+        return [*violations, *_check_rows(ring, None), Violation(Rule.ENOUGH_DRIVES, str(error))]
+    violations.extend(_check_rows(ring, domains))
     if not any(violation.rule is Rule.MEMBERS for violation in violations):
         violations.extend(_check_balance(ring, domains))
     return violations
@@ -84,31 +83,30 @@ def validate_change(previous: Ring, ring: Ring) -> list[Violation]:
     return violations
 
 
-def _check_drives(ring: Ring) -> Iterator[Violation]:
+def _check_rows(ring: Ring, domains: Domains | None) -> Iterator[Violation]:
+    """Check each distinct row once: most rings repeat a few rows thousands of times."""
+    problems: dict[tuple[int, ...], list[tuple[Rule, str]]] = {}
     for at, row in enumerate(ring.rows()):
-        partition = PartitionId(at)
-        for index, times in _count(row).items():
-            member = ring.members[index]
-            if times > 1:
-                text = f"partition {at}: drive {member.drive} stands in {times} slots"
-                yield Violation(Rule.DISTINCT_DRIVES, text, partition)
-            if member.is_draining:
-                text = f"partition {at}: drive {member.drive} is draining"
-                yield Violation(Rule.NOT_DRAINING, text, partition)
+        if row not in problems:
+            problems[row] = list(_check_row([ring.members[index] for index in row], domains))
+        for rule, text in problems[row]:
+            yield Violation(rule, f"partition {at}: {text}", PartitionId(at))
 
 
-def _check_spread(ring: Ring, domains: Domains) -> Iterator[Violation]:
-    members = ring.members
-    for at, row in enumerate(ring.rows()):
-        partition = PartitionId(at)
-        for node, times in _count(members[index].node for index in row).items():
-            if times > domains.node_cap:
-                text = f"partition {at}: node {node} holds {times}, at most {domains.node_cap}"
-                yield Violation(Rule.NODE_SPREAD, text, partition)
-        for zone, times in _count(members[index].zone for index in row).items():
-            if times > domains.zone_cap:
-                text = f"partition {at}: zone {zone} holds {times}, at most {domains.zone_cap}"
-                yield Violation(Rule.ZONE_SPREAD, text, partition)
+def _check_row(homes: Sequence[Member], domains: Domains | None) -> Iterator[tuple[Rule, str]]:
+    for member, times in _count(homes).items():
+        if times > 1:
+            yield Rule.DISTINCT_DRIVES, f"drive {member.drive} stands in {times} slots"
+        if member.is_draining:
+            yield Rule.NOT_DRAINING, f"drive {member.drive} is draining"
+    if domains is None:
+        return
+    for node, times in _count(member.node for member in homes).items():
+        if times > domains.node_cap:
+            yield Rule.NODE_SPREAD, f"node {node} holds {times}, at most {domains.node_cap}"
+    for zone, times in _count(member.zone for member in homes).items():
+        if times > domains.zone_cap:
+            yield Rule.ZONE_SPREAD, f"zone {zone} holds {times}, at most {domains.zone_cap}"
 
 
 def _check_balance(ring: Ring, domains: Domains) -> Iterator[Violation]:

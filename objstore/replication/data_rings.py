@@ -1,7 +1,7 @@
-"""The rings that say where data lies: which versions there are, and the next one when a store gets more drives.
+"""The versions of the data ring, and the redundancy scheme of the next one.
 
-A drive keeps its name in the rings, its slot, for ever. One that is not there stays in them: what it holds is read from the
-others until another drive takes its slot.
+A drive's name in the rings is its slot, and it never changes. An offline drive stays in the rings. Its data is read from the other
+drives until a replacement takes the slot.
 """
 
 from __future__ import annotations
@@ -34,6 +34,7 @@ from objstore.placement import (
 )
 from objstore.replication.coding import require_code
 from objstore.replication.scheme import scheme_for, scheme_for_nodes
+from objstore.cluster.ring_builder import PlacementError, data_members, next_ring
 
 __all__ = ["DataRings", "open_rings", "read_rings", "wanted_ring"]
 
@@ -91,7 +92,7 @@ class DataRings:
             self._learn(Change(item.key, item.value, item.revision))
 
     async def follow(self) -> None:
-        """Place new data by each ring that is published from now on; until cancelled."""
+        """Watch for ring updates and use the latest ring for new writes. Runs until cancelled."""
         if self._control is not None:
             jitter = Random()  # noqa: S311 - spreads retries
             view = ControlView(self._control, DATA_RINGS, jitter=jitter, on_change=self._learn)
@@ -128,22 +129,13 @@ async def wanted_ring(
     *,
     change: Callable[[NodeRecord], NodeRecord] = lambda record: record,
 ) -> Ring | None:
-    """Return the ring that should follow on the newest one; None where that is right.
+    """Return the ring that follows `newest`, or None if nothing changes. Raises `PlacementError`.
 
-    `change` tells what would be recorded of the nodes: so a ring can be looked at before anything is done.
+    `change` is applied to each node record first, which allows a dry run.
     """
-    nodes = await nodes_of(control, slot_of)
-    known = [change(record) for record in (await list_nodes(control)).values()]
-    zones = {record.node_id: record.zone for record in known}
-    out = {record.node_id for record in known if record.out or WITNESS in record.roles}
-    members = tuple(
-        msgspec.structs.replace(member, is_draining=member.node in out)
-        for member in in_domains(_members(newest, slots), nodes, zones, alone="node-1")
-    )
-    has_several = len(dict.fromkeys(nodes.values())) > 1
+    members, has_several = await data_members(control, newest, slots, change)
     scheme = _scheme_for(newest, count_domains(members), has_several=has_several)
-    is_right = newest is not None and (newest.members, newest.width) == (members, scheme.width)
-    return None if is_right else _next_ring(newest, members, scheme)
+    return next_ring(newest, members, partitions=DATA_PARTITIONS, width=scheme.width)
 
 
 def _scheme_for(newest: Ring | None, drives_count: int, *, has_several: bool) -> Scheme:
@@ -154,29 +146,9 @@ def _scheme_for(newest: Ring | None, drives_count: int, *, has_several: bool) ->
     except ImportError as error:
         has_codes = newest is not None and scheme_for(newest.width).k > 1
         if has_codes or drives_count > _COPIES_DRIVES_MAX:
-            raise StartupError(
+            raise PlacementError(
                 f"the store keeps erasure-coded shards on its {drives_count} directories, which takes a library: {error}",
                 next_step="install pyeclib, which has wheels for Linux",
             ) from error
         return _COPIES
     return scheme
-
-
-def _members(newest: Ring | None, slots: Collection[DriveId]) -> Iterable[Member]:
-    """Keep known members, add new drives."""
-    known = {} if newest is None else {member.drive: member for member in newest.members}
-    new = {slot: Member(slot, NodeId(""), ONE_ZONE) for slot in slots if slot not in known}
-    return (known | new).values()
-
-
-def _next_ring(newest: Ring | None, members: tuple[Member, ...], scheme: Scheme) -> Ring:
-    try:
-        return assign(
-            members,
-            newest,
-            partitions_count=DATA_PARTITIONS,
-            width=scheme.width,
-            version=1 if newest is None else newest.version + 1,
-        )
-    except ObjstoreError as error:
-        raise StartupError(f"the directories form no ring: {error}") from error

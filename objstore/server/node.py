@@ -14,6 +14,7 @@ from msgspec import Struct
 
 from objstore.api.app import NodeApp
 from objstore.api.fast_path import FastPath
+from objstore.cluster.ring_builder import PlacementError
 from objstore.config.root_keys import RootKeys
 from objstore.config.settings import Settings
 from objstore.drives.ephemeral import ephemeral_directories
@@ -71,7 +72,10 @@ async def open_node(
     started_at, metrics, readiness = clock.now(), Metrics(), readiness or Readiness()
     async with AsyncExitStack() as stack:
         process = Process(stack, clock, metrics, readiness)
-        backend = await _open_backend(process, settings)
+        try:
+            backend = await _open_backend(process, settings)
+        except PlacementError as error:
+            raise StartupError(error.message, next_step=error.next_step) from error
         register_catalog_metrics(metrics, backend.catalog_writers, backend.replica_statistics)
         ids = await new_ids(in_service(backend.directories), clock)
         repairer = Repairer(backend.catalog, ids, clock)

@@ -51,7 +51,6 @@ ROUNDS = int(os.environ.get("OBJSTORE_CLUSTER_ROUNDS", "1"))
 HOSTS = ("127.0.0.1", "127.0.0.2", "127.0.0.3", "127.0.0.4")
 DEADLINE_S = 300.0
 TUNED = QUICK | {
-    "objstore.membership.catalog.METADATA_PARTITIONS": PARTITIONS,
     "objstore.metadata.nodes.catalog.RETRY_TIMEOUT_S": DEADLINE_S,
     "objstore.service.quota_writes._ANSWER_S": DEADLINE_S,
     "objstore.jobs.gc._IDLE_S": 0.1,

@@ -21,7 +21,6 @@ from tests.samples.write_stores import LARGE, contents_of, fill, go_on_with_uplo
 HOSTS = ("127.0.0.1", "127.0.0.2", "127.0.0.3")
 DEADLINE_S = 300.0
 TUNED = QUICK | {
-    "objstore.membership.catalog.METADATA_PARTITIONS": PARTITIONS,
     "objstore.jobs.gc._IDLE_S": 0.1,
     "objstore.jobs.repair._IDLE_S": 0.1,
     "objstore.jobs.rebalance._IDLE_S": 0.1,

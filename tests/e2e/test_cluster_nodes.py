@@ -39,7 +39,6 @@ SECRET = new_secret(bytes(range(32)))
 HOSTS = ("127.0.0.2", "127.0.0.3")
 DEADLINE_S = 120.0
 TUNED = QUICK | {
-    "objstore.membership.catalog.METADATA_PARTITIONS": PARTITIONS,
     "objstore.membership.catalog.WIDTH": len(HOSTS),
 }
 """The test has no part of the catalogue, which would wait for it."""

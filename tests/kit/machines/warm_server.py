@@ -73,6 +73,7 @@ QUICK = {
     "objstore.metadata.replicas.leader_assignments.PARTITIONS_COUNT": PARTITIONS,
     "objstore.metadata.partitioning.PARTITIONS_COUNT": PARTITIONS,
     "objstore.drives.local_catalog.METADATA_PARTITIONS": PARTITIONS,
+    "objstore.cluster.ring_builder.METADATA_PARTITIONS": PARTITIONS,
     "objstore.jobs.rebalance.PARTITIONS_COUNT": PARTITIONS,
     "objstore.jobs.rebuild.PARTITIONS_COUNT": PARTITIONS,
     "objstore.jobs.sweep.PARTITIONS_COUNT": PARTITIONS,

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections import Counter
 
 from objstore.cluster.rings import METADATA_RINGS, read_rings
-from objstore.membership.catalog import next_ring, publisher, reach_problem, standalone_ring
+from objstore.cluster.ring_builder import ring_of_nodes, migrated_metadata_ring
+from objstore.membership.catalog import publisher, reach_problem
 from objstore.metadata.nodes.bootstrap import FOUNDED
 from objstore.placement import Member, assign
 from tests.unit.membership.conftest import add_node
@@ -17,18 +18,18 @@ def members(*nodes):
 
 def test_a_catalogue_begins_when_three_nodes_are_there():
     """With one or two it would have to be copied at once, and would be lost with the first until then."""
-    assert next_ring(None, members("a", "a", "a", "b"), nodes_min=3) is None
-    ring = next_ring(None, members("a", "a", "b", "c"), nodes_min=3)
+    assert ring_of_nodes(None, members("a", "a", "a", "b"), nodes_min=3) is None
+    ring = ring_of_nodes(None, members("a", "a", "b", "c"), nodes_min=3)
     homes = {member.drive: member.node for member in ring.members}
     for partition in range(ring.partitions_count):
         assert len({homes[drive] for drive in ring.homes(partition)}) == 3
-    assert next_ring(ring, members("a", "a", "b", "c"), nodes_min=3) is None
+    assert ring_of_nodes(ring, members("a", "a", "b", "c"), nodes_min=3) is None
 
 
 def test_a_new_node_gets_its_share():
     """A ring changes when drives come or go for good, and moves no more than it has to."""
-    before = next_ring(None, members("a", "b", "c"), nodes_min=3)
-    after = next_ring(before, members("a", "b", "c", "d"), nodes_min=3)
+    before = ring_of_nodes(None, members("a", "b", "c"), nodes_min=3)
+    after = ring_of_nodes(before, members("a", "b", "c", "d"), nodes_min=3)
     assert after.version == 2
     held = Counter(
         drive for number in range(after.partitions_count) for drive in after.homes(number)
@@ -39,15 +40,15 @@ def test_a_new_node_gets_its_share():
 def test_a_node_that_is_drained_gives_its_part_away_if_enough_are_left():
     """With two left there is nobody to give it to."""
     four, three = members("a", "b", "c", "d"), members("a", "b", "c")
-    before = next_ring(None, four, nodes_min=3)
-    after = next_ring(before, four, nodes_min=3, out={"d"})
+    before = ring_of_nodes(None, four, nodes_min=3)
+    after = ring_of_nodes(before, four, nodes_min=3, out={"d"})
     assert [member.node for member in after.members] == ["a", "b", "c"]
-    assert next_ring(after, three, nodes_min=3, out={"a"}) is None
+    assert ring_of_nodes(after, three, nodes_min=3, out={"a"}) is None
 
 
 def test_a_node_that_is_cut_off_says_so_to_load_balancers():
     """It would take its share of the requests, and refuse each of them after a quarter of a minute."""
-    ring = next_ring(None, members(*"abcde"), nodes_min=3)
+    ring = ring_of_nodes(None, members(*"abcde"), nodes_min=3)
     assert reach_problem(None, "a".__eq__) == ""
     assert "nothing can be read or written" in reach_problem(ring, "a".__eq__)
     assert reach_problem(ring, "abc".__contains__) == ""
@@ -57,13 +58,13 @@ def test_a_store_of_one_machine_goes_on_where_it_is():
     """Its replicas are where they were, on a node that has a name now; the next ring spreads them."""
     alone = tuple(Member(f"d{number}", f"site/d{number}", "zone-1") for number in range(4))
     before = assign(alone, None, partitions_count=256, width=3, version=7)
-    first = standalone_ring(before, "", "a")
+    first = migrated_metadata_ring(before, "", "a")
     assert first.version == 7
     assert [first.homes(p) for p in range(256)] == [before.homes(p) for p in range(256)]
     assert {member.node for member in first.members} == {"a"}
-    after = next_ring(first, members("a", "a", "a", "a", "b", "c"), nodes_min=3)
+    after = ring_of_nodes(first, members("a", "a", "a", "a", "b", "c"), nodes_min=3)
     assert all(len(set(after.homes(p)) & set(first.homes(p))) == 1 for p in range(256))
-    assert standalone_ring(None, "d0", "a").homes(0) == ("d0",)
+    assert migrated_metadata_ring(None, "d0", "a").homes(0) == ("d0",)
 
 
 def test_no_other_ring_follows_before_the_first_one_has_its_replicas(play):
