@@ -11,6 +11,7 @@ row is a replica that knows nothing: it makes no promises (trap T2).
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 import apsw
@@ -32,19 +33,7 @@ from objstore.model.names import PartitionId
 
 __all__ = ["LogEnd", "ReplicaLog", "is_one_statement", "log_ends"]
 
-_TABLES: Final = (
-    (
-        "CREATE TABLE IF NOT EXISTS replicas (partition INTEGER NOT NULL, epoch INTEGER NOT NULL, "
-        "leader TEXT NOT NULL, committed INTEGER NOT NULL, compacted_index INTEGER NOT NULL, "
-        "compacted_epoch INTEGER NOT NULL, membership BLOB NOT NULL, PRIMARY KEY (partition)) "
-        "WITHOUT ROWID, STRICT"
-    ),
-    (
-        "CREATE TABLE IF NOT EXISTS replica_log (partition INTEGER NOT NULL, entry INTEGER NOT NULL, "
-        "epoch INTEGER NOT NULL, kind INTEGER NOT NULL, payload BLOB NOT NULL, "
-        "PRIMARY KEY (partition, entry)) WITHOUT ROWID, STRICT"
-    ),
-)
+_SCHEMA: Final = (Path(__file__).parents[1] / "sqlite" / "replicas.sql").read_text(encoding="utf-8")
 _SELECT: Final = (
     "SELECT epoch, leader, committed, compacted_index, compacted_epoch, membership "
     "FROM replicas WHERE partition=?"
@@ -122,8 +111,7 @@ class ReplicaLog:
 
     def create(self) -> None:
         """Make the tables where they are not there yet."""
-        for statement in _TABLES:
-            self._execute(statement)
+        self._execute(_SCHEMA)
         rows: Iterable[Any] = self._execute(_PROMISES).fetchall()
         self.promises.update({partition: (epoch, leader) for partition, epoch, leader in rows})
 

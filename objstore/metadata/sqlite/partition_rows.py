@@ -1,18 +1,19 @@
-"""The rows of one partition on their way into another file, and their digest.
+"""Partition snapshots: reading the rows of one partition, staging them in another file, and their digest.
 
-A snapshot is read in one read transaction, so that it is the state after one entry of the log, and travels in slices.
-The target keeps what arrives under a partition number of its own (`staged`), out of everybody's sight, while its replica
-goes on voting with the log and the state that it has. Installing is one short transaction that swaps numbers: old rows
-become `doomed`, staged ones the partition's. Doomed and forgotten rows are removed in slices. A crash at any point
-leaves the old state or the new one, and rows that the next start removes.
+A snapshot is read in one read transaction, so it is the state after one log entry. It is sent in slices. The target stores the
+rows under a hidden partition number (`staged`), while its replica keeps voting with the log and the state that it has. Installing
+is one short transaction that swaps numbers: the old rows become `doomed`, and the staged rows become the partition. Doomed rows are
+deleted in slices. A crash leaves either the old or the new state, plus rows that the next start deletes.
 
-Row ids of shards and of inline bytes are local to a file: on the way a shard is its bucket id, inline bytes are values.
+Tables and columns come from the schema. A table with a `shard` column is copied per bucket, and one with only a `partition` column
+per partition. Row IDs are local to a file, so a snapshot carries the bucket ID and the inline bytes instead.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from itertools import islice
+from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeAlias
 
 import apsw
@@ -42,46 +43,54 @@ ROWS_MAX: Final = 250
 PURGED_ROWS: Final = 500
 
 
-class _ShardTable(NamedTuple):
+class _Table(msgspec.Struct, frozen=True, array_like=True):
     name: str
-    key: str
-    columns: str
-    """All but `shard` and `inline_id`, in order of the table; `inline_id` follows where there is one."""
-    tail: str = ""
-    """Columns behind `inline_id`."""
+    columns: tuple[str, ...]
+    primary_key: tuple[str, ...]
+
+    @property
+    def key(self) -> str:
+        """The sort order within a bucket or a partition."""
+        return ", ".join(f't."{name}"' for name in self.primary_key[1:])
+
+    @property
+    def copied(self) -> tuple[str, ...]:
+        """The columns that are not local to a file."""
+        local = {"shard", "partition"} | _LOCAL.get(self.name, set())
+        return tuple(name for name in self.columns if name not in local)
+
+    @property
+    def has_inline(self) -> bool:
+        return "inline_id" in self.columns
+
+    def select(self, owner: str) -> str:
+        """Return the query for the copied columns of one `shard` or `partition`. Inline bytes take the place of their ID."""
+        columns = ", ".join(
+            "i.digest, i.data" if name == "inline_id" else f't."{name}"' for name in self.copied
+        )
+        join = "LEFT JOIN inline i ON i.id=t.inline_id" if self.has_inline else ""
+        order = f"ORDER BY {self.key}" if self.key else ""
+        return f"SELECT {columns} FROM {self.name} t {join} WHERE t.{owner}=? {order}"  # noqa: S608 - constants
 
 
-_VERSION: Final = (
-    "key, sequence, version_id, is_delete_marker, last_modified, size, etag, storage_class, "
-    "checksum_algorithm, checksum_type, owner"
-)
-_INLINED: Final = (
-    _ShardTable("objects", "key", _VERSION, "record"),
-    _ShardTable("versions", "key, sequence", _VERSION, "record"),
-    _ShardTable(
-        "parts", "upload_id, number", "upload_id, number, size, etag, checksum, crc64nvme", "record"
-    ),
-)
-_PLAIN: Final = (
-    _ShardTable("uploads", "key, upload_id", "key, upload_id, is_touched, record"),
-    _ShardTable("finished", "upload_id", "upload_id, at, record"),
-)
-_WITH_INLINE: Final = frozenset(table.name for table in _INLINED)
-_WITH_RECORD: Final = _WITH_INLINE | {"uploads", "finished", "gc", "repair", "results"}
-_SHARD: Final = (
-    "is_open, versioning, objects, versions, delete_markers, size_bytes, uploads, part_bytes"
-)
-_OF_PARTITION: Final = {
-    "gc": ("sequence", "sequence, since, is_part, record"),
-    "repair": (
-        "data_id, part",
-        "data_id, part, since, bucket_id, key, version_id, upload_id, record",
-    ),
-    "results": ('"index"', '"index", at, record'),
+_LOCAL: Final = {"shards": {"number", "bucket_id"}, "partitions": {"epoch"}}
+_TABLES: Final = {
+    table.name: table
+    for table in msgspec.json.decode(
+        Path(__file__).with_name("tables.json").read_bytes(), type=list[_Table]
+    )
 }
-_CURSOR: Final = "applied, next_sequence, fence, state_hash"
-_NUMBERED: Final = ("shards", "finished", "gc", "repair", "results", "partitions")
+_OF_SHARD: Final = sorted(
+    (table for table in _TABLES.values() if "shard" in table.columns),
+    key=lambda table: not table.has_inline,
+)
+_NUMBERED: Final = [table.name for table in _TABLES.values() if "partition" in table.columns]
 """Tables whose rows name their partition."""
+_OF_PARTITION: Final = [
+    table
+    for table in _TABLES.values()
+    if table.primary_key[0] == "partition" and table.name != "partitions"
+]
 
 
 CopyId: TypeAlias = tuple[ReplicaId, int]
@@ -109,36 +118,29 @@ def doomed(partition: int) -> PartitionId:
 def read_slices(connection: apsw.Connection, partition: int) -> Iterator[Slice]:
     """Yield all rows of a partition, always in the same order; within one read transaction of the caller."""
     execute = connection.execute
+    columns = ", ".join(_TABLES["shards"].copied)
     shards: list[Any] = execute(
-        f"SELECT number, bucket_id, {_SHARD} FROM shards WHERE partition=? ORDER BY bucket_id",  # noqa: S608 - constants
+        f"SELECT number, bucket_id, {columns} FROM shards WHERE partition=? ORDER BY bucket_id",  # noqa: S608 - constants
         (partition,),
     ).fetchall()
+    queries = {table.name: table.select("shard") for table in _OF_SHARD}
     for number, bucket_id, *rest in shards:
         yield Slice("shards", bucket_id, [tuple(rest)])
-        for table in _INLINED:
-            query = (
-                f"SELECT {_prefixed(table.columns)}, i.digest, i.data, {_prefixed(table.tail)} "  # noqa: S608 - constants
-                f"FROM {table.name} t LEFT JOIN inline i ON i.id=t.inline_id "
-                f"WHERE t.shard=? ORDER BY {_prefixed(table.key)}"
-            )
-            yield from _sliced(table.name, bucket_id, execute(query, (number,)))
-        for table in _PLAIN:
-            query = f"SELECT {table.columns} FROM {table.name} WHERE shard=? ORDER BY {table.key}"  # noqa: S608 - constants
-            yield from _sliced(table.name, bucket_id, execute(query, (number,)))
-    for name, (key, columns) in _OF_PARTITION.items():
-        query = f"SELECT {columns} FROM {name} WHERE partition=? ORDER BY {key}"  # noqa: S608 - constants
-        yield from _sliced(name, b"", execute(query, (partition,)))
-    cursor = execute(f"SELECT {_CURSOR} FROM partitions WHERE partition=?", (partition,))  # noqa: S608 - constants
-    yield from _sliced("partitions", b"", cursor)
+        for name, query in queries.items():
+            yield from _sliced(name, bucket_id, execute(query, (number,)))
+    for table in (*_OF_PARTITION, _TABLES["partitions"]):
+        yield from _sliced(table.name, b"", execute(table.select("partition"), (partition,)))
 
 
 def verify(piece: Slice) -> None:
-    """Raise `CorruptRecord` if a row of a slice does not carry its own checksum: damage must not travel."""
-    if piece.table in _WITH_RECORD:
+    """Raise `CorruptRecord` if a row fails its checksum, so that damage is never copied."""
+    table = _TABLES[piece.table]
+    if table.columns[-1] == "record":
         for row in piece.rows:
             verified_payload(row[-1])
-    if piece.table in _WITH_INLINE:
-        for *_, digest, data, _record in piece.rows:
+    if table.has_inline:
+        at = table.copied.index("inline_id")
+        for digest, data in (row[at : at + 2] for row in piece.rows):
             if data is not None and xxhash.xxh3_64_digest(data) != digest:
                 raise CorruptRecord("inline bytes do not match their checksum")
 
@@ -202,17 +204,27 @@ class SnapshotStage:
         if not self.hears(partition, copy):
             return
         target = staged(partition)
-        if piece.table == "shards":
-            marks = ",".join("?" * 10)
-            self._execute(
-                f"INSERT INTO shards (bucket_id, partition, {_SHARD}) VALUES ({marks})",  # noqa: S608 - constants
-                (piece.bucket_id, target, *piece.rows[0]),
-            )
+        table, rows = _TABLES[piece.table], piece.rows
+        local: dict[str, object] = {"partition": target} if "partition" in table.columns else {}
+        if table.name == "shards":
+            local["bucket_id"] = piece.bucket_id
+        elif table.name == "partitions":
+            local["epoch"] = 0
+        elif "shard" in table.columns:
+            local["shard"] = self._shards[target, piece.bucket_id]
+        if table.has_inline:
+            at = table.copied.index("inline_id")
+            rows = [
+                (*row[:at], self._store_inline(*row[at : at + 2]), *row[at + 2 :]) for row in rows
+            ]
+        names = [f'"{name}"' for name in (*local, *table.copied)]
+        insert = "INSERT OR REPLACE" if table.name == "partitions" else "INSERT"
+        self._connection.executemany(
+            f"{insert} INTO {table.name} ({', '.join(names)}) VALUES ({','.join('?' * len(names))})",
+            [(*local.values(), *row) for row in rows],
+        )
+        if table.name == "shards":
             self._shards[target, piece.bucket_id] = self._connection.last_insert_rowid()
-        elif piece.table in _OF_PARTITION or piece.table == "partitions":
-            self._add_of_partition(target, piece)
-        else:
-            self._add_of_shard(target, piece)
 
     def install(self, partition: int) -> None:
         """Swap what is staged with what is there; in the transaction that replaces the log."""
@@ -251,10 +263,10 @@ class SnapshotStage:
         shard = self._execute("SELECT number FROM shards WHERE partition=? LIMIT 1", (number,)).get
         if shard is not None:
             return self._purge_shard(shard)
-        for name, (key, _) in _OF_PARTITION.items():
+        for table in _OF_PARTITION:
             self._execute(
-                f"DELETE FROM {name} WHERE partition=?1 AND ({key}) IN "  # noqa: S608 - constants
-                f"(SELECT {key} FROM {name} WHERE partition=?1 LIMIT {PURGED_ROWS})",
+                f"DELETE FROM {table.name} AS t WHERE partition=?1 AND ({table.key}) IN "  # noqa: S608 - constants
+                f"(SELECT {table.key} FROM {table.name} t WHERE partition=?1 LIMIT {PURGED_ROWS})",
                 (number,),
             )
             if self._connection.changes():
@@ -268,15 +280,15 @@ class SnapshotStage:
         self._shards = {key: value for key, value in self._shards.items() if key[0] != number}
 
     def _purge_shard(self, shard: int) -> bool:
-        for table in (*_INLINED, *_PLAIN):
-            chosen = f"FROM {table.name} WHERE shard=?1 ORDER BY {table.key} LIMIT {PURGED_ROWS}"
-            if table.tail:
+        for table in _OF_SHARD:
+            chosen = f"FROM {table.name} t WHERE shard=?1 ORDER BY {table.key} LIMIT {PURGED_ROWS}"
+            if table.has_inline:
                 self._execute(
                     f"DELETE FROM inline WHERE id IN (SELECT inline_id {chosen})",  # noqa: S608 - constants
                     (shard,),
                 )
             self._execute(
-                f"DELETE FROM {table.name} WHERE shard=?1 AND ({table.key}) IN "  # noqa: S608 - constants
+                f"DELETE FROM {table.name} AS t WHERE shard=?1 AND ({table.key}) IN "  # noqa: S608 - constants
                 f"(SELECT {table.key} {chosen})",
                 (shard,),
             )
@@ -285,40 +297,12 @@ class SnapshotStage:
         self._execute("DELETE FROM shards WHERE number=?", (shard,))
         return True
 
-    def _add_of_partition(self, target: int, piece: Slice) -> None:
-        if piece.table == "partitions":
-            applied, sequence, fence, state_hash = piece.rows[0]
-            row = (target, 0, applied, sequence, fence, state_hash)
-            self._execute("INSERT OR REPLACE INTO partitions VALUES (?,?,?,?,?,?)", row)
-            return
-        marks = ",".join("?" * (1 + len(piece.rows[0])))
-        self._connection.executemany(
-            f"INSERT INTO {piece.table} VALUES ({marks})",  # noqa: S608 - constants
-            [(target, *row) for row in piece.rows],
-        )
-
-    def _add_of_shard(self, target: int, piece: Slice) -> None:
-        shard = self._shards[target, piece.bucket_id]
-        if piece.table == "finished":
-            rows = [(shard, row[0], target, *row[1:]) for row in piece.rows]
-        elif piece.table == "uploads":
-            rows = [(shard, *row) for row in piece.rows]
-        else:
-            rows = [self._with_inline(shard, row) for row in piece.rows]
-        marks = ",".join("?" * len(rows[0]))
-        self._connection.executemany(f"INSERT INTO {piece.table} VALUES ({marks})", rows)  # noqa: S608 - constants
-
-    def _with_inline(self, shard: int, row: tuple[Any, ...]) -> tuple[Any, ...]:
-        *columns, digest, data, record = row
-        inline_id = None
-        if data is not None:
-            inline_id = self._inline_ids.next()
-            self._execute("INSERT INTO inline VALUES (?,?,?)", (inline_id, digest, data))
-        return (shard, *columns, inline_id, record)
-
-
-def _prefixed(columns: str) -> str:
-    return ", ".join(f"t.{column}" for column in columns.split(", "))
+    def _store_inline(self, digest: bytes | None, data: bytes | None) -> int | None:
+        if data is None:
+            return None
+        inline_id = self._inline_ids.next()
+        self._execute("INSERT INTO inline VALUES (?,?,?)", (inline_id, digest, data))
+        return inline_id
 
 
 def _sliced(table: str, bucket_id: bytes, rows: Iterator[Any]) -> Iterator[Slice]:

@@ -1,14 +1,14 @@
-"""Tables of `catalog.sqlite`. Needed only to write the text that creates a file.
+"""The schema of `catalog.sqlite`, in SQLAlchemy Core. `docs/formats/catalog.md` describes the columns.
 
-SQLAlchemy Core owns the shape (no engine, no session). Importing it takes a quarter of a second, so what creates a file is
-kept as text, `catalog-1.sql`, which a test holds against `ddl`. A new format gets a file of its own:
-`python -m objstore.metadata.sqlite.schema > objstore/metadata/catalog-2.sql`.
-`docs/formats/catalog.md` describes the columns.
+Importing SQLAlchemy takes 250 ms, so a server reads files that are generated from this module: the SQL that creates the tables,
+and `tables.json`, from which snapshots take their tables and columns. `python -m objstore.metadata.sqlite.schema` writes them, and
+a test keeps them current. The order of tables and columns is part of the snapshot format.
 """
 
 from __future__ import annotations
 
-import sys
+import json
+from pathlib import Path
 from typing import Any, Final
 
 from sqlalchemy import (
@@ -27,9 +27,13 @@ from sqlalchemy.dialects import sqlite
 from sqlalchemy.ext.compiler import compiles
 from sqlalchemy.schema import CreateIndex, CreateTable
 
-__all__ = ["METADATA", "ddl"]
+from objstore.metadata.sqlite.file import FORMAT_VERSION
+
+__all__ = ["METADATA", "ddl", "generated_files"]
 
 METADATA: Final = MetaData()
+REPLICA_METADATA: Final = MetaData()
+"""The tables that a replicated catalog adds."""
 
 
 @compiles(PrimaryKeyConstraint, "sqlite")
@@ -53,10 +57,12 @@ def _blob(name: str, *, nullable: bool = False) -> Column[bytes]:
     return Column(name, LargeBinary, nullable=nullable)
 
 
-def _clustered(name: str, *parts: Any, info: dict[str, Any] | None = None) -> Table:
-    """Declare a table that is its primary key's tree."""
+def _clustered(
+    name: str, *parts: Any, info: dict[str, Any] | None = None, metadata: MetaData = METADATA
+) -> Table:
+    """Declare a table that is stored in the B-tree of its primary key."""
     return Table(
-        name, METADATA, *parts, sqlite_with_rowid=False, sqlite_strict=True, info=info or {}
+        name, metadata, *parts, sqlite_with_rowid=False, sqlite_strict=True, info=info or {}
     )
 
 
@@ -194,6 +200,7 @@ LOG: Final = _clustered(
     _integer("epoch"),
     _blob("payload"),
     PrimaryKeyConstraint("partition", "index"),
+    info={"is_local": True},
 )
 
 RESULTS: Final = _clustered(
@@ -206,12 +213,39 @@ RESULTS: Final = _clustered(
 )
 
 
-def ddl() -> str:
-    """Return the statements that create an empty catalogue."""
+REPLICAS: Final = _clustered(
+    "replicas",
+    _integer("partition"),
+    _integer("epoch"),
+    _text("leader"),
+    _integer("committed"),
+    _integer("compacted_index"),
+    _integer("compacted_epoch"),
+    _blob("membership"),
+    PrimaryKeyConstraint("partition"),
+    metadata=REPLICA_METADATA,
+)
+
+REPLICA_LOG: Final = _clustered(
+    "replica_log",
+    _integer("partition"),
+    _integer("entry"),
+    _integer("epoch"),
+    _integer("kind"),
+    _blob("payload"),
+    PrimaryKeyConstraint("partition", "entry"),
+    metadata=REPLICA_METADATA,
+)
+
+
+def ddl(metadata: MetaData = METADATA, *, if_not_exists: bool = False) -> str:
+    """Return the statements that create the tables."""
     dialect = sqlite.dialect()
     statements = []
-    for table in METADATA.sorted_tables:
-        statements.append(str(CreateTable(table).compile(dialect=dialect)))
+    for table in metadata.sorted_tables:
+        statements.append(
+            str(CreateTable(table, if_not_exists=if_not_exists).compile(dialect=dialect))
+        )
         statements += [
             str(CreateIndex(index).compile(dialect=dialect))
             for index in sorted(table.indexes, key=lambda index: str(index.name))
@@ -219,5 +253,21 @@ def ddl() -> str:
     return "".join(f"{statement.strip()};\n" for statement in statements)
 
 
+def generated_files() -> dict[Path, str]:
+    """Return the content of the generated files. `tables.json` omits the tables that are marked as local to a file."""
+    tables = [
+        json.dumps([table.name, table.columns.keys(), table.primary_key.columns.keys()])
+        for table in METADATA.tables.values()
+        if not table.info.get("is_local")
+    ]
+    folder = Path(__file__).parent
+    return {
+        folder / f"catalog-{FORMAT_VERSION}.sql": ddl(),
+        folder / "replicas.sql": ddl(REPLICA_METADATA, if_not_exists=True),
+        folder / "tables.json": "[\n" + ",\n".join(tables) + "\n]\n",
+    }
+
+
 if __name__ == "__main__":
-    sys.stdout.write(ddl())
+    for path, text in generated_files().items():
+        path.write_text(text, encoding="utf-8")

@@ -16,7 +16,7 @@ from objstore.metadata.sqlite.file import (
     open_catalog_reader,
     open_catalog_writer,
 )
-from objstore.metadata.sqlite.schema import ddl
+from objstore.metadata.sqlite.schema import generated_files
 from objstore.model.errors import UnknownFormat
 
 SCHEMA_SHA256 = "e427d3aa0d18b369f8841cb65371ab83a35ec6a83393d6bd9775c36820b4eb1c"
@@ -27,8 +27,14 @@ SCHEMA_FILE = Path(catalog_file.__file__).with_name("catalog-1.sql")
 def test_the_schema_of_a_format_never_changes():
     """A changed table under an old format number would meet old files at the first statement: it needs a new number."""
     assert FORMAT_VERSION == 1
-    assert ddl() == SCHEMA_FILE.read_text(encoding="utf-8")
     assert hashlib.sha256(SCHEMA_FILE.read_bytes()).hexdigest() == SCHEMA_SHA256
+
+
+def test_generated_files_match_the_schema():
+    """`python -m objstore.metadata.sqlite.schema` regenerates them."""
+    generated = generated_files()
+    assert SCHEMA_FILE in generated
+    assert {path: path.read_text(encoding="utf-8") for path in generated} == generated
 
 
 def test_a_start_does_not_import_sqlalchemy(tmp_path):
