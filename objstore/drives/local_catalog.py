@@ -1,19 +1,19 @@
-"""The replicated catalog of a standalone node with three or more directories: one replica store on each."""
+"""The replicated catalog of a standalone node with three or more directories: one replica store on each.
 
-The ring says which three drives hold a partition. It is published in the control store, like the data ring, and changes
-when drives come or go for good; the keeper then moves the replicas.
+The metadata ring assigns three drives to each partition. It changes when a drive is added or removed for good, and the local
+coordinator then moves the replicas.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
+from functools import partial
 from typing import Final
 
 import structlog
 
 from objstore.cluster.control.store import ControlStore
-from objstore.cluster.drive_records import nodes_of
-from objstore.cluster.nodes import zones_of
+from objstore.cluster.ring_builder import METADATA_WIDTH, local_metadata_ring
 from objstore.cluster.rings import METADATA_RINGS, publish_ring
 from objstore.consensus import Membership, ReplicaId
 from objstore.drives.directories import DataDirectory
@@ -26,9 +26,7 @@ from objstore.metadata.replicas.transport import LocalTransport
 from objstore.metadata.version_cache import VERSION_CACHE_BYTES
 from objstore.model.instant import Clock
 from objstore.model.names import DriveId, NodeId, PartitionId
-from objstore.placement import METADATA_PARTITIONS, ONE_ZONE, Member, Ring, assign, in_domains
-from functools import partial
-from objstore.cluster.ring_builder import METADATA_WIDTH, local_metadata_ring
+from objstore.placement import METADATA_PARTITIONS, Ring
 
 __all__ = ["NodeReplicas"]
 

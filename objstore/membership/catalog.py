@@ -2,32 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Coroutine
+from collections.abc import Callable, Coroutine
 from contextlib import AsyncExitStack
-from dataclasses import replace
+from functools import partial
 from typing import Final
 
-import msgspec
 import structlog
 
 from objstore.cluster.control.etcd_mirror import EtcdMirror
 from objstore.cluster.control.store import ControlStore
-from objstore.cluster.drive_records import DRIVES, records_in
 from objstore.cluster.failure_detector import Health
-from objstore.cluster.nodes import list_nodes
 from objstore.cluster.peers.peers import Peers
+from objstore.cluster.ring_builder import cluster_metadata_ring
 from objstore.cluster.rings import METADATA_RINGS, publish_ring
 from objstore.drives.directories import DataDirectories
 from objstore.membership.local_replicas import LocalReplicas
 from objstore.metadata.nodes.bootstrap import FOUNDED
 from objstore.metadata.nodes.node import CatalogNode
 from objstore.metadata.version_cache import VERSION_CACHE_BYTES
-from objstore.model.names import DriveId, NodeId
+from objstore.model.names import NodeId
 from objstore.observability.health import Readiness
-from objstore.placement import METADATA_PARTITIONS, ONE_ZONE, Member, Ring, assign, sort_members
+from objstore.placement import Ring
 from objstore.tasks import background
-from functools import partial
-from objstore.cluster.ring_builder import cluster_metadata_ring
 
 __all__ = ["open_catalog", "publisher", "reach_problem"]
 

@@ -18,6 +18,7 @@ from objstore.cluster.drive_records import nodes_of, slot_of
 from objstore.cluster.feature_level import level_methods
 from objstore.cluster.nodes import DRAINED, REMOVED, STORAGE, NodeRecord, list_nodes, record_node
 from objstore.cluster.peers.peer import NodeView
+from objstore.cluster.ring_builder import PlacementError
 from objstore.cluster.rings import DATA_RINGS, read_rings
 from objstore.jobs.rebalance import is_balanced
 from objstore.jobs.rebalance_progress import (
@@ -29,7 +30,6 @@ from objstore.jobs.rebalance_progress import (
 from objstore.model.errors import InvalidArgument
 from objstore.model.names import DriveId, NodeId
 from objstore.model.objects import Scheme
-from objstore.cluster.ring_builder import PlacementError
 from objstore.placement import Ring, plan
 from objstore.replication.data_rings import open_rings, wanted_ring
 from objstore.replication.durability import describe

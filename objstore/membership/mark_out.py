@@ -21,9 +21,8 @@ from objstore.cluster.peers.peers import VIEWS
 from objstore.cluster.rings import DATA_RINGS, read_rings
 from objstore.drives.cluster_drives import DrivePeer
 from objstore.jobs.job import Job, JobState, Scope
-from objstore.model.errors import ObjstoreError, Unavailable
+from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Clock
-from objstore.model.startup import StartupError
 from objstore.placement import count_domains
 from objstore.replication.data_rings import open_rings
 

@@ -24,6 +24,7 @@ from msgspec.structs import replace
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME, SqliteControlStore
 from objstore.cluster.control.store import CLUSTER_KEY, ControlStore, Item
 from objstore.cluster.drive_records import DRIVES, RUNS, DriveRecord, Runs
+from objstore.cluster.ring_builder import migrated_metadata_ring
 from objstore.cluster.rings import METADATA_RINGS, ring_key
 from objstore.config.settings import Settings
 from objstore.drives.control_mirror import cluster_known_in
@@ -32,7 +33,6 @@ from objstore.drives.directories import DataDirectories
 from objstore.drives.discovery import discover_directories
 from objstore.drives.file_limit import drive_settings
 from objstore.drives.startup_plan import StartupPlan, decide
-from objstore.cluster.ring_builder import migrated_metadata_ring
 from objstore.membership.local_replicas import STORES
 from objstore.metadata.nodes.bootstrap import FOUNDED
 from objstore.model.errors import DriveUnavailable, ObjstoreError

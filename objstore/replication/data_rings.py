@@ -6,35 +6,28 @@ drives until a replacement takes the slot.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from random import Random
 from typing import Final
 
-import msgspec
 import structlog
 
 from objstore.cluster.control.store import Change, ControlStore
 from objstore.cluster.control.view import ControlView
-from objstore.cluster.drive_records import nodes_of, slot_of
-from objstore.cluster.nodes import WITNESS, NodeRecord, list_nodes
+from objstore.cluster.nodes import NodeRecord
+from objstore.cluster.ring_builder import PlacementError, data_members, next_ring
 from objstore.cluster.rings import DATA_RINGS, publish_ring, ring_key, ring_version
 from objstore.cluster.rings import read_rings as read_all_rings
-from objstore.model.errors import ObjstoreError, RingUnknown
-from objstore.model.names import DriveId, NodeId, PartitionId
+from objstore.model.errors import RingUnknown
+from objstore.model.names import DriveId, PartitionId
 from objstore.model.objects import Scheme
-from objstore.model.startup import StartupError
 from objstore.placement import (
     DATA_PARTITIONS,
-    ONE_ZONE,
-    Member,
     Ring,
-    assign,
     count_domains,
-    in_domains,
 )
 from objstore.replication.coding import require_code
 from objstore.replication.scheme import scheme_for, scheme_for_nodes
-from objstore.cluster.ring_builder import PlacementError, data_members, next_ring
 
 __all__ = ["DataRings", "open_rings", "read_rings", "wanted_ring"]
 

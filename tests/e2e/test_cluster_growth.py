@@ -15,7 +15,7 @@ from objstore.cli.cluster.status import ask_for_safety
 from objstore.cluster.peers.secret import new_secret
 from objstore.testing.server import ServerFailed
 from tests.kit.fakes.peer_nodes import silent_address
-from tests.kit.machines.warm_server import PARTITIONS, QUICK, WarmServer
+from tests.kit.machines.warm_server import QUICK, WarmServer
 from tests.samples.write_stores import LARGE, contents_of, fill, go_on_with_upload
 
 HOSTS = ("127.0.0.1", "127.0.0.2", "127.0.0.3")

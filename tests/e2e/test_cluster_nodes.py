@@ -31,7 +31,7 @@ from objstore.testing.server import ServerFailed
 from tests.kit.fakes.peer_nodes import node, silent_address
 from tests.kit.machines.cut_link import Cut, open_link
 from tests.kit.machines.etcd_process import EtcdProcess
-from tests.kit.machines.warm_server import PARTITIONS, QUICK, WarmServer
+from tests.kit.machines.warm_server import QUICK, WarmServer
 
 ROUNDS = int(os.environ.get("OBJSTORE_CLUSTER_ROUNDS", "0"))
 LIMITS = DetectorSettings() if ROUNDS else DetectorSettings(suspect_ms=700, down_ms=1_000)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections import Counter
 
+from objstore.cluster.ring_builder import migrated_metadata_ring, ring_of_nodes
 from objstore.cluster.rings import METADATA_RINGS, read_rings
-from objstore.cluster.ring_builder import ring_of_nodes, migrated_metadata_ring
 from objstore.membership.catalog import publisher, reach_problem
 from objstore.metadata.nodes.bootstrap import FOUNDED
 from objstore.placement import Member, assign

@@ -10,9 +10,9 @@ import pytest
 
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.cluster.drive_records import DRIVES, DriveRecord
+from objstore.cluster.ring_builder import PlacementError
 from objstore.model.errors import RingUnknown
 from objstore.model.objects import Scheme
-from objstore.model.startup import StartupError
 from objstore.replication import isal
 from objstore.replication.data_rings import DataRings, open_rings, read_rings
 
@@ -109,14 +109,14 @@ def test_a_machine_without_the_erasure_code_keeps_copies(tmp_path, monkeypatch):
     async def story():
         async with SqliteControlStore.open(tmp_path / "control.sqlite") as control:
             assert (await open_rings(control, "abcde")).scheme == Scheme(1, 2)
-            with pytest.raises(StartupError, match="its 6 directories"):
+            with pytest.raises(PlacementError, match="its 6 directories"):
                 await open_rings(control, "abcdef")
             assert (await read_rings(control)).version == 1
             monkeypatch.undo()
             assert (await open_rings(control, "abcde")).scheme == Scheme(3, 2)
             monkeypatch.setitem(sys.modules, "cffi", None)
             isal._library.cache_clear()
-            with pytest.raises(StartupError, match="erasure-coded shards on its 5 directories"):
+            with pytest.raises(PlacementError, match="erasure-coded shards on its 5 directories"):
                 await open_rings(control, "abcde")
 
     asyncio.run(story())
