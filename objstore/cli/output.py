@@ -8,7 +8,7 @@ import click
 
 from objstore.config.text import printable
 
-__all__ = ["echo", "echo_json"]
+__all__ = ["echo", "echo_json", "format_size"]
 
 
 def echo(line: str, *, err: bool = False) -> None:
@@ -21,3 +21,15 @@ def echo_json(text: str) -> None:
     lines = text.replace("\r\n", "\n").replace("\r", "\n")
     safe = "".join(c if c.isprintable() or c in "\n\t" else json.dumps(c)[1:-1] for c in lines)
     click.echo(safe.encode())  # JSON is UTF-8 in every locale
+
+
+def format_size(size_bytes: float, *, is_decimal: bool = False) -> str:
+    """Return a size such as `1.5 GiB`, or `1.6 GB` in decimal units."""
+    step, suffix = (1000, "B") if is_decimal else (1024, "iB")
+    text = f"{size_bytes:.0f} B"
+    for prefix in "KMGTP":
+        if size_bytes < step:
+            break
+        size_bytes /= step
+        text = f"{size_bytes:.1f} {prefix}{suffix}"
+    return text

@@ -6,10 +6,8 @@ from typing import Final
 
 from objstore.model.instant import Instant
 from objstore.model.names import ObjectKey
-from objstore.s3.signature import SigningKey, derive_signing_key
 from objstore.s3.signature.canonical import canonical_query, canonical_request, encode_component
-from objstore.s3.signature.timestamps import format_basic
-from objstore.s3.signature.verify import string_to_sign
+from objstore.s3.signature.client import ClientSigner
 from objstore.s3.uris import encode_key
 
 __all__ = ["presigned_url"]
@@ -30,13 +28,11 @@ def presigned_url(  # noqa: PLR0913 - all that a signature covers, each by its n
     expires_s: int,
 ) -> str:
     """Return an address for GET below `base`, which has no path."""
-    timestamp = format_basic(signed_at)
-    day = timestamp[:8].decode("ascii")
-    scope = f"{day}/{region}/s3/aws4_request"
+    signer = ClientSigner(access_key, secret, region=region, service="s3", now=signed_at)
     values = {
         b"X-Amz-Algorithm": _ALGORITHM,
-        b"X-Amz-Credential": f"{access_key}/{scope}".encode(),
-        b"X-Amz-Date": timestamp,
+        b"X-Amz-Credential": signer.credential.encode(),
+        b"X-Amz-Date": signer.timestamp.encode(),
         b"X-Amz-Expires": b"%d" % expires_s,
         b"X-Amz-SignedHeaders": b"host",
     }
@@ -48,6 +44,4 @@ def presigned_url(  # noqa: PLR0913 - all that a signature covers, each by its n
     request = canonical_request(
         "GET", path.encode(), query, f"host:{host}\n".encode(), b"host", b"UNSIGNED-PAYLOAD"
     )
-    signing_key = SigningKey(derive_signing_key(secret, date=day, region=region, service="s3"))
-    signature = signing_key.sign(string_to_sign(timestamp, scope.encode(), request))
-    return f"{base}{path}?{query.decode('ascii')}&X-Amz-Signature={signature.decode('ascii')}"
+    return f"{base}{path}?{query.decode('ascii')}&X-Amz-Signature={signer.sign(request)}"

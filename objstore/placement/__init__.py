@@ -3,7 +3,6 @@ plans to get from one to another.
 """
 
 from objstore.placement.assign import assign
-from objstore.placement.describe import describe_plan, describe_ring
 from objstore.placement.domains import ONE_ZONE, count_domains, in_domains
 from objstore.placement.members import Member, sort_members
 from objstore.placement.plan import RebalancePlan, Step, plan
@@ -27,8 +26,6 @@ __all__ = [
     "Violation",
     "assign",
     "count_domains",
-    "describe_plan",
-    "describe_ring",
     "in_domains",
     "key_hash64",
     "plan",

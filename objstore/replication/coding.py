@@ -3,7 +3,7 @@
 The code is systematic: data shard i is the bytes [i*S, (i+1)*S) of the block, S = ceil(length / k),
 the last one filled with zeros. So a healthy read touches just the data shards that hold its range.
 Parity shards follow from the Cauchy matrix over GF(256) with polynomial 0x11d
-(`objstore.replication.galois` states it in full and decodes slowly). The code is linear byte by
+(`tests.kit.galois` states it in full and decodes slowly). The code is linear byte by
 byte: the same range of any k shards rebuilds that range of every other shard.
 
 The code is part of the shard format. There is no fall-back to another one: shards of two codes do

@@ -11,9 +11,9 @@ from objstore.model.names import DataId, DriveId
 from objstore.model.objects import Scheme
 from objstore.replication import DataStore
 from objstore.replication.coding import encode, rebuild
-from objstore.replication.galois import decode_slowly
 from tests.kit.fakes.memory_drive import MemoryDrive
 from tests.kit.fakes.plain_ring import PlainRing
+from tests.kit.galois import decode_slowly
 
 SCHEMES = st.sampled_from([Scheme(1, 1), Scheme(1, 2), Scheme(2, 2), Scheme(4, 2), Scheme(8, 3)])
 

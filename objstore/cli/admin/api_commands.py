@@ -11,7 +11,7 @@ from urllib.parse import quote
 import click
 
 from objstore.cli.admin.commands import asking_command
-from objstore.cli.output import echo, echo_json
+from objstore.cli.output import echo, echo_json, format_size
 
 if TYPE_CHECKING:
     from objstore.cli.admin.client import Ask
@@ -20,15 +20,7 @@ __all__ = ["explain", "search", "share", "status"]
 
 _top: Final = click.Group()
 """What `objstore-node` takes its commands from."""
-_UNITS: Final = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
 _as_json: Final = click.option("--json", "is_json", is_flag=True, help="For programs.")
-
-
-def _size(size: float) -> str:
-    unit = 0
-    while size >= 1024 and unit < len(_UNITS) - 1:
-        size, unit = size / 1024, unit + 1
-    return f"{size:.1f} {_UNITS[unit]}" if unit else f"{size:.0f} B"
 
 
 def _tell(answer: Any, lines: Iterator[str], *, is_json: bool) -> None:
@@ -64,7 +56,7 @@ async def explain(
 
 def _explained(found: Mapping[str, Any], places: Mapping[str, str]) -> Iterator[str]:
     where = f"hash {found['hash']}, partition {found['partition']} of the catalogue"
-    yield f"{_size(found['size'])}, {where}"
+    yield f"{format_size(found['size'])}, {where}"
     if found["is_inline"]:
         yield "The bytes are in the catalogue."
         return
@@ -119,7 +111,7 @@ def _warning_lines(warnings: list[dict[str, Any]]) -> Iterator[str]:
 def _told(cluster: Mapping[str, Any], jobs: list[dict[str, Any]]) -> Iterator[str]:
     yield f"{cluster['state']}, {len(cluster['drives'])} drives, {cluster['scheme']}"
     for drive in cluster["drives"]:
-        room = f"{_size(drive['free_bytes'])} of {_size(drive['size_bytes'])} free"
+        room = f"{format_size(drive['free_bytes'])} of {format_size(drive['size_bytes'])} free"
         yield f"  {drive['directory']}  {room if drive['is_up'] else 'AWAY: ' + drive['cause']}"
     for name, problem in cluster["problems"].items():
         yield f"{name}: {problem}"
@@ -147,9 +139,10 @@ async def search(ask: Ask, /, *, is_json: bool, limit: int, **asked: str) -> Non
     """Look through a folder."""
     found = await ask.api("GET", "search", query={**asked, "limit": str(limit)})
     lines = [
-        f"{one['modified']}  {_size(one['size']):>10}  {one['key']}" for one in found["objects"]
+        f"{one['modified']}  {format_size(one['size']):>10}  {one['key']}"
+        for one in found["objects"]
     ]
-    total = f"{found['found']} objects, {_size(found['bytes'])}"
+    total = f"{found['found']} objects, {format_size(found['bytes'])}"
     if found["found"] > len(lines):
         total += f"; the first {len(lines)} are shown (see --limit)"
     _tell(found, iter([*lines, total]), is_json=is_json)

@@ -29,10 +29,8 @@ from objstore.config.text import printable
 from objstore.model.instant import Instant
 from objstore.model.startup import StartupError
 from objstore.observability.logs import configure_logs
-from objstore.s3.signature import SigningKey, derive_signing_key
 from objstore.s3.signature.canonical import canonical_query, canonical_request, encode_component
-from objstore.s3.signature.timestamps import format_basic
-from objstore.s3.signature.verify import string_to_sign
+from objstore.s3.signature.client import ClientSigner
 from objstore.server.node import open_node
 from objstore.storage.layout import IDENTITY_NAME
 from objstore.storage.posix_drive import is_served
@@ -238,15 +236,15 @@ def signed_headers(
     keys: RootKeys, service: str, message: Message, *, now: Instant, host: str = _HOST
 ) -> Mapping[str, str]:
     """Return the headers of a request that is signed for a service."""
-    timestamp = format_basic(now)
-    day = timestamp[:8].decode("ascii")
-    scope = f"{day}/{_REGION}/{service}/aws4_request"
+    signer = ClientSigner(
+        keys.access_key, keys.secret_key.reveal(), region=_REGION, service=service, now=now
+    )
     digest = hashlib.sha256(message.body).hexdigest()
     signed = {
         "content-type": _TYPE if service != "s3" else "application/octet-stream",
         "host": host,
         "x-amz-content-sha256": digest,
-        "x-amz-date": timestamp.decode("ascii"),
+        "x-amz-date": signer.timestamp,
     }
     lines = "".join(f"{name}:{value}\n" for name, value in signed.items()).encode()
     names = ";".join(signed)
@@ -260,13 +258,7 @@ def signed_headers(
         names.encode(),
         digest.encode(),
     )
-    secret = keys.secret_key.reveal()
-    key = SigningKey(derive_signing_key(secret, date=day, region=_REGION, service=service))
-    signature = key.sign(string_to_sign(timestamp, scope.encode(), request)).decode("ascii")
-    authorization = (
-        f"AWS4-HMAC-SHA256 Credential={keys.access_key}/{scope}, SignedHeaders={names}, "
-        f"Signature={signature}"
-    )
+    authorization = f"AWS4-HMAC-SHA256 Credential={signer.credential}, SignedHeaders={names}, Signature={signer.sign(request)}"
     length = {"content-length": str(len(message.body))} if message.body else {}
     return {**signed, **length, "authorization": authorization}
 

@@ -9,11 +9,11 @@ from typing import Final
 import msgspec
 
 from objstore.cli.cluster.status import Given, ask_node
+from objstore.cli.output import format_size
 from objstore.membership.changes import CHANGE, ChangeRequest, Outlook
 
 __all__ = ["ask_for_change", "plan_lines"]
 
-_UNITS: Final = ("B", "KB", "MB", "GB", "TB", "PB")
 _HOUR_S: Final = 3_600
 
 
@@ -43,7 +43,7 @@ def plan_lines(outlook: Outlook) -> Iterator[str]:
         yield f"etcd is on {', '.join(outlook.etcd)}: {what}"
     if outlook.moves_bytes:
         hours = outlook.takes_s / _HOUR_S
-        yield f"this moves {_size(outlook.moves_bytes)}, about {hours:.1f} hours at {outlook.pace} % of the time"
+        yield f"this moves {format_size(outlook.moves_bytes, is_decimal=True)}, about {hours:.1f} hours at {outlook.pace} % of the time"
     if outlook.is_in_place:
         yield "all data is where it belongs"
         return
@@ -54,12 +54,5 @@ def plan_lines(outlook: Outlook) -> Iterator[str]:
         yield "the move begins"
     if move is not None and move.ring_version == outlook.ring_version:
         part = move.partitions_done / max(move.partitions, 1)
-        done = f"{move.moved} pieces with {_size(move.moved_bytes)} moved"
+        done = f"{move.moved} pieces with {format_size(move.moved_bytes, is_decimal=True)} moved"
         yield f"{part:.0%} looked through, {done}, {move.waiting} wait for a drive"
-
-
-def _size(size_bytes: float) -> str:
-    unit = 0
-    while size_bytes >= 1000 and unit < len(_UNITS) - 1:
-        size_bytes, unit = size_bytes / 1000, unit + 1
-    return f"{size_bytes:.1f} {_UNITS[unit]}" if unit else f"{size_bytes:.0f} B"

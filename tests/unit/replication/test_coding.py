@@ -10,7 +10,7 @@ import pytest
 from objstore.model.errors import UnreadableData
 from objstore.model.objects import Scheme
 from objstore.replication.coding import decode, encode, rebuild, shard_bytes
-from objstore.replication.galois import encode_slowly
+from tests.kit.galois import encode_slowly
 
 CODED = [Scheme(4, 2), Scheme(8, 3), Scheme(2, 1), Scheme(3, 3)]
 

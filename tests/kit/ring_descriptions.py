@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from objstore.cli.output import format_size
 from objstore.placement.plan import RebalancePlan, Step
 from objstore.placement.ring import Ring
 from objstore.placement.shares import find_domains, find_shares
@@ -12,7 +13,6 @@ __all__ = ["describe_plan", "describe_ring"]
 
 _BAR_WIDTH = 30
 _STEPS_SHOWN = 20
-_UNITS = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
 
 
 def describe_ring(ring: Ring) -> str:
@@ -50,7 +50,7 @@ def describe_plan(plan: RebalancePlan) -> str:
     """Return what moves, how much, through whom, and the first steps."""
     lines = [
         f"ring version {plan.from_version} -> {plan.to_version}",
-        f"{len(plan.steps)} slots, {_size(plan.size_bytes)}, {plan.rounds_count} rounds",
+        f"{len(plan.steps)} slots, {format_size(plan.size_bytes)}, {plan.rounds_count} rounds",
     ]
     if not plan.steps:
         return "\n".join(lines) + "\n"
@@ -76,7 +76,7 @@ def _step_line(step: Step) -> str:
     return (
         f"{step.round:>5} {step.partition:>9} {step.slot:>4} "
         f"{step.intact_before:>3}->{step.intact_after:<2} "
-        f"{source} -> {step.target} {_size(step.size_bytes)}"
+        f"{source} -> {step.target} {format_size(step.size_bytes)}"
     )
 
 
@@ -105,10 +105,3 @@ def _tally(things: Iterable[str]) -> list[tuple[str, int]]:
     for thing in things:
         counts[thing] = counts.get(thing, 0) + 1
     return sorted(counts.items())
-
-
-def _size(size_bytes: int) -> str:
-    size, unit = float(size_bytes), 0
-    while size >= 1024 and unit < len(_UNITS) - 1:
-        size, unit = size / 1024, unit + 1
-    return f"{size:.1f} {_UNITS[unit]}" if unit else f"{size_bytes} B"

@@ -1,7 +1,8 @@
 """Drawings of rings and plans show what an operator decides by."""
 
 from objstore.model.names import DriveId, NodeId, Zone
-from objstore.placement import Member, assign, describe_plan, describe_ring, plan
+from objstore.placement import Member, assign, plan
+from tests.kit.ring_descriptions import describe_plan, describe_ring
 
 
 def cluster(count: int, *, draining: int = -1) -> list[Member]:

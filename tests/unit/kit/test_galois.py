@@ -10,7 +10,7 @@ import pytest
 from objstore.model.errors import InvariantError
 from objstore.model.objects import Scheme
 from objstore.replication.coding import encode
-from objstore.replication.galois import decode_slowly, encode_slowly, generator_row
+from tests.kit.galois import decode_slowly, encode_slowly, generator_row
 
 
 def test_field_is_the_one_of_the_polynomial():
