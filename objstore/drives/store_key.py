@@ -19,6 +19,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+import aiofiles.os
 import apsw
 import structlog
 from msgspec.structs import replace
@@ -155,7 +156,7 @@ async def adopt_store_key(control: ControlStore, directories: Sequence[Path], ke
     repaired = [await asyncio.to_thread(_repair, copy, wanted) for copy in bad]
     for directory in directories:
         with suppress(OSError):
-            (directory / RESET_FILE).unlink()
+            await aiofiles.os.unlink(directory / RESET_FILE)
     return len(bad) < len(copies) or any(repaired)
 
 

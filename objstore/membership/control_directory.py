@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine
+from contextlib import suppress
 from pathlib import Path
 from time import monotonic
 from types import TracebackType
 from typing import Final, Self
 
+import aiofiles.os
 import apsw
 import structlog
 
@@ -132,7 +134,8 @@ class ControlDirectory:
             await asyncio.wait([self._leaving])
         if self._temporary is None:
             return
-        await asyncio.to_thread(self._folder.mkdir, mode=0o700, exist_ok=True)
+        with suppress(FileExistsError):
+            await aiofiles.os.mkdir(self._folder, 0o700)
         try:
             await self._move(self._folder)
         except apsw.Error as error:
@@ -142,7 +145,7 @@ class ControlDirectory:
         self._forget_temporary()
         # One with data may be needed for a majority. A blank one takes it away for a moment when it joins, and the return of the
         # drive has to be written down before that.
-        is_blank = not await asyncio.to_thread((self._folder / ETCD_FOLDER).exists)
+        is_blank = not await aiofiles.os.path.exists(self._folder / ETCD_FOLDER)
         asyncio.get_running_loop().call_later(JOIN_S if is_blank else 0.0, self.join)
         _log.info("control_returned", folder=str(self._folder))
 

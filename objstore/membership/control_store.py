@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
+import aiofiles.os
 import msgspec
 import structlog
 
@@ -98,7 +99,8 @@ async def open_cluster_control(
     A node that `had_part` of its catalogue knows that there is a cluster, whatever became of its control store.
     """
     folder = directory / FOLDER
-    folder.mkdir(mode=0o700, exist_ok=True)
+    with suppress(FileExistsError):
+        await aiofiles.os.mkdir(folder, 0o700)
     node = _Node(cluster, peers, folder, had_part=had_part)
     async with AsyncExitStack() as stack:
         named = parse_control(cluster.control)

@@ -1,7 +1,7 @@
 """The versions of the data ring, and the redundancy scheme of the next one.
 
-A drive's name in the rings is its slot, and it never changes. An offline drive stays in the rings. Its data is read from the other
-drives until a replacement takes the slot.
+A drive's name in the rings is its slot, and it never changes. An offline drive stays in the rings. Its data is read from the
+other drives until a replacement takes the slot.
 """
 
 from __future__ import annotations

@@ -39,7 +39,7 @@ SECRET = new_secret(bytes(range(32)))
 HOSTS = ("127.0.0.2", "127.0.0.3")
 DEADLINE_S = 120.0
 TUNED = QUICK | {
-    "objstore.membership.catalog.WIDTH": len(HOSTS),
+    "objstore.cluster.ring_builder.METADATA_WIDTH": len(HOSTS),
 }
 """The test has no part of the catalogue, which would wait for it."""
 

@@ -43,7 +43,8 @@ def plan_lines(outlook: Outlook) -> Iterator[str]:
         yield f"etcd is on {', '.join(outlook.etcd)}: {what}"
     if outlook.moves_bytes:
         hours = outlook.takes_s / _HOUR_S
-        yield f"this moves {format_size(outlook.moves_bytes, is_decimal=True)}, about {hours:.1f} hours at {outlook.pace} % of the time"
+        size = format_size(outlook.moves_bytes, is_decimal=True)
+        yield f"this moves {size}, about {hours:.1f} hours at {outlook.pace} % of the time"
     if outlook.is_in_place:
         yield "all data is where it belongs"
         return

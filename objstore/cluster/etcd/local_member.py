@@ -23,6 +23,7 @@ from ipaddress import ip_address
 from pathlib import Path
 from typing import Final, Protocol
 
+import aiofiles.os
 import structlog
 
 from objstore import machine
@@ -136,7 +137,7 @@ class LocalMember:
 
     async def run(self, ask: Ask) -> None:
         """Keep the member running until cancelled, and end it then."""
-        self._files.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        await aiofiles.os.makedirs(self._files.directory, mode=0o700, exist_ok=True)
         while True:
             try:
                 start = await self._start_options(ask)

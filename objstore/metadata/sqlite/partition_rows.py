@@ -2,11 +2,11 @@
 
 A snapshot is read in one read transaction, so it is the state after one log entry. It is sent in slices. The target stores the
 rows under a hidden partition number (`staged`), while its replica keeps voting with the log and the state that it has. Installing
-is one short transaction that swaps numbers: the old rows become `doomed`, and the staged rows become the partition. Doomed rows are
-deleted in slices. A crash leaves either the old or the new state, plus rows that the next start deletes.
+is one short transaction that swaps numbers: the old rows become `doomed`, and the staged rows become the partition. Doomed rows
+are deleted in slices. A crash leaves either the old or the new state, plus rows that the next start deletes.
 
-Tables and columns come from the schema. A table with a `shard` column is copied per bucket, and one with only a `partition` column
-per partition. Row IDs are local to a file, so a snapshot carries the bucket ID and the inline bytes instead.
+Tables and columns come from the schema. A table with a `shard` column is copied per bucket, and one with only a `partition`
+column per partition. Row IDs are local to a file, so a snapshot carries the bucket ID and the inline bytes instead.
 """
 
 from __future__ import annotations

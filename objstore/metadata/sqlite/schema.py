@@ -1,8 +1,8 @@
 """The schema of `catalog.sqlite`, in SQLAlchemy Core. `docs/formats/catalog.md` describes the columns.
 
 Importing SQLAlchemy takes 250 ms, so a server reads files that are generated from this module: the SQL that creates the tables,
-and `tables.json`, from which snapshots take their tables and columns. `python -m objstore.metadata.sqlite.schema` writes them, and
-a test keeps them current. The order of tables and columns is part of the snapshot format.
+and `tables.json`, from which snapshots take their tables and columns. `python -m objstore.metadata.sqlite.schema` writes them,
+and a test keeps them current. The order of tables and columns is part of the snapshot format.
 """
 
 from __future__ import annotations

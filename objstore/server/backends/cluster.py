@@ -14,6 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, ClassVar, Final
 
+import aiofiles.os
 import msgspec
 
 from objstore.cluster.control.etcd_mirror import EtcdMirror
@@ -237,7 +238,7 @@ async def _join(
         peers = await stack.enter_async_context(joined(cluster, node_id, clock))
         readiness.add_notice("nodes", partial(nodes_notice, peers))
         program = await needed_program(cluster) if paths else None
-        if standalone is not None and not (paths[0] / FOLDER).exists():
+        if standalone is not None and not await aiofiles.os.path.exists(paths[0] / FOLDER):
             await require_no_other(cluster, peers, standalone.store_id)
         mirror = await asyncio.to_thread(_mirror_directory, stack, paths)
         had_replica = await asyncio.to_thread(had_catalog_replica, paths)

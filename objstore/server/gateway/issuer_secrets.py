@@ -1,9 +1,10 @@
-"""What the console proves to issuers of tokens that it is itself with; read when it is wanted, and kept nowhere else."""
+"""OIDC client secrets of the console. The file is read on each use, so it can change while the server runs."""
 
 from __future__ import annotations
 
-import asyncio
 from pathlib import Path
+
+import aiofiles
 
 from objstore.config.text import decode, plain
 
@@ -15,7 +16,8 @@ async def secret_for(file: Path | None, issuer: str) -> str:
     if file is None:
         return ""
     try:
-        text = decode(await asyncio.to_thread(file.read_bytes))
+        async with aiofiles.open(file, "rb") as opened:
+            text = decode(await opened.read())
     except ValueError as error:
         msg = f"issuer_secrets_file: {file}: {error}"
         raise OSError(msg) from error
