@@ -1,4 +1,4 @@
-"""The only reader of wall time in the product; everything else is handed a `Clock`."""
+"""The system clock: the only reader of wall time in the product. All other code is given a `Clock`."""
 
 from __future__ import annotations
 

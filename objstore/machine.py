@@ -1,23 +1,22 @@
-"""What the machine under the store may lack, and what the store does without it.
+"""Platform portability: optional system calls, and the fallbacks for machines that lack them.
 
-Kernels, C libraries and interpreters differ: a Python that was built against an old C library lacks calls that the kernel has,
-musl reserves no room where the filesystem cannot, a container may have no /proc. A call that not every Linux has is made here
-and nowhere else, and `LACKING` names at the start of the process what this machine does without:
+Kernels, C libraries and interpreters differ. A Python built against an old C library lacks calls that the kernel has, musl does
+not emulate preallocation where the filesystem lacks it, and a container may have no /proc. Calls that are not available on every
+Linux are made only in this module. `LACKING`, set at process start, lists what this machine lacks:
 
-    missing            instead
-    RWF_NOWAIT         a thread reads what is in the page cache, too
-    memfd_create       the page that workers read is a temporary file without a name
-    posix_fallocate    a full drive shows when it is written
-    fallocate          files keep the blocks of what was deleted in them, for what is written to them next
-    O_TMPFILE, /proc   a new shard has a name under `tmp/` until it is whole
+    missing            fallback
+    RWF_NOWAIT         data in the page cache is read on a thread, too
+    memfd_create       the page shared with workers is an unnamed temporary file
+    posix_fallocate    a full drive is detected during the write
+    fallocate          files keep the blocks of deleted content and reuse them for later writes
+    O_TMPFILE, /proc   a new shard has a name under `tmp/` until it is complete
     O_DIRECT           bodies are written through the page cache
-    large pages        ordinary ones
-    /proc              files that are open are not counted
-    further threads    work waits for those that there are (`ThreadPool`)
+    large pages        ordinary pages
+    /proc              open files are not counted
+    more threads       work waits for the existing threads (`ThreadPool`)
 
-What depends on the filesystem of a drive is found out by that drive (`objstore.storage`), asynchronous I/O by the catalogue that
-would use it (`objstore.metadata.unreplicated.kernel_sync`). Where `inotify` is refused, a drive that failed comes back after a
-rest.
+Each drive detects the features of its own filesystem (`objstore.storage`), and the catalog detects asynchronous I/O
+(`objstore.metadata.unreplicated.kernel_sync`). If `inotify` is denied, a failed drive is retried after a delay.
 """
 
 from __future__ import annotations

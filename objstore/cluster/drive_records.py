@@ -1,4 +1,4 @@
-"""What the control store remembers of the drives of a node."""
+"""Drive records and startup counters in the control store."""
 
 from __future__ import annotations
 

@@ -1,37 +1,35 @@
-"""Who still lives: a guess from the rhythm of heartbeats. Pure: time comes in as an argument, transitions go out.
+"""A phi accrual failure detector based on heartbeat intervals. Pure: time is an argument, and state transitions are returned.
 
-The intuition. You share a house with somebody whose steps you hear every few minutes. You never see them; you only know their
-rhythm. After a silence of twice the usual time you listen up. After ten times the usual time you go and look. Somebody who
-always walked like clockwork worries you sooner than somebody who comes and goes. And if you have just woken up, you do not
-know how long it was quiet: you listen for a while before you say anything. Doors that slam shut when you knock tell more
-than silence: somebody closed the house.
+The detector learns the usual heartbeat interval of each peer, and its suspicion grows with the length of a silence. A regular
+peer is suspected sooner than an irregular one. After a pause of its own, the detector cannot tell how long a peer was silent, so
+it waits before it decides. A refused connection is stronger evidence than silence.
 
-The maths. Per peer the mean m and the standard deviation s of the intervals between heartbeats are estimated by exponentially
-weighted moving averages, so that an old rhythm is forgotten. The level of suspicion after a silence t is
+For each peer, exponentially weighted moving averages estimate the mean m and the standard deviation s of the heartbeat intervals,
+so old behavior is forgotten. The suspicion level after a silence t is
 
     phi(t) = -log10 P(an interval is longer than t)
 
-with a normal distribution of intervals: phi = 1 is wrong once in ten intervals, phi = 8 once in 10^8 (N. Hayashibara et al., "The
-phi accrual failure detector", 2004). The tail of the normal distribution is taken from its logistic approximation, which
-can be inverted, so that a level becomes a time at which to wake up:
+with normally distributed intervals: phi = 1 is wrong once in ten intervals, phi = 8 once in 10^8 (N. Hayashibara et al., "The phi
+accrual failure detector", 2004). The tail of the normal distribution uses its logistic approximation, which can be inverted to
+turn a level into a timeout:
 
-    patience(phi) = m + z(phi) * s + r + 4 * d          r, d: mean and deviation of the round trip
+    timeout(phi) = m + z(phi) * s + r + 4 * d          r, d: mean and deviation of the round trip
 
-A patience never goes below the plain limits of the settings (`suspect_ms`, `down_ms`), and never above `stretch_max` times
-them: a steady peer is judged by the clock, an unsteady one gets more time, and nobody gets more than the bound.
+A timeout is never below the fixed limits of the settings (`suspect_ms`, `down_ms`), and never above `stretch_max` times those
+limits. So a steady peer gets the fixed limits, and an unsteady one gets a bounded extension.
 
     ALIVE --silence or refused--> SUSPECT --silence or still refused--> DOWN --silence--> OUT
       ^------------------------------- a heartbeat ---------------------------------------|
 
-Promises
-    * A silent peer is SUSPECT within `suspect_ms * stretch_max`, DOWN within `down_ms * stretch_max`, OUT after `out_ms`,
-      unless the detector doubts itself.
-    * Without a heartbeat a state only gets worse, and phi only grows.
-    * While it doubts itself no state gets worse. It doubts for `doubt_ms` after it was told that its own loop was late, or was
-      called late for its own deadline: in that time, what peers sent meanwhile is read.
-    * Intervals that it saw while in doubt, or that ended a DOWN, teach it nothing about the rhythm.
+Guarantees
+    * A silent peer is SUSPECT within `suspect_ms * stretch_max`, DOWN within `down_ms * stretch_max`, and OUT after `out_ms`,
+      except during a grace period.
+    * Without a heartbeat, a state only gets worse and phi only grows.
+    * No state gets worse during a grace period. One lasts `doubt_ms` and starts when the detector is told that its event loop
+      lagged, or is called after its own deadline. It gives the node time to read what peers sent meanwhile.
+    * Intervals observed during a grace period, and those that end a DOWN state, do not update the estimates.
 
-A verdict is a hint about whom to ask first and when to name another leader. Nothing may be unsafe because it is wrong.
+A verdict is only a hint for choosing a peer and for reassigning leaders. Safety must never depend on it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Network addresses as people write them: `HOST:PORT`, `[IPv6]:PORT`, `:PORT`."""
+"""Parsing of network addresses: `HOST:PORT`, `[IPv6]:PORT`, `:PORT`."""
 
 from __future__ import annotations
 

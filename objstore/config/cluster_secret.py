@@ -1,4 +1,4 @@
-"""Reads the file of the cluster secret, whatever an editor, a copy or a mount made of it."""
+"""The cluster secret file: reads it, tolerating encodings and byte order marks, and checks its permissions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which etcd a cluster uses, as people write it: `own`, or the URL of one that runs.
+"""The control store address of a cluster: `own` for managed etcd, or the URL of an external etcd.
 
 etcd://10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379
 etcd://user:password@etcd.example.org/?prefix=store-1/&ca=/etc/etcd/ca.pem&cert=/etc/etcd/me.pem&key=/etc/etcd/me.key

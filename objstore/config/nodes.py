@@ -1,4 +1,4 @@
-"""The list of nodes, as people write it: every node is given the same, and finds itself in it."""
+"""The configured node list. Every node is given the same list and finds its own entry in it."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""The root key pair: given, found in its file, or made once.
+"""The root key pair: configured by the operator, read from its file, or generated once.
 
-The file lies in the first data directory with mode 0600 and is published durably (written aside, flushed, linked to its
-name, directory flushed), so that the pair that was shown at the first start is the pair of every later one. Keys given
-by the operator win for as long as they are given; the file is then neither read nor changed.
+The file is in the first data directory with mode 0600. It is written durably (temporary file, sync, link, directory sync), so the
+pair shown at the first startup stays valid for all later ones. Configured keys take precedence while they are set; the file is
+then neither read nor changed.
 """
 
 from __future__ import annotations

@@ -1,11 +1,11 @@
-"""Every setting of a node: one frozen tree, built once at start, handed down part by part.
+"""The settings of a node: one frozen tree, built at startup and passed down in parts.
 
-A setting has one name everywhere: `log_level` in the TOML file, `OBJSTORE_LOG_LEVEL` in the environment,
-`--log-level` on the command line. The field that holds the value also holds its meaning, unit and danger, so
-that the sources, the help, the checks and docs/settings.md follow one table (`setting_rows`).
+A setting has the same name everywhere: `log_level` in the TOML file, `OBJSTORE_LOG_LEVEL` in the environment, `--log-level` on
+the command line. Each field also carries its description, unit and risk, so the sources, the help, the validation and
+docs/settings.md all derive from one table (`setting_rows`).
 
-Settings are data: nothing here opens, creates or changes anything. `check` (in `settings_check`) reads what the
-values point to, reports all problems at once and changes nothing.
+Settings are plain data: this module opens, creates and changes nothing. `objstore.config.validation.check` reads what the values
+point to, reports all problems at once and changes nothing.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Reads settings from the command line, the environment and a TOML file, in that order of weight.
+"""Settings sources: the command line, the environment and a TOML file, in that order of precedence.
 
-Everything is read before anything is refused, so that a person sees all faults of all sources at once. A name that no
-setting has is a fault, with the nearest name as a suggestion: a misspelt setting that is silently ignored is how
-stores end up on the wrong disk. What Kubernetes says of a Service called `objstore` is no setting.
+All sources are read before an error is raised, so the operator sees all problems at once. An unknown name is an error, with the
+closest name as a suggestion, because a silently ignored typo can put a store on the wrong disk. The variables that Kubernetes
+sets for a Service named `objstore` are ignored.
 """
 
 from __future__ import annotations

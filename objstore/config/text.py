@@ -1,7 +1,7 @@
-"""What people and their tools put around a value without meaning it: marks of encodings, blanks of all kinds, quotes.
+"""Cleanup of setting values: byte order marks, all kinds of whitespace, and quotes added by operators or their tools.
 
-Pure. What cannot be told is a `ValueError` that names the place: a setting that is read as something else than was typed ends
-up on the wrong disk, or as a key that no client has.
+Pure. Ambiguous input raises a `ValueError` that gives the position, because a misread setting can put data on the wrong disk or
+yield a key that no client has.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Tells what is wrong with settings, all of it at once. Reads, and changes nothing.
+"""Settings validation: reports all problems at once and changes nothing.
 
-Each rule is a small function from settings to complaints; `check` runs them all. A complaint names the setting and says
-what would be right.
+Each rule is a small function from settings to error messages, and `check` runs them all. A message names the setting and says
+what would be valid.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Floor 1: one replicated log per partition, led by whom the control store names, safe by majority promises.
+"""Consensus: one replicated log per partition. The control store assigns leaders; majority promises provide safety.
 
-`PartitionLog` is a machine without I/O; `Ready` is what it wants done, with the contract persist, send, apply,
-advance. The design and its rules are in `DESIGN.md` beside this file.
+`PartitionLog` is a state machine without I/O. A `Ready` lists the effects that its driver must carry out, in the order persist,
+send, apply, advance. `DESIGN.md` beside this file has the design and the numbered rules.
 """
 
 from objstore.consensus.core import PartitionLog

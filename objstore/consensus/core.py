@@ -1,14 +1,14 @@
-"""The partition log: one replica's side of a replicated log, without any I/O.
+"""The partition log: one replica's state machine for a replicated log, without any I/O.
 
-What it is: a machine. Messages, proposals and timers go in, with the time as an argument; a `Ready` with everything
-that is to be persisted, sent and applied comes out. See `objstore.consensus.ready` for the contract, and
-`objstore/consensus/DESIGN.md` for the rules and why they hold.
+The inputs are messages, proposals and timers, with the time as an argument. The output is a `Ready` with everything to persist,
+send and apply. See `objstore.consensus.ready` for the contract, and `objstore/consensus/DESIGN.md` for the rules and why they
+hold.
 
-What it promises: an entry that was ever in `Ready.committed` on any replica stays at its index on all of them, as
-long as fewer than a majority of the stores are lost and every driver keeps the order of the contract. No promise
-depends on a clock: `now` only decides when something is sent again. Hand in a time that only grows.
+Guarantee: an entry that was ever in `Ready.committed` on any replica stays at its index on all replicas, provided that fewer than
+a majority of the stores are lost and every driver keeps the order of the contract. No guarantee depends on a clock: `now` only
+schedules retransmissions. It must be monotonic.
 
-What it does not do: choose leaders (the control store names them), detect failures, encode, persist.
+The log does not choose leaders (the control store assigns them), detect failures, encode or persist.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""What every replica does for the leader of the promised epoch: promise, append, truncate, install, answer fetches.
+"""The follower role: promise an epoch, append, truncate, install snapshots and serve fetches.
 
-A message of a lower epoch is refused (rule 1), one of a higher epoch is a promise of that epoch to its source,
-because only the named leader of an epoch sends in it. Answers leave with the Ready that makes durable what they
-say, so an acknowledgement always means an fsync (rule 4).
+A message from a lower epoch is rejected (rule 1). A message from a higher epoch makes the replica promise that epoch to the
+sender, because only the assigned leader sends in an epoch. A response is sent with the Ready that persists what it reports, so an
+acknowledgement always implies an fsync (rule 4).
 """
 
 from __future__ import annotations

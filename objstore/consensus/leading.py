@@ -1,8 +1,8 @@
-"""What the leader of an epoch does: propose, replicate, commit, confirm reads, change membership, hand over.
+"""The leader role: propose, replicate, commit, confirm reads, change membership and transfer leadership.
 
-Entries are put into messages when a Ready is taken, so that all proposals between two Readies travel together, and
-a read round is one empty append to everybody that all reads of the moment share. A log in which every follower has
-everything and knows it sends nothing and has no timer.
+Entries are packed into messages when a Ready is taken, so all proposals between two Readies are sent as one batch. A read round
+is one empty append to every follower, shared by all pending reads. When every follower is up to date and knows it, the log sends
+nothing and has no timer.
 """
 
 from __future__ import annotations

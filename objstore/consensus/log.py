@@ -1,14 +1,14 @@
-"""The entries that one replica holds, in memory, and what of them was handed out for persisting.
+"""The in-memory log of one replica, which also tracks the entries that were handed out for persisting.
 
-The log in memory equals the log on disk once every Ready was persisted: one run of entries behind a
-compaction point. Invariants:
+Once every Ready is persisted, the log in memory equals the log on disk: one contiguous run of entries after a compaction point.
+Invariants:
 
     compacted <= applied <= commit <= last      (commit and applied are kept by the core)
     entries[i].index == compacted + 1 + i
     handed <= last: entries after it are in no Ready yet
 
-`truncate_from` remembers the lowest index cut off since the last Ready: rows from there on must be deleted before
-the entries of the next Ready are written.
+`truncate_from` is the lowest index truncated since the last Ready. Rows from that index on must be deleted before the entries of
+the next Ready are written.
 """
 
 from __future__ import annotations

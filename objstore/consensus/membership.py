@@ -1,10 +1,11 @@
-"""Who holds a partition: voters, who make majorities, and learners, who only receive.
+"""Partition membership: voters, which form majorities, and learners, which only receive entries.
 
-A `ReplicaId` names *one life of one store*: a drive that lost its store, was restored from a copy or was re-created
-gets a new id, and so is a stranger to every majority until it was added as a learner, caught up and was promoted
-(reliability trap T2: an acceptor that forgot its promises must not vote under its old name). A membership is a
-whole value, never a difference, and every membership entry carries one; two that follow each other differ by one
-replica, so that their majorities overlap (rule 7).
+A `ReplicaId` identifies one incarnation of one store. A drive whose store was lost, restored from a copy or re-created gets a new
+ID. It counts toward no majority until it has been added as a learner, has caught up and has been promoted (reliability trap T2:
+an acceptor that forgot its promises must not vote under its old ID).
+
+Every membership entry carries the full membership, never a delta. Consecutive memberships differ by one replica, so their
+majorities overlap (rule 7).
 """
 
 from __future__ import annotations

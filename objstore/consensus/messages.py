@@ -1,17 +1,17 @@
-"""What replicas of one partition say to each other, and the entries that they agree on.
+"""Log entries, and the messages between the replicas of a partition.
 
-Every message is a frozen value with a source, a target and the epoch that it speaks for. Encoding, the partition
-number and the transport belong to the driver: the values are tagged `msgspec` structs, so that one decoder for
-`Message` reads them all. Nothing here depends on order of delivery: messages may be lost, doubled and reordered.
+Every message is a frozen value with a source, a target and an epoch. The driver is responsible for encoding, the partition number
+and transport. The values are tagged `msgspec` structs, so one decoder for `Message` reads them all. Messages may be lost,
+duplicated and reordered.
 
-    PromiseRequest   "I was named leader of this epoch: promise it, and tell how far your log goes"
-    PromiseReply     the durable promise, or its refusal
-    FetchRequest     takeover: "your log is the best of a majority: give me what I lack"
-    FetchReply       entries, or a hint where the logs part, or "a snapshot is on its way"
+    PromiseRequest   the assigned leader asks for a promise of its epoch and for the end of the replica's log
+    PromiseReply     the durable promise, or a rejection
+    FetchRequest     during takeover, asks the replica with the best log of a majority for the missing entries
+    FetchReply       entries, a hint where the logs diverge, or notice that a snapshot follows
     AppendRequest    entries from the leader; without entries a probe, a commit notice or a read round
-    AppendReply      durable up to `match`, or a hint where the logs part
+    AppendReply      durable up to `match`, or a hint where the logs diverge
     InstallSnapshot  applied state for a replica that is behind the log's first entry
-    EpochRefused     "I have promised a higher epoch"
+    EpochRefused     the sender has promised a higher epoch
     StateHash        digest of applied state at an index, compared by both sides
 """
 

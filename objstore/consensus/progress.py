@@ -1,15 +1,15 @@
-"""What a leader believes about one follower.
+"""Replication progress of one follower, as tracked by the leader.
 
-    PROBE      the place where the logs part is not known, or entries have to be read: one append at a time, then wait
-       | accepted                      ^ refused, or silent
+    PROBE      the point of divergence is unknown, or entries have to be read: send one append, then wait
+       | accepted                      ^ rejected, or no response
        v                               |
-    REPLICATE  the logs agree: send on optimistically within a window
+    REPLICATE  the logs agree: send optimistically within a window
        | needs entries that are compacted (also from PROBE)
        v
-    SNAPSHOT   wait until the snapshot arrived or the time for it is over, then PROBE
+    SNAPSHOT   wait until the snapshot has arrived or timed out, then PROBE
 
-Invariants: match < next; everything up to `match` is durable on the follower and equal to the leader's log, and so
-`match` never decreases within an epoch, in whatever order replies arrive.
+Invariants: match < next. Everything up to `match` is durable on the follower and equal to the leader's log, so `match` never
+decreases within an epoch, in whatever order replies arrive.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Arithmetic of majorities."""
+"""Majority quorum arithmetic."""
 
 from __future__ import annotations
 

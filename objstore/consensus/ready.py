@@ -1,15 +1,15 @@
-"""What a partition log is made from, and everything that it wants done, as values.
+"""The inputs and outputs of a partition log: its configuration, its persisted state and `Ready`.
 
-The contract of `Ready`, for whoever drives a `PartitionLog`:
+The driver of a `PartitionLog` must process each `Ready` in this order:
 
     1. persist   in ONE transaction: `snapshot` (replaces state and log), `truncate_from`, `entries`, `hard_state`
-    2. send      `messages`, only after that transaction is durable; but where it holds nothing but `entries`, append
-                 requests may leave while it is under way: they speak of what was durable before
-    3. apply     `committed`, in order; state, apply cursor and results move in one transaction (it may be that of 1)
+    2. send      `messages`, only after that transaction is durable. If it holds nothing but `entries`, append
+                 requests may be sent while it is in flight, because they report only what was durable before
+    3. apply     `committed`, in order; state, apply cursor and results change in one transaction (it may be that of 1)
     4. advance   `PartitionLog.advance(ready)`; then `reads` whose index is applied may be answered
 
-One Ready is out at a time; messages and proposals may come in meanwhile. If a step fails, the replica is out of
-service: never advance, never send.
+Only one Ready is outstanding at a time; messages and proposals may arrive meanwhile. If a step fails, the replica is out of
+service: the driver must neither advance nor send.
 """
 
 from __future__ import annotations

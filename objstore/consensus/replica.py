@@ -1,16 +1,16 @@
-"""The state that every role of a replica shares: promised epoch, log, cursors, membership, outbox.
+"""Replica state shared by all roles: promised epoch, log, cursors, membership and outbox.
 
-The rules are small methods, one each, so that a simulation can switch a single one off in a subclass and must then
-find the violation. They are collected in this chain of classes, lowest first:
+Each rule is a small method, so a simulation can disable a single rule in a subclass and check that the violation is detected. The
+rules are spread over this chain of classes, base class first:
 
     ReplicaState   promises (rule 1), membership in force (rule 7), commit and apply cursors
     Following      append, truncate, snapshot, promise, serve fetches (rules 1, 4, 5)
-    Leading        propose, replicate, commit, confirm reads, change membership, hand over (rules 5, 6, 7)
+    Leading        propose, replicate, commit, confirm reads, change membership, transfer leadership (rules 5, 6, 7)
     TakingOver     collect promises and the best log, open the epoch (rules 1, 2, 3)
-    PartitionLog   the surface: receive, timers, Ready
+    PartitionLog   the public interface: receive, timers, Ready
 
-They have slots, because instances of a class share the keys of at most 30 attributes; beyond that, which is where this
-chain is, each look-up is one in a dictionary of its own.
+The classes use slots because CPython shares instance dictionary keys only up to 30 attributes. This chain has more, so each
+attribute lookup would otherwise go through a per-instance dictionary.
 """
 
 from __future__ import annotations

@@ -1,18 +1,18 @@
-"""How a named leader comes to serve: promises of a majority, the best log among them, one entry of its own.
+"""Leader takeover: collect promises from a majority, adopt their best log and commit one entry of the new epoch.
 
-    named by the control store
-       | persist the own promise, ask the voters for theirs
+    assigned by the control store
+       | persist the local promise, request the promises of the voters
        v
     promises of a majority  ->  best log = highest (epoch of last entry, length)     rules 1 and 2
-       | if the best log is another's: fetch what is missing, cut what diverges
+       | if another replica has the best log: fetch what is missing, truncate what diverges
        v
-    majority of the membership in the fetched log?   if not, ask the voters that it names, too
+    majority of the membership in the fetched log?   if not, also request promises from its voters
        v
-    append a no-op of the own epoch; replicate; serve when it is committed            rule 3
+    append a no-op of the new epoch; replicate; serve when it is committed            rule 3
 
-Why the epoch of the last entry comes before the length: a long tail may be the work of a leader that never reached
-a majority, while a later leader committed a shorter one. A source that falls silent is left out and the rest is
-asked again, so one dead replica never stops a takeover that a majority can carry.
+The epoch of the last entry ranks before the length because a long tail may come from a leader that never reached a majority,
+while a later leader committed a shorter one. A source that stops responding is excluded and the others are queried again, so one
+dead replica never blocks a takeover that a majority supports.
 """
 
 from __future__ import annotations

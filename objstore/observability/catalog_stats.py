@@ -1,4 +1,4 @@
-"""What the writer of a catalogue file measures of itself, for whoever exports metrics."""
+"""Statistics that the writer of a catalog file collects for metrics."""
 
 from __future__ import annotations
 

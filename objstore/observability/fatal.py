@@ -1,4 +1,4 @@
-"""How a process ends whose stores cannot be trusted any more."""
+"""Immediate process exit after a failed catalog commit."""
 
 from __future__ import annotations
 

@@ -1,9 +1,8 @@
-"""What the server writes to standard error: events with key-values, for people or for collectors.
+"""Structured logging to standard error, formatted for operators or for log collectors.
 
-`info` writes life events only, `debug` one line for each request besides. Below the chosen level a call costs well
-under a microsecond, because the level is part of the logger's class. Values whose name says that they are secret are
-replaced, whoever logs them. Of what goes wrong a thousand times a second, `ALIKE_MAX` lines a minute are written: a client that
-keeps trying on a full disk must not fill the disk of the log, too.
+`info` logs lifecycle events only; `debug` adds one line per request. A call below the chosen level costs well under a
+microsecond, because the level is part of the logger's class. Values whose name marks them as secret are always redacted. Repeated
+errors are limited to `ALIKE_MAX` lines per minute, so a client that keeps retrying on a full disk cannot also fill the log disk.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Output that never harms its writer: a closed terminal or pipe, a full disk, a reader that takes nothing any more.
+"""Non-blocking output that tolerates a closed terminal or pipe, a full disk and a stalled reader.
 
-Whoever reads a pipe or a terminal can stop without ending: a collector hangs, a person types Ctrl-S. A write would wait for it,
-and with it everything that the process does. So it waits once, for a moment; after that, lines are left out until they are taken
-again.
+The reader of a pipe or terminal can stall without closing it, for example when a log collector hangs or a user types Ctrl-S. A
+blocking write would then stop the whole process. So a write waits once, briefly. After that, lines are dropped until the reader
+resumes.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _READER_GONE: Final = frozenset({errno.EIO, errno.EPIPE})
 
 
 class NonBlockingOutput:
-    """A text stream that neither fails its writer nor holds it up."""
+    """A text stream whose writes never raise and drop lines instead of blocking."""
 
     def __init__(self, stream: IO[str]) -> None:
         self._stream = stream

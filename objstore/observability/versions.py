@@ -1,4 +1,4 @@
-"""The versions that matter when something is wrong: ours, Python's, SQLite's, and those of the libraries."""
+"""Version information for troubleshooting: objstore, Python, SQLite and the libraries."""
 
 from __future__ import annotations
 

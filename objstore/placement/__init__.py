@@ -1,6 +1,4 @@
-"""Floor 1, pure: who holds what. Members, numbered rings, the function that computes them, and
-plans to get from one to another.
-"""
+"""Data placement: ring members, versioned rings, the function that computes them, and rebalance plans. Pure."""
 
 from objstore.placement.assign import assign
 from objstore.placement.domains import ONE_ZONE, count_domains, in_domains

@@ -1,11 +1,16 @@
-"""The one function that decides which drives hold which partition.
+"""Ring assignment: the single function that maps partitions to drives.
 
-Promises, for any members and any previous ring: distinct drives always; distinct nodes wherever
-there are enough of them, otherwise no node above its fair cap; the most that any zone holds of a
-partition is as small as it can be; every drive holds one of the two roundings of its weighted
-share; a kept shard stays in its slot; and, among all tables of this kind, none moves fewer slots.
-The same input gives the same table in every process. `validate` checks all of it but the number of
-moves, which the tests compare with a plain minimum-cost flow.
+Guarantees, for any members and any previous ring:
+
+- The drives of a partition are always distinct.
+- Its nodes are distinct if there are enough nodes. Otherwise no node exceeds its fair cap.
+- The largest number of its slots in one zone is as small as possible.
+- Every drive holds its weighted share, rounded up or down.
+- A shard that stays on its drive keeps its slot.
+- No other table with these properties moves fewer slots.
+
+The same input gives the same table in every process. `validate` checks all of this except the number of moves, which the tests
+compare with a plain minimum-cost flow.
 """
 
 from __future__ import annotations

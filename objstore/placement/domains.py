@@ -1,4 +1,4 @@
-"""Failure domains: with one node each drive fails alone, as soon as there are two, drives fail with their node."""
+"""Failure domains: each drive on a single node, and each node as soon as there are two or more."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
-"""Drives that a ring may use, and in what order they stand.
+"""Ring members: the drives that a ring may use, in canonical order.
 
-Promises one canonical order (by drive id), so that the same cluster always yields the same ring.
-Does not know whether a drive is reachable: a ring names homes, and whether a home answers today is
-for the failure detector to say.
+Members are sorted by drive ID, so the same cluster always yields the same ring. Reachability is not considered: a ring assigns
+primary drives, and the failure detector decides whether they are online.
 """
 
 from __future__ import annotations

@@ -1,23 +1,18 @@
-"""The next table of a ring from the previous one: the fewest moves that lead to balance.
+"""Incremental ring computation: derives a balanced table from the previous one with the fewest moves.
 
-The question is a minimum-cost flow: every partition needs `width` slots, a slot goes through the
-caps of its partition (drive, node, zone) to a drive, a drive takes between the two roundings of its
-share, and a slot costs nothing where the drive held the partition before and one otherwise. It is
-solved by successive shortest paths, which is exact, in a form that fits the case:
+The problem is a minimum-cost flow. Every partition needs `width` slots. A slot flows through the caps of its partition (drive,
+node, zone) to a drive, and a drive takes its share, rounded up or down. A slot costs 0 if the drive held the partition before and
+1 otherwise. The solver uses successive shortest paths, which is exact, in a specialized form:
 
-- What may stay, stays: each partition keeps a largest set of its old drives that obeys the caps.
-  The rest are holes.
-- A step `d -> e in p` gives the slot of d in partition p to e, when the caps allow. A hole is a
-  slot of the drive `HOLE`.
-- A path of steps from a drive that holds too much (or from `HOLE`) to one that has room changes two
-  loads by one. The cheapest path is taken first. Most paths are a single step; longer ones are
-  found by a search over drives, not over slots.
-- First nobody may hold more than the upper rounding and no hole may be left; then nobody less than
-  the lower one.
+- Each partition keeps a largest set of its old drives that obeys the caps. The remaining slots are holes.
+- A step `d -> e in p` gives the slot of d in partition p to e, if the caps allow it. A hole is a slot of the drive `HOLE`.
+- A path of steps from an overloaded drive (or from `HOLE`) to one with spare capacity changes two loads by one. The cheapest path
+  is taken first. Most paths are a single step; longer ones are found by a search over drives, not over slots.
+- The first phase fills all holes and brings every drive down to its rounded-up share. The second brings every drive up to its
+  rounded-down share.
 
-The caps of one partition form a laminar matroid. The exchange property of matroids is why single
-steps are enough: two steps in one partition that are only allowed together are equal to two steps
-that are each allowed alone.
+The caps of one partition form a laminar matroid. Single steps suffice because of the exchange property of matroids: two steps in
+one partition that are only allowed together are equivalent to two steps that are each allowed alone.
 """
 
 from __future__ import annotations

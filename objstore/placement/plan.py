@@ -1,16 +1,15 @@
-"""What has to move to get from one ring to the next, in a safe order, as data.
+"""Rebalance plans: the moves that lead from one ring to the next, in a safe order.
 
-Nothing is moved here. The plan says, round by round, which slot of which partition goes from which
-drive to which, how many bytes that is, and how many intact homes the partition has before and
-after.
+This module moves nothing. For each round, a plan lists the slots to move with their partition, source drive, target drive and
+size in bytes, and the number of intact primary drives of the partition before and after.
 
-Order, and why it is safe:
+The order is safe for these reasons:
 
-1. A slot whose drive is gone is rebuilt before any slot with a living source is moved, and the
-   partition with the fewest living homes comes first.
-2. A partition appears at most once in a round, so never more than one of its slots is under way.
-3. A step ends when the new home is verified and named; only then does the old one count as spare.
-   So a step never lowers the number of intact homes; a rebuild raises it by one.
+1. Slots on lost drives are rebuilt before any slot with a live source is moved, starting with the partition that has the fewest
+   live primary drives.
+2. A partition appears at most once per round, so at most one of its slots is in flight.
+3. A step ends when the new location is verified and recorded. Only then is the old copy surplus. So a step never lowers the
+   number of intact primary drives, and a rebuild raises it by one.
 """
 
 from __future__ import annotations

@@ -1,12 +1,10 @@
-"""The ring: which drives hold each partition of the hash space, as a numbered, immutable table.
+"""The ring: a versioned, immutable table that maps each partition of the hash space to its drives.
 
-The space of xxh3-64 is cut into a power of two of equal arcs, the partitions (an operator calls
-them virtual nodes). The top bits of the hash of a key name its partition; the table names the
-partition's drives in shard order. A lookup is one hash, one shift and one index: nothing is
-searched.
+The xxh3-64 hash space is divided into equal ranges, the partitions (also known as virtual nodes). Their number is a power of two.
+The top bits of a key's hash select its partition, and the table lists the partition's drives in shard order. A lookup is one
+hash, one shift and one index, with no search.
 
-A ring does not check itself against the placement rules when it is built (`validate` does, and
-returns all it finds) beyond the shape without which lookups would be wrong.
+The constructor checks only the shape that lookups depend on. `validate` checks the placement rules and returns all violations.
 """
 
 from __future__ import annotations

@@ -1,18 +1,15 @@
-"""The first table of a ring: systematic sampling, exact in one pass.
+"""Initial ring computation by systematic sampling, exact in one pass.
 
-Every drive is given a whole number of slots (its share, rounded). Lay the drives on a line, each as
-long as the slots that it still has to fill, drives of a node side by side, nodes of a zone side by
-side. With n partitions left the line is `width * n` long; take the points u, u + n, u + 2n, ... for
-any u below n. The drives under the points are the homes of the next partition:
+Every drive gets a whole number of slots (its share, rounded). Lay the drives on a line, each as long as the slots that it still
+has to fill, with the drives of a node adjacent and the nodes of a zone adjacent. With n partitions left, the line is `width * n`
+long. Take the points u, u + n, u + 2n, ... for any u below n. The drives under these points are the primary drives of the next
+partition:
 
-- a drive is at most n long, so it is hit at most once; one that is exactly n long is hit, so none
-  is left over at the end;
-- a node of at most `cap * n` is hit at most `cap` times, and stays within `cap * (n - 1)`; likewise
-  a zone.
+- A drive is at most n long, so it is hit at most once. One that is exactly n long is always hit, so nothing is left at the end.
+- A node of at most `cap * n` is hit at most `cap` times, and stays within `cap * (n - 1)`. The same holds for a zone.
 
-So every partition obeys every cap and every drive ends with exactly its slots, whatever u and the
-order of the line are. Both are drawn from hashes, which mixes the company that each drive keeps:
-when a drive dies, all others help to rebuild it.
+So every partition obeys every cap and every drive ends with exactly its slots, for any u and any order of the line. Both are
+derived from hashes, so each drive shares partitions with many others, and all of them help to rebuild it when it fails.
 """
 
 from __future__ import annotations

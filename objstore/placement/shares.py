@@ -1,14 +1,14 @@
-"""How much each drive ought to hold, and how much of one partition a failure domain may hold.
+"""Fair shares of drives, and caps on the slots that one failure domain may hold of a partition.
 
-Failure domains come before weights. First the caps of one partition:
+Failure domains take priority over weights, so the caps per partition are computed first:
 
-    drive   one slot node    the smallest number for which all nodes together still hold the width
-    (one, where there are enough nodes) zone    likewise over zones, given the caps of their nodes
+    drive   one slot
+    node    the smallest number for which all nodes together still hold the width (one, if there are enough nodes)
+    zone    likewise over zones, given the caps of their nodes
 
-Then the shares: water is poured into the drives in proportion to their weights; a drive, node or
-zone that reaches what its cap allows over all partitions takes no more, and the rest goes on
-rising. This is the weighted max-min fair division, and where no cap binds it is plain proportion.
-The arithmetic is exact, because a share that is off by a hair rounds to another slot.
+The shares are then computed by water-filling in proportion to the drive weights. A drive, node or zone that reaches its cap over
+all partitions takes no more, and the others keep rising. This is the weighted max-min fair division, which is plain proportion if
+no cap binds. The arithmetic is exact, because a tiny error in a share can change its rounding by a slot.
 """
 
 from __future__ import annotations

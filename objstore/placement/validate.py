@@ -1,8 +1,7 @@
-"""Checks a ring, and the step from one ring to the next, against every rule of placement.
+"""Ring validation: checks a ring, or the change from one ring to the next, against every placement rule.
 
-Promises to look at all rules and return all violations as data: whoever refuses a ring shows the
-whole list. Shares no code path with the computation of tables beyond caps and shares, so that a
-wrong table cannot pass because the same mistake was made twice.
+All violations are returned as data, so a caller that rejects a ring can show the full list. Apart from caps and shares, the
+checks share no code with the computation of tables. A wrong table therefore cannot pass because of a bug that both have.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Who may do what, decided: policy documents, compiled once, and the one function that judges a request by them.
+"""The IAM policy language: compiles policy documents once and evaluates requests against them.
 
-Pure. What a request is, and which policies speak about it, is gathered above.
+Pure. The layers above supply the request and the policies that apply to it.
 """

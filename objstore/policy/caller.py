@@ -1,4 +1,4 @@
-"""Somebody who sends requests, with everything about him that decides what he may."""
+"""The authenticated caller of a request, with the identity and the policies that determine its permissions."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Conditions of a statement: every operator of the policy language (s3 rule 6.3.6).
+"""Policy conditions: every condition operator of the policy language (s3 rule 6.3.6).
 
-A condition compares what the request says under a key with the values that the policy lists. One match is enough; with a
-negated operator none may match. A key that the request does not have fails a plain operator and satisfies a negated one.
+A condition compares the request's value for a key with the values that the policy lists. One match is enough; with a negated
+operator none may match. A key that is missing from the request fails a plain operator and satisfies a negated one.
 """
 
 from __future__ import annotations

@@ -166,7 +166,6 @@ class _StatementReader:
         self._statement: dict[str, Any] = statement
 
     def read(self) -> Statement:
-        """Compile it."""
         for name in self._statement:
             if name not in _STATEMENT_FIELDS:
                 _fail(f"Unknown field {name}", self._element(name))

@@ -1,4 +1,4 @@
-"""Checks that a well-formed statement can be enforced as it is written.
+"""Enforceability checks: verify that a well-formed statement can be enforced as it is written.
 
 Each check yields the element and a sentence for a part that this server would ignore: a condition key, variable or principal
 that it does not evaluate, or a Deny that no request can match. Such a policy is rejected when it is saved. Older versions stored

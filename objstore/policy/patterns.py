@@ -1,9 +1,9 @@
-"""Texts with wildcards and variables, as policies write them: `arn:aws:s3:::box/${aws:username}/*`.
+"""Policy patterns with wildcards and variables, such as `arn:aws:s3:::box/${aws:username}/*`.
 
-`*` stands for any characters, `/` included, `?` for one. A variable stands for what the request says; what it brings has no
-wildcards. `${*}`, `${?}` and `${$}` are the characters themselves (s3 rule 6.3.4).
+`*` matches any characters, including `/`, and `?` matches one. A variable is replaced by its value in the request, which is
+matched literally. `${*}`, `${?}` and `${$}` are the literal characters (s3 rule 6.3.4).
 
-Many patterns become one object that looks for equal texts and beginnings first: that is what ordinary policies have.
+A list of patterns is compiled into one matcher. It tries exact matches and prefixes first, because ordinary policies use those.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Whom a policy means, for good: names with the ids that their bearers had when the policy came.
+"""Principal binding: ties the user and role names in a policy to the IDs that they had when the policy was saved.
 
-A name can be given again after its bearer was removed, an id never. So the id decides, as on AWS.
+A name can be reused after its user or role is deleted, but an ID cannot. So the ID decides, as on AWS.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Whether the policy of a bucket lets in everybody, as S3 judges it (s3 rule 6.2.4).
+"""Detection of public bucket policies, by S3's definition (s3 rule 6.2.4).
 
-A policy is public unless every Allow for everybody is tied to somebody: by an address, an account, an organisation and the like,
-without a wildcard.
+A policy is public unless every Allow for all principals is restricted to fixed values without wildcards, such as an IP address,
+an account or an organization.
 """
 
 from __future__ import annotations

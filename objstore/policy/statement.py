@@ -1,4 +1,4 @@
-"""Who asks for what, and the compiled statement that may have something to say about it."""
+"""Compiled policy statements, and the principal and the authorization request that they are matched against."""
 
 from __future__ import annotations
 

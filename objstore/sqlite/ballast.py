@@ -1,11 +1,11 @@
-"""Room on a drive that is ours already: a file beside a database, given up when somebody else has filled the drive.
+"""The ballast file: preallocated space beside a database, released when another program fills the drive.
 
-A WAL that holds pages for which the database file has no blocks can neither grow nor be brought in: on a drive without any
-room not even a delete could be written. With a few MiB given up the WAL is brought in, and its blocks, which nobody else can
-take, are written again and again.
+On a completely full drive, a WAL that holds pages for which the database file has no blocks can neither grow nor be checkpointed,
+so even a delete would fail. Releasing a few MiB lets the checkpoint finish. The WAL then reuses its own blocks, which no other
+file can take.
 
-Used by one thread, that of the database's writer. The file is opened once, with the database: in a directory that was wiped
-meanwhile nothing is made anew.
+Only the database's writer thread uses the file. It is opened once, with the database, so it is not re-created in a directory that
+was wiped meanwhile.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ RETAKE_EVERY_S: Final = 5.0
 
 
 class BallastFile:
-    """The file. Nothing here raises: a drive that fails shows in the database."""
+    """The ballast file of one database. No method raises: a failing drive shows up as an error of the database."""
 
     def __init__(self, database: Path, size_bytes: int) -> None:
         """Open the file and take room; none at all where that is to be nothing."""

@@ -1,18 +1,18 @@
-"""Opening SQLite files the one safe way. Every SQLite file of the store is opened here and nowhere else.
+"""Safe opening of SQLite files. Every SQLite file of the store is opened through this module.
 
-Rules (facts about SQLite, each of which has cost somebody data)
-    * Only the library bundled with APSW: two SQLite libraries in one process drop each other's POSIX locks.
-    * Versions before 3.51.3, except 3.44.6 and 3.50.7, can lose commits when a checkpoint meets a WAL reset; they are
-      refused.
+Rules (each one prevents a known way to lose data with SQLite)
+    * Use only the library bundled with APSW: two SQLite libraries in one process drop each other's POSIX locks.
+    * Versions before 3.51.3, except 3.44.6 and 3.50.7, are rejected: they can lose commits when a checkpoint races with a WAL
+      reset.
     * One connection per file writes, and one process checkpoints; all other connections are `query_only`.
-    * WAL with `synchronous=FULL`: a commit is visible to others, and answered, only after its fsync. Whoever syncs himself
-      (`objstore.metadata.unreplicated.writer`) sees to both.
-    * What a process left that died is synced and read from the drive before it is recovered. The page cache may show commits that
-      were never synced, and bytes that the drive has refused.
+    * WAL with `synchronous=FULL`: a commit is visible and acknowledged only after its fsync. A writer that syncs the WAL itself
+      (`objstore.metadata.unreplicated.writer`) must ensure both.
+    * Files left by a crashed process are synced and re-read from the drive before recovery. The page cache may show commits that
+      were never synced, and bytes that the drive rejected.
     * No mmap: an I/O error would become a signal, and stray writes could reach the file.
-    * `busy_timeout` is 0 on the writer: somebody else writing the file is a bug that must not be waited for.
-    * The index of a WAL is shared memory, and its blocks are there before it is used: SQLite writes one byte in 4 KiB of it, so
-      that on a filesystem of smaller blocks, once that is full, the next page written would end the process (SIGBUS).
+    * `busy_timeout` is 0 on the writer: a second writer is a bug and must not be waited for.
+    * The WAL index is shared memory, and its blocks are allocated before use. SQLite writes only one byte per 4 KiB of it, so on
+      a full filesystem with smaller blocks the next page write would kill the process (SIGBUS).
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""Formats of the store's SQLite files: a new file is made, an older one brought up to date, a newer one refused.
+"""Format versions of the store's SQLite files: creates new files, migrates older ones and rejects newer ones.
 
-* A step brings a file from one format to the next, in one transaction with the number of that format. A start that is cut
-  off goes on with the next step.
-* Before the first step the whole file is copied beside itself (`catalog.sqlite.format-1`), durably. The copy stays until a later
-  start has found the file up to date: whoever wants the version of before back stops the server and puts the copy in its place.
+* A migration step upgrades a file by one format and sets the format number in the same transaction. After an interruption, the
+  next startup continues with the next step.
+* Before the first step, a durable copy of the file is made beside it (`catalog.sqlite.format-1`). The copy stays until a later
+  startup finds the file up to date. To downgrade, stop the server and put the copy in place of the file.
 """
 
 from __future__ import annotations

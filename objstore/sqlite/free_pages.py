@@ -1,15 +1,16 @@
-"""Gives the room of what was deleted from a database back to its filesystem.
+"""Space reclamation: returns the free pages of a database to the filesystem by punching holes.
 
-SQLite keeps the pages of deleted rows for new ones, and its file never gets shorter. On a full drive that would help nobody but
-small objects. So the blocks of free pages are taken out of the file (a hole; the page reads as zeros): SQLite's format says that
-these pages, the leaves of its freelist, contain no information, and it reads none of them. Nothing is moved or rewritten, which
-a full drive would have no room for.
+SQLite reuses the pages of deleted rows and never shrinks its file. On a full drive, only small objects could use that space. So
+the blocks of free pages are deallocated, and the pages read as zeros. SQLite's file format specifies that these pages, the leaves
+of the freelist, contain no information, and SQLite never reads them. Nothing is moved or rewritten, because a full drive has no
+space for that.
 
 Rules
-    * Only where all of the WAL is in the file and nobody else writes: then the file's own freelist is what every reader sees.
-    * Whatever does not look as it should ends it: a page too much would be somebody's data.
-    * The pages that SQLite takes next, up to 4 MiB, keep their blocks: deletes need room where somebody else fills the drive.
-    * Where a filesystem cannot do it, the room is there for small objects all the same.
+    * Run only when the WAL is fully checkpointed and nothing else writes. The file's freelist is then the one every reader sees.
+    * Stop at anything unexpected: one page too many would destroy data.
+    * The pages that SQLite will allocate next, up to 4 MiB, keep their blocks, so deletes work if another program fills the
+      drive.
+    * If the filesystem cannot punch holes, the space remains usable for small objects.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Floor 2: bytes on local drives: the shard file, the drive port, durable publish, the checker."""
+"""Local drive storage: the shard file format, the drive interface, and durable publication of files."""
 
 from objstore.storage.aligned import AlignedBuffers
 from objstore.storage.drive import Drive, DriveIdentity, DriveUsage, TrashReport

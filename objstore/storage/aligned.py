@@ -1,12 +1,12 @@
-"""Page-aligned memory for bodies: what a drive can write and read without copies in between.
+"""A pool of page-aligned buffers, so that drives can write and read bodies without intermediate copies.
 
-Fresh memory is dear: the kernel clears each page when it is first touched, and on a virtual machine the host does so again.
-So buffers are used again. Memory that is handed out belongs to a *lease*, which every view of it keeps alive: slices, read-only
-ones, what a transport has not sent yet, what a drive hangs in. With the last of them the lease ends, and gives the memory
-back. The pool never looks at memory that is lent, so it cannot mistake it for free.
+Buffers are reused because fresh memory is expensive: the kernel clears each page on first access, and on a virtual machine the
+host does so again. A buffer that is handed out belongs to a *lease*. Every view of the buffer keeps the lease alive, including
+slices, read-only views, data that a transport has not sent yet, and hung drive writes. The memory returns to the pool when the
+last view is released. The pool never inspects leased memory, so it cannot mistake it for free.
 
-What a buffer held before stays in it: callers show only what they have filled. At most `kept_bytes_max` wait for the next
-use, beside what is lent. Safe in several threads, without a lock: a lease may end anywhere, also in the midst of `take`.
+Buffers are not cleared: callers must expose only the bytes that they filled. The pool keeps at most `kept_bytes_max` of idle
+memory, in addition to what is leased. It is thread-safe without a lock, because a lease may end anywhere, even during `take`.
 """
 
 from __future__ import annotations

@@ -1,17 +1,15 @@
-"""The drive port: what the rest of the store may ask of one drive, wherever it is.
+"""The drive interface: the operations of one local or remote drive.
 
-A drive keeps shards under their ids and promises:
+A drive stores shards by ID and guarantees:
     * When `write` returns, all its shards survive a power failure. Before that none is visible.
     * `read` returns bytes that match their checksums, or raises.
     * It serves nothing while its identity is missing, changed or foreign.
-    * A deleted shard still answers reads until the trash is purged, so that a download that began before the delete can end.
+    * A deleted shard stays readable until the trash is purged, so a download that began before the delete can finish.
 
-It does not know blocks, schemes or rings. Adapters: `PosixDrive` (a directory), the memory drive of
-the test kit, and drives of other nodes behind the peer protocol. One conformance suite runs on all
-of them.
+A drive knows nothing of blocks, schemes or rings. The implementations are `PosixDrive` (a directory), the in-memory drive of the
+tests, and remote drives behind the peer protocol. One conformance suite runs against all of them.
 
-Cancelling a call stops the waiting, not the work: a write that was cancelled may or may not have
-happened.
+Cancelling a call stops the wait but not the work: a cancelled write may or may not have happened.
 """
 
 from __future__ import annotations
@@ -68,7 +66,7 @@ class TrashReport(msgspec.Struct, frozen=True):
 
 
 class Drive(Protocol):
-    """One place that keeps shards. Every method may raise `DriveUnavailable`."""
+    """A local or remote drive that stores shards. Every method may raise `DriveUnavailable`."""
 
     @property
     def drive_id(self) -> DriveId:

@@ -1,7 +1,7 @@
-"""Whether operations of one kind come to their end: the bookkeeping behind a drive that is found to hang.
+"""Stall detection for one kind of drive operation, used to find hung drives.
 
-A flow stalls when something is under way and nothing has ended for a while. A drive with much to do, whose single
-operations wait long, therefore does not stall; one that hangs with a single operation does. Pure; use from one thread.
+A flow is stalled when operations are in flight and none has completed for a while. A busy drive whose operations queue for a long
+time is therefore not stalled, but a drive that hangs in a single operation is. Pure; use from one thread.
 """
 
 from __future__ import annotations

@@ -1,16 +1,15 @@
-"""The shard file: one shard of one block, with everything that is needed to trust it.
+"""The shard file format: one shard of one block, with the checksums that verify it.
 
     offset  bytes  content
     0       128    header: ids, scheme, lengths, checksums (fields: `docs/formats/shard.md`)
     128     3968   table: xxh3-64 of every chunk of the payload, zeros to the end
     4096    n      payload
 
-The payload starts at a fixed, page-aligned offset, so a range of it is a range of the file. A
-reader that wants bytes a..b reads the prefix (4096 bytes) and the chunks that hold a..b, and
-verifies just these. Every byte of the file is covered: the header by its own checksum, the table by
-one in the header, each chunk by the table, the length by the header.
+The payload starts at a fixed, page-aligned offset, so a range of the payload is a range of the file. To read bytes a..b, a reader
+reads the prefix (4096 bytes) and the chunks that hold a..b, and verifies only those. Every byte of the file is covered: the
+header by its own checksum, the table by a checksum in the header, each chunk by the table, and the length by the header.
 
-This module is pure: it turns values into bytes and back and never touches a file.
+This module is pure: it encodes and decodes, and never touches a file.
 """
 
 from __future__ import annotations

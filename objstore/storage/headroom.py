@@ -1,8 +1,8 @@
-"""How much of a drive stays free for what must always work: deletes, the catalogue, repairs.
+"""The free-space reserve of a drive, kept for deletes, the catalog and repairs.
 
-A store that fills a filesystem to the last byte can no longer record a delete. So new shards are
-refused while there is still room: 2 % of the bytes or 1 GiB, whichever is more, yet never more than
-a tenth of a small filesystem; and 1 % of the files, because many small objects use those up first.
+A store that fills its filesystem completely cannot record a delete, so new shards are rejected while space remains. The reserve
+is 2% of the capacity or 1 GiB, whichever is more, but at most 10% of a small filesystem. 1% of the inodes is reserved too,
+because many small objects exhaust those first.
 """
 
 from __future__ import annotations

@@ -1,18 +1,17 @@
-"""The directory of a drive: what is where, who it belongs to, and how it is formatted.
+"""The on-disk layout of a data directory, its identity file, and formatting.
 
-    objstore-drive.json    identity; written last, so that its presence says that the rest is there
-    objstore-store.json    with which others it was served last, and when (`store_mark`)
-    objstore-node.json     which node serves it (`node_mark`)
-    objstore-founding      only between the first moment of a store and the end of its first start
+    objstore-drive.json    identity; written last, so its presence implies that the rest exists
+    objstore-store.json    the drives that it was last served with, and when (`store_mark`)
+    objstore-node.json     the node that serves it (`node_mark`)
+    objstore-founding      exists only from the creation of a store until its first startup completes
     shards/00 .. ff/       shard files under their names
-    tmp/                   unnamed work of filesystems without O_TMPFILE; emptied at start
-    trash/                 deleted shards, their modification time is the time of the delete
-    quarantine/            damaged shards that were replaced, damaged catalogues; kept for an operator
+    tmp/                   incomplete files on filesystems without O_TMPFILE; emptied at startup
+    trash/                 deleted shards; the modification time is the time of the delete
+    quarantine/            damaged shards that were replaced, and damaged catalogs; kept for an operator
 
-A directory is formatted only when it is empty or holds nothing but an interrupted formatting: a
-mount that is missing shows as an empty directory of another filesystem, and whether an empty
-directory may be formatted is for the caller to know (`read_identity` returns None for it). A
-directory with foreign content is never formatted.
+A directory is formatted only if it is empty or holds nothing but an interrupted format, never if it has foreign content. A
+missing mount looks like an empty directory on another filesystem, so the caller must decide whether an empty directory may be
+formatted (`read_identity` returns None for it).
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Which node serves a drive: the name that a machine's store got once, in each of its directories.
+"""The node mark: a file in each data directory with the ID of the node that serves it.
 
-It stands in a file of its own, written once and again only where a drive has come from another node. Stores of before have none,
-and versions that do not know it leave it alone.
+It is written once, and rewritten only if the drive comes from another node. Stores from older versions have no node mark, and
+versions that do not know the file leave it alone.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A drive that cannot be reached: every call says why. Stands in for a directory that lost its identity."""
+"""A placeholder for an offline drive, such as a directory that lost its identity. Calls fail with the cause."""
 
 from __future__ import annotations
 
@@ -21,19 +21,15 @@ class OfflineDrive:
         self._cause = cause
 
     async def ping(self) -> None:
-        """Refuse."""
         raise self._refusal()
 
     async def usage(self) -> DriveUsage:
-        """Refuse."""
         raise self._refusal()
 
     async def write(self, shards: Sequence[NewShard]) -> None:  # noqa: ARG002 - the shape of the port
-        """Refuse."""
         raise self._refusal()
 
     async def read(self, shard_id: ShardId, *, start: int, length: int) -> Buffer:  # noqa: ARG002
-        """Refuse."""
         raise self._refusal()
 
     def read_cached(self, shard_id: ShardId, *, start: int, length: int) -> Buffer | None:  # noqa: ARG002
@@ -41,23 +37,18 @@ class OfflineDrive:
         return None
 
     async def stat(self, shard_id: ShardId) -> ShardHeader:  # noqa: ARG002 - the shape of the port
-        """Refuse."""
         raise self._refusal()
 
     async def verify(self, shard_id: ShardId) -> ShardHeader:  # noqa: ARG002
-        """Refuse."""
         raise self._refusal()
 
     async def delete(self, shard_ids: Sequence[ShardId], *, at_once: bool = False) -> int:  # noqa: ARG002
-        """Refuse."""
         raise self._refusal()
 
     async def purge_trash(self, deleted_before: Instant) -> TrashReport:  # noqa: ARG002
-        """Refuse."""
         raise self._refusal()
 
     async def list_names(self, directory: int) -> tuple[str, ...]:  # noqa: ARG002
-        """Refuse."""
         raise self._refusal()
 
     def _refusal(self) -> DriveUnavailable:

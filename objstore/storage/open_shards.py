@@ -1,14 +1,12 @@
-"""Shard files that stay open between reads, with their prefix already decoded.
+"""A cache of open shard files with their decoded prefixes.
 
-A read of a few chunks costs less than finding, opening and judging the file that holds them. Shards never change under
-their name, so a descriptor can be used again as long as its file is still what was opened: before each use its links,
-size and time are compared. A file that was removed, cut or written over is let go, and its name decides again. A
-shard in the trash goes on answering, as it does under its name.
+Reading a few chunks costs less than finding, opening and validating their file. Shards are immutable, so a descriptor can be
+reused while its file is unchanged: link count, size and modification time are compared before each use. A file that was removed,
+truncated or overwritten is dropped and looked up by name again. A shard in the trash stays readable, as it does by name.
 
-A descriptor closes when nobody refers to it any more, never while a thread reads from it. Kept are at most two generations
-of `GENERATION_MAX`: what one generation did not use goes with it. `forget_idle` begins a generation; whoever owns the
-cache calls it now and then, because a file that another process removed keeps its room until its descriptor is closed.
-Safe in several threads.
+A descriptor is closed when its last reference goes, never while a thread reads from it. The cache holds at most two generations
+of `GENERATION_MAX` entries, and evicts those that went unused for a generation. `forget_idle` starts a new generation. The owner
+must call it periodically, because a file that another process removed occupies space until its descriptor is closed. Thread-safe.
 """
 
 from __future__ import annotations

@@ -1,11 +1,11 @@
-"""A drive that is a directory of a local filesystem.
+"""The drive implementation for a directory on a local filesystem.
 
-Each drive has a few worker threads of its own, so that a drive that hangs holds up nobody else, and
-never more threads than these. One operation is one hop into a thread; what happens there is
-`ShardDirectory`. A drive that hangs can be suspended: whoever waits for it is told that it is away,
-and so is everybody else until what hangs has ended. A lock on the identity file keeps two nodes from serving one directory. Other
-processes of the node that holds it `join` the drive: shards are published whole under unique names
-and never change, so that processes need no agreement about them.
+Each drive has its own small, bounded thread pool, so a hung drive does not block others. Each operation is one hop into a thread,
+where `ShardDirectory` does the work. A hung drive can be suspended: waiting and new callers are told that it is offline until the
+hung call returns.
+
+A lock on the identity file prevents two nodes from serving one directory. Other processes of the node that holds the lock `join`
+the drive. They need no coordination, because shards are immutable and are published atomically under unique names.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""The durable publish of small files: identity files, keys, certificates.
+"""Atomic, durable writes of small files: identity files, keys and certificates.
 
-Order: write a temporary file beside the target, sync it, rename (or link) it, sync the directory. A
-crash leaves the old content or the new one, never a mixture and never nothing where there was
-something. Leftover temporary files end in `.tmp` and mean nothing.
+The order is: write a temporary file beside the target, sync it, rename (or link) it, sync the directory. A crash leaves either
+the old or the new content, never a mixture, and never removes an existing file. Leftover temporary files end in `.tmp` and can be
+ignored.
 
-It promises nothing about two writers of one path at a time; callers have one.
+Concurrent writers of one path are not supported; callers have a single writer.
 """
 
 from __future__ import annotations

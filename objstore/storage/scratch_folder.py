@@ -1,6 +1,6 @@
-"""A temporary folder that goes with its process: what one leaves that was killed, the next one takes away.
+"""A temporary folder tied to its process. If the process is killed, the next one removes the folder.
 
-Whoever has a folder holds a lock on it, and the kernel gives that up with the process, however it ends.
+The owner holds a lock on the folder, which the kernel releases however the process exits.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ class ScratchFolder:
     """A new folder, private to this user, until `close`."""
 
     def __init__(self) -> None:
-        """Make it; blocks."""
+        """Blocks."""
         for left in Path(tempfile.gettempdir()).glob(f"{_PREFIX}*"):
             with suppress(OSError):
                 if left.lstat().st_uid == os.geteuid():

@@ -1,16 +1,14 @@
-"""Shards in a directory, in blocking calls: what runs inside a drive's worker threads.
+"""Blocking shard I/O in a data directory, which runs on the threads of a drive.
 
-Order of a write: check identity and room -> unnamed file -> preallocate -> write -> sync file ->
-link -> (all shards of the batch) -> sync each directory -> return. A crash at any point leaves,
-under each name, nothing or a whole shard; the unnamed file vanishes by itself. On an error the
-names that this call made are taken back.
+Order of a write: check identity and free space -> unnamed file -> preallocate -> write -> sync file -> link -> (all shards of the
+batch) -> sync each directory -> return. After a crash at any point, each name holds a whole shard or does not exist; the unnamed
+file disappears by itself. On an error, the names that the call created are removed.
 
-A failed sync puts the drive out of service until the process ends: the kernel may have dropped the
-pages and call the next sync a success, so nothing that was written since the last good one can be
-believed.
+A failed sync takes the drive out of service until the process exits. The kernel may have dropped the dirty pages and report
+success for the next sync, so nothing written since the last good sync can be trusted.
 
-Methods may run in several threads at once; names are unique, so that they never work on one file,
-except for repeated writes of one shard, which the link decides.
+Methods may run concurrently in several threads. Names are unique, so they never work on the same file, except for repeated writes
+of one shard, where the link decides.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""What a directory knows of its store beyond its own identity: with which others it was served last, and when.
+"""The store mark: a file in each data directory that records the drives it was last served with, and when.
 
-The control store knows all that, too, but not every directory has a copy of it; and a copy of files cannot say that it is an
-older one. So each start signs every directory that takes part (`run`), and an end in order signs them once more (`is_closed`).
-The mark stands beside the identity, in a file of its own: the identity is locked and never changes.
+The control store has the same information, but not every directory has a copy of it, and a file-level copy cannot tell that it is
+stale. So each startup records its number in every participating directory (`run`), and a clean shutdown updates the mark again
+(`is_closed`). The mark is a separate file because the identity file is locked and never changes.
 
-A mark that is missing, damaged or of another drive says nothing: stores of before had none.
+A mark that is missing, damaged or from another drive is ignored, because stores from older versions have none.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The few system calls that durability hangs on, behind one seam.
+"""The system calls that durability depends on, behind one replaceable class.
 
-Production uses `SYSTEM`. Tests hand in a subclass that fails or stops at any call, and so walk
-through every crash point of a publish. Nothing is decided here.
+Production uses `SYSTEM`. Tests pass a subclass that fails or stops at any call, to cover every crash point of a publish. This
+module makes no decisions.
 """
 
 from __future__ import annotations

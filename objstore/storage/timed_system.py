@@ -1,4 +1,4 @@
-"""System calls that remember how long syncs take, for the metrics of a node."""
+"""System calls that record sync latency for the metrics of a node."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""The control store of several machines: etcd."""
+"""The etcd backend of a cluster's control store: client, adapter and managed etcd members."""

@@ -1,12 +1,12 @@
-"""Requests to an etcd cluster: fail-over, proof of identity, deadlines, and errors that say what is known.
+"""The etcd client: failover, authentication, deadlines, and errors that say whether the outcome is known.
 
-Promises
-    * A read goes to the next server when one does not answer, or answers that it is of no use now. A write is sent once:
-      after that a lost connection, a passed deadline or a refusal is `Unavailable` with an unknown outcome.
-    * Every call ends within `call_s`. The server that answered last is asked first.
-    * A watch that lost its server's connection to the majority ends, instead of being quiet for ever.
+Guarantees
+    * A read fails over to the next server if one does not respond or reports that it cannot serve. A write is sent once: after
+      that, a lost connection, a missed deadline or a rejection raises `Unavailable` with an unknown outcome.
+    * Every call ends within `call_s`. The server that responded last is tried first.
+    * A watch ends when its server loses contact with the majority, instead of staying silent forever.
 
-What the requests mean is the business of `objstore.cluster.etcd.store`.
+`objstore.cluster.etcd.store` builds the control store on these requests.
 """
 
 from __future__ import annotations

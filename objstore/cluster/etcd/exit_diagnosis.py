@@ -1,7 +1,8 @@
-"""What an etcd says before it ends: why, and whether what it has on its drive is of any use. Pure.
+"""Exit diagnosis for etcd: finds in its log why it exited and whether its data is still usable. Pure.
 
-etcd writes one JSON document a line, and where it gives up, pages of its own calls after it. Only the document that names the
-cause is for people. A log that was put back from a backup, or damaged by a power failure, makes it end so with every start.
+etcd logs one JSON document per line, followed by pages of stack traces after a fatal error. Only the document that names the
+cause is useful to an operator. If etcd's write-ahead log was restored from a backup or damaged by a power failure, etcd exits
+this way on every start.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ class _Line(msgspec.Struct, frozen=True):
 
 
 class ExitDiagnosis:
-    """Hears all lines, and keeps what matters."""
+    """Reads the log lines of an etcd process and keeps those that explain its exit."""
 
     def __init__(self) -> None:
         self._last: deque[str] = deque(maxlen=_LINES_MAX)

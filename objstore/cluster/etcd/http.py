@@ -1,8 +1,8 @@
-"""HTTP/1.1 to one server: a request at a time on a connection, whole answers and streamed ones.
+"""A minimal HTTP/1.1 client for one server: one request at a time per connection, with buffered or streamed responses.
 
-Errors are `OSError` for a connection that could not be made or was lost, and for an answer that is not HTTP or is too large:
-whoever waits learns that no answer will come, not whether the request was carried out. Deadlines are the caller's. A
-connection whose answer was not read to its end must be closed, not used again.
+A failed or lost connection, and a malformed or oversized response, raise `OSError`. It means that no response will arrive; the
+request may or may not have been executed. The caller sets deadlines. A connection whose response was not read to the end must be
+closed, not reused.
 """
 
 from __future__ import annotations

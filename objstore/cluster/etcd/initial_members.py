@@ -1,13 +1,14 @@
-"""Which nodes of a list run a member of etcd, and when blank ones may found it. Pure.
+"""Initial etcd membership: selects the nodes that run a member, and decides when blank nodes may bootstrap etcd. Pure.
 
-    the list       members of etcd    it serves without
-    1 or 2 nodes   the first          nobody
+    node list      etcd members       tolerated failures
+    1 or 2 nodes   the first          none
     3 or 4         the first three    any one of them
     5 and more     the first five     any two
 
-A blank node may be new, or one whose drive was replaced: it never founds a second etcd beside one that exists. So it asks the
-others on the list first. Whoever has data says so, and is joined. Only where all that it takes say that they are blank, too, and
-mean the same first members, the list itself is the founding: every one of them starts with it. Silence is no answer.
+A blank node may be new or may have a replaced drive, and it must never bootstrap a second etcd beside an existing one. So it
+first queries the other listed nodes, and joins if any of them has data. It bootstraps only if all required nodes report that they
+are not members yet and agree on the initial members. Each of them then starts with that member list. A node that does not respond
+does not count as blank.
 """
 
 from __future__ import annotations
@@ -61,7 +62,7 @@ class NodeAddress:
 
 
 class MemberState(Enum):
-    """What a node says of its part in etcd."""
+    """The state of a node's etcd member, as reported to other nodes."""
 
     BLANK = "blank"
     FOUNDING = "founding"

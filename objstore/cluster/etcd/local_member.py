@@ -1,13 +1,13 @@
-"""The etcd of a node: started, watched over and ended with it.
+"""The managed etcd member of a node: started, supervised and stopped with the node.
 
-    has data                                            started
-    blank, and somebody on the list knows a cluster     counted as a member of it, then started
-    blank, and so are all that it takes                 marked, then started as one of the first members
-    ended before it ever served, or since its data      counted anew, then started without any data
-        is of no use, and others know a cluster
+    has data                                              start
+    blank, and a listed node knows a cluster              add as a member of that cluster, then start
+    blank, and so are all required nodes                  write a marker, then start as an initial member
+    exited before it ever served or because its data      add again as a new member, then start without data
+        is unusable, and other nodes know a cluster
 
-A process that ends is started again, after a wait that grows. Nothing here ends the node: without etcd everything that exists is
-served as before. Key and certificate are in memory alone, and follow from the cluster secret.
+A process that exits is restarted with backoff. A failure here never stops the node: without etcd, existing data is still served.
+The TLS key and certificate are derived from the cluster secret and kept in memory only.
 """
 
 from __future__ import annotations
@@ -76,7 +76,7 @@ class MemberProof:
 
 
 class Knowledge(Protocol):
-    """What a node knows of the cluster, also while it has no etcd."""
+    """The cluster state that a node knows locally, even while etcd is unavailable."""
 
     def removed(self) -> Collection[NodeAddress]:
         """Return the nodes that were taken away for good."""
@@ -92,7 +92,7 @@ class Knowledge(Protocol):
 
 
 class LocalMember:
-    """The member of one node. `run` has to run beside everything that uses it."""
+    """Supervises the etcd process of this node. `run` must be running while the member is in use."""
 
     def __init__(
         self,

@@ -1,13 +1,13 @@
-"""What the etcd of a node leaves on its drive, and the marks beside it that outlive a crash.
+"""The on-disk files of a managed etcd member: its data, and marker files that survive a crash.
 
-    data/       etcd's own
-    founding    there from the first start in a new cluster of etcd until it has served: the members to begin with
-    joining     the same for a cluster that exists
-    address     where the others look for this member; missing before it has served
-    recoveries  how often the cluster had begun anew when this member did that; missing for never
-    lost/       what was there before that
+    data/       etcd's data directory
+    founding    the initial members; exists from the first start in a new etcd cluster until the member has served
+    joining     the same, when joining an existing cluster
+    address     the address at which other members expect this one; absent until it has served
+    recoveries  the cluster's recovery count when this member last went through a recovery; absent if it never did
+    lost/       the data from before that recovery
 
-All of it blocks.
+All operations block.
 """
 
 from __future__ import annotations

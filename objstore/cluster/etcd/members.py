@@ -1,9 +1,9 @@
-"""The servers of an etcd cluster: who is asked first, connections that are kept, and who may be asked at all.
+"""The client's pool of etcd servers: order of preference, persistent connections and compatibility checks.
 
-Before its first request, and again whenever it broke off and came back, a server tells its version and its cluster. One in a
-bad range of versions, or of another cluster than the first one seen, gets no request (`ControlStoreUnfit`). A learner, which has
-no vote yet, refuses to tell its cluster, and counts as away. Nothing that is asked here takes the rights of an administrator:
-releases 3.5.28 to 3.5.31 and 3.6.0 to 3.6.11 tell nobody else their status.
+The version and cluster ID of a server are checked before its first request and after each reconnect. A server with a known bad
+version, or from another cluster than the first one seen, gets no requests (`ControlStoreUnfit`). A learner has no vote yet and
+refuses to report its cluster, so it counts as offline. No check needs administrator permissions, because releases 3.5.28 to
+3.5.31 and 3.6.0 to 3.6.11 report their status to administrators only.
 """
 
 from __future__ import annotations

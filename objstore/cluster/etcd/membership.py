@@ -1,11 +1,11 @@
-"""Who is a member of an etcd: a blank node makes itself one of a cluster that exists.
+"""Membership changes in etcd: adds a blank node to an existing cluster, removes members and updates their addresses.
 
-A member that lost its drive is still counted, under a number that it can never have again: it is taken off the list and added
-anew. One that is counted and never took part, since it came late to the founding, just starts. Where as many members are counted
-as are wanted, a further one is not added: whoever is dead among them has to be removed first, by somebody who knows that.
+A member that lost its drive is still listed, under an ID that it can never use again, so it is removed and added again. A listed
+member that never took part, because it missed the bootstrap, simply starts. No member is added if the wanted number is already
+listed: a dead member must first be removed explicitly.
 
-etcd never learns by itself that a member has another address: it goes on for as long as that member calls the others, and loses
-it when it needs a snapshot, or when two have moved. So each of them sees to it after its start.
+etcd does not detect that a member's address has changed. The member keeps working while it dials the others, but is lost when it
+needs a snapshot or when two members have moved. So each member updates its address after it starts.
 """
 
 from __future__ import annotations

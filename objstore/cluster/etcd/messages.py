@@ -1,7 +1,7 @@
-"""What etcd's JSON gateway says, as values. Pure.
+"""Message types of etcd's JSON gateway. Pure.
 
-The gateway speaks the names of etcd's protocol files. Bytes travel as base64, 64-bit numbers as strings (so everything is
-decoded leniently), and what is zero is left out.
+Field names follow etcd's protocol files. Bytes are encoded as base64, and 64-bit numbers as strings, so decoding is lenient. Zero
+values are omitted.
 """
 
 from __future__ import annotations

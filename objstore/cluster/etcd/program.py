@@ -1,4 +1,4 @@
-"""The program `etcd` of this machine: found on PATH, of a version that may be used, and ended with the process that starts it."""
+"""The local `etcd` executable: found on PATH, checked for a supported version, and stopped with its parent process."""
 
 from __future__ import annotations
 

@@ -1,16 +1,16 @@
-"""The control store of several machines: etcd. See `objstore.cluster.control.store` for the port.
+"""The control store on etcd. See `objstore.cluster.control.store` for the interface.
 
-Promises
-    * Reads are linearizable; a change is answered after a majority of the servers made it durable.
-    * A change is sent once. A lost connection or a passed deadline is `Unavailable`, and the outcome is unknown.
+Guarantees
+    * Reads are linearizable. A write is acknowledged after a majority of the servers has made it durable.
+    * A write is sent once. A lost connection or a missed deadline raises `Unavailable`, and the outcome is unknown.
     * A listing shows one revision, however many pages it takes.
-    * A watch goes on over lost connections and restarts of servers, from the last revision it gave, without gaps or repeats. It
-      raises `HistoryForgotten` when etcd compacted what it needs, and `Unavailable` after `watch_patience_s` without any
-      server. Every change here is a revision of its own, so that the last revision given is a place to go on from.
+    * A watch survives lost connections and server restarts. It resumes from the last revision that it delivered, without gaps or
+      repeats; this works because every write has its own revision. It raises `HistoryForgotten` if etcd has compacted the
+      revisions that it needs, and `Unavailable` after `watch_patience_s` without a reachable server.
 
-It talks to the JSON gateway that every etcd server has (docs/adr/0009). Two defects of servers shape the watch: notices of
-progress can overtake events, so none are asked for; and a watch that starts at exactly the compacted revision can miss a
-removal, so that after it was made the revision before its start must still be readable.
+The store uses the JSON gateway that every etcd server has (docs/adr/0009). The watch works around two etcd defects. Progress
+notifications can overtake events, so none are requested. A watch that starts exactly at the compacted revision can miss a delete,
+so the revision before its start must still be readable after the watch is created.
 """
 
 from __future__ import annotations

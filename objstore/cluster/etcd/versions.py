@@ -1,11 +1,11 @@
-"""Which etcd servers may hold the control store. Pure.
+"""Supported etcd versions for the control store. Pure.
 
-Servers 3.5.0 to 3.5.5 and 3.4.0 to 3.4.21 can come up with different data on different members after a member was killed:
-the index of the last applied entry was saved apart from the data. 3.5.6 and 3.4.22 are free of it; there is no repair
-for a cluster that was hit, so such a server is refused before the first read.
+With 3.5.0 to 3.5.5 and 3.4.0 to 3.4.21, members can have different data after one was killed, because the index of the last
+applied entry was saved separately from the data. 3.5.6 and 3.4.22 fix this. An affected cluster cannot be repaired, so such a
+server is rejected before the first read.
 
-Before 3.4.42, 3.5.28 and 3.6.9 a server whose process was paused can answer a read from the past. Nothing here is hurt by it,
-because every change that matters is a comparison; distributions ship such versions, so they are taken, and told.
+Before 3.4.42, 3.5.28 and 3.6.9, a server whose process was paused can return a stale read. This is harmless here, because every
+write that matters is a compare-and-set. Distributions ship such versions, so they are accepted with a warning.
 """
 
 from __future__ import annotations
