@@ -34,7 +34,7 @@ class CatalogDriveMonitor(Job):
         *,
         on_fatal: Callable[[Exception], None],
     ) -> None:
-        """Make it; `others` hold nothing but copies of data."""
+        """`others` are the directories that hold only shards."""
         super().__init__()
         self.interval_s = LOOK_EVERY_S
         self._drive = drive
@@ -45,7 +45,6 @@ class CatalogDriveMonitor(Job):
         self._on_fatal = on_fatal
 
     async def work(self) -> JobState:
-        """Look once."""
         if self._drive.has_given_up:
             self._on_fatal(DriveUnavailable(self._drive.failure))
         self.is_there = await _answers(self._drive)

@@ -1,4 +1,4 @@
-"""Where a node of a cluster follows what all nodes agree on, and how a start without the others finds that out."""
+"""The location of a cluster node's control store mirror, which lets a startup detect cluster membership without any peer."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""What a store cannot do while directories are away, in the words of `/_/health/ready`. Pure.
+"""Descriptions of the degraded state for `/_/health/ready` while directories are offline. Pure.
 
-Nothing of it can be stored, or read, any more: that is a problem, and balancers look elsewhere. Where only some requests fail a
-server is better than none, and whoever looks after it is told what is missing. Directories are counted and not named: everybody
-may read that page, and the log has their names.
+If nothing can be stored or nothing can be read, the node is not ready and load balancers route elsewhere. If only some requests
+fail, the node stays ready and reports what is missing to the operator. Directories are counted but not named, because the
+endpoint is public; the log has their names.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ __all__ = ["Availability", "degraded_state", "why_none"]
 
 
 class Availability(NamedTuple):
-    """How much of a store is in service."""
+    """Counts of the directories and catalog partitions of a store, and of those that are offline, readable or writable."""
 
     directories: int
     away: int

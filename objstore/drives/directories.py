@@ -1,14 +1,14 @@
-"""The directories of a node, opened as `opening` decided; none of them is special where the catalogue is replicated.
+"""The data directories of a node, opened according to the `startup_plan`. With a replicated catalog, all are equal.
 
-A directory is a *site*: the place of a drive. Its *slot* is the name that the data rings know it by, for ever; its drive id
-changes whenever the directory was wiped and formatted again, or another one took its place, so that a new life is never taken
-for the old one (trap T2). What is known of drives is recorded in the control store, and each of them is signed with the number
-of the start that it takes part in: so an older copy of it is known for what it is.
+A data directory holds one drive. Its *slot* is its permanent name in the data rings. Its drive ID changes whenever the directory
+is wiped and reformatted or is replaced, so a new drive incarnation is never mistaken for the old one (trap T2). Drives are
+recorded in the control store. Each drive is marked with the number of every startup that it takes part in, so a stale copy is
+detected.
 
-After an error of its filesystem a directory rests until it is mounted again, or for a while (`failed_mount`). Then its databases
-are read from the drive, as after a crash: what the kernel holds in memory may never have reached it. What it has may still lack
-the last of what was synced (Linux' ext4 says yes to a sync that its failure drops: one failure of fifteen, measured), and so it
-is *doubted*, also after a restart, until it was renewed.
+After a filesystem error, a directory is unused until it is remounted or a delay has passed (`failed_mount`). Its databases are
+then re-read from the drive, as after a crash, because the page cache may hold data that never reached it. The drive may still
+lack the last synced writes: ext4 on Linux can report success for a sync that the failure drops (measured in 1 of 15 failures). So
+the drive stays *suspect*, even across restarts, until it is renewed with a new identity and a new copy of the catalog.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ _log = structlog.get_logger("objstore.drives")
 
 
 class DataDirectory(Struct):
-    """One directory, and the drive in it if it is in service."""
+    """One data directory, and its drive while it is in service."""
 
     directory: Path
     drive_id: DriveId = _NO_DRIVE
@@ -105,7 +105,7 @@ Adopt: TypeAlias = Callable[[DataDirectory, DriveId], Awaitable[None]]
 
 
 class DataDirectories:
-    """All sites of a node. `drives` is what the data plane works on: it follows what becomes of the sites."""
+    """All data directories of a node. `drives` is the live mapping that the data path uses; it follows their state."""
 
     def __init__(
         self, opening: StartupPlan, clock: Clock, settings: DriveSettings, system: System

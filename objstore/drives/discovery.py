@@ -1,4 +1,4 @@
-"""Looks at the directories of a start, and around them, and changes nothing: the facts that `opening` decides by."""
+"""Directory discovery: read-only probes of the data directories and their surroundings, as input for the `startup_plan`."""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""Finds data that ends with its container, or with the machine: a directory that no volume of a name is mounted on.
+"""Detection of ephemeral data directories: container layers, anonymous volumes and in-memory filesystems.
 
-An upgrade makes a new container, and the store is gone. It is told at every start and not refused: tests and services of CI
-mean it, and `store_id` refuses a start that does not find its store.
+An upgrade creates a new container, and a store in such a directory is lost. The server warns at every startup but still starts,
+because tests and CI services use ephemeral storage deliberately. With `store_id` set, a startup that does not find its store
+fails.
 """
 
 from __future__ import annotations

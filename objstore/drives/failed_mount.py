@@ -1,9 +1,9 @@
-"""A filesystem on which an operation failed: when its directory is worth another try.
+"""The retry policy for a data directory whose filesystem has failed.
 
-A new mount has forgotten whatever went wrong. Without one the filesystem may work again all the same (a cable, a full pool behind
-it, one bad sector), and whether it does shows when it is written to. A drive that others can do without rests for a minute, and
-after each further failure twice as long: each time its catalogue is copied anew. One that is needed for a majority is tried at
-once.
+A remount clears the error, so the directory is retried then. The filesystem may also recover without a remount (a loose cable, a
+full storage pool, one bad sector), which only a write can show. A drive that the store can do without is retried after 1 minute.
+The delay doubles with each further failure, up to 1 hour, because every retry copies the drive's catalog again. A drive that is
+needed for a majority is retried after 2 seconds.
 """
 
 from __future__ import annotations

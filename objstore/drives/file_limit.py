@@ -1,7 +1,7 @@
-"""Shares out the files that this process may open: connections must never take those that the drives need.
+"""The file descriptor budget of the process, which keeps connections from using up the descriptors that drives need.
 
-A drive that finds no file free looks like one that fails. So a start is refused where connections and directories together need
-more than the process may have, and what is left over is for shards that stay open between reads.
+A drive that cannot open a file looks like a failing drive. So startup fails if connections and directories together need more
+descriptors than the process may have. The remainder goes to shard files that stay open between reads.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Finds files of a store that this process may not use: what an administrator restored, or ran once, belongs to root."""
+"""Detection of store files that this process cannot access, such as those left by a restore or a run as root."""
 
 from __future__ import annotations
 

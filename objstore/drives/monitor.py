@@ -1,21 +1,21 @@
-"""Watches the directories of a node: open files go on working in a directory that was wiped, so somebody has to look.
+"""Drive health monitoring. Directories are polled, because open files keep working in a directory that was wiped.
 
-Each site is looked at twice a second, on a thread of its own, because a drive that hangs must not keep others from being
-seen. What is wrong takes the drive out of service at once, as a whole: shards, catalogue, copy of the control store.
+Each data directory is probed twice a second on its own thread, so a hung drive does not delay the probes of the others. A fault
+takes the whole drive out of service at once: its shards, its catalog and its copy of the control store.
 
-    identity and files there, writable        in service; one that was only away comes back as the drive that it was
-    the same directory, but blank             wiped: formatted as a new drive in the same slot; the replicas copy what
-                                              the ring gives them, and what the slot should hold is rebuilt
-    identity there, catalogue gone, damaged   renewed: the catalogue is set aside, the rest as after a wipe; what a
-                                              look-up could not read counts as damaged
-    its filesystem failed                     out of service until it is mounted again, or can be written after a rest
-                                              (`failed_mount`); then doubted, and renewed, too
+    identity and files present, writable      in service; a drive that was only offline returns with the same identity
+    the same directory, but blank             wiped: formatted as a new drive in the same slot; its catalog replicas are
+                                              copied according to the ring, and the shards of the slot are rebuilt
+    identity present, catalog lost or damaged renewed: the catalog is set aside, the rest is as after a wipe; a catalog
+                                              that a lookup could not read counts as damaged
+    its filesystem failed                     out of service until it is remounted, or is writable after a delay
+                                              (`failed_mount`); then suspect, and also renewed
     anything else (missing, another directory, half empty)     out of service until it changes
 
-A catalogue that is there is given up only while the others hold all that is committed. Until then it serves as it is.
+An existing catalog is discarded only while the other drives hold everything that is committed. Until then it keeps serving.
 
-A drive that hangs stays, but is suspended: nobody waits for it, and it goes on when what hangs has ended. Where many hang
-at once it is not the drives, and nobody would be left to turn to: then they are waited for.
+A hung drive is suspended: requests do not wait for it, and it resumes when the hung call returns. If many drives hang at once,
+the cause is elsewhere and no drive would be left to use, so requests wait for them instead.
 """
 
 from __future__ import annotations
@@ -104,7 +104,7 @@ _FAILED: Final = (DriveState.READ_ONLY, DriveState.FAILING)
 
 
 class ControlOnDrives(ControlStore, Protocol):
-    """The control store, of which drives have copies; where there are several nodes, one drive of each."""
+    """A control store that keeps copies on drives. In a cluster, each node has a copy on one drive."""
 
     @property
     def has_majority(self) -> bool:
@@ -125,7 +125,7 @@ class ControlOnDrives(ControlStore, Protocol):
 
 
 class ReplicasOnDrives(Protocol):
-    """The catalogue, of which each drive has a part: `ReplicaStores` and what follows."""
+    """The catalog replicas on the drives of a node, as the drive monitor controls them. See `ReplicaStores`."""
 
     def growth_bytes(self, drive: DriveId) -> int: ...
     def limit(self, drive: DriveId, *, lacks_room: bool) -> None: ...
@@ -144,7 +144,7 @@ class ReplicasOnDrives(Protocol):
 
 
 class DriveMonitor:
-    """Looks after all sites until it is cancelled."""
+    """Probes all data directories, and takes their drives out of service and back. Runs until cancelled."""
 
     def __init__(
         self,

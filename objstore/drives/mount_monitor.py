@@ -1,8 +1,8 @@
-"""Hears when the kernel gives a filesystem up: after an error nothing else forgets what was in memory and never reached a drive.
+"""Unmount detection. After a filesystem error, only an unmount discards cached data that never reached the drive.
 
-Nothing that can be read tells one mount from the next: Linux uses the numbers of mounts again, XFS and btrfs do not say in their
-options that they failed, and btrfs shows files another device than its mount. `inotify` tells the end of the filesystem itself,
-also where it was unmounted lazily and somebody had files open for some time, and it keeps nobody from unmounting.
+No readable attribute distinguishes one mount from the next: Linux reuses mount IDs, XFS and btrfs do not show a failure in their
+mount options, and btrfs reports different devices for files and for their mount. `inotify` reports the end of the filesystem
+itself, even after a lazy unmount with files still open, and it does not prevent unmounting.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _EVENTS_BYTES: Final = 4096
 
 
 class MountMonitor:
-    """Watches the filesystem that a directory lies on at the moment; blocks while it is made."""
+    """Watches for the unmount of the filesystem that currently holds a directory. The constructor blocks."""
 
     def __init__(self, directory: Path) -> None:
         """Begin; where the machine cannot watch, the end of the filesystem is never heard."""

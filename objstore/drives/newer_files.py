@@ -1,4 +1,4 @@
-"""Finds what a newer version wrote into a directory: this one must neither guess at it nor change it."""
+"""Detection of files in a newer format, which this version must neither interpret nor change."""
 
 from __future__ import annotations
 

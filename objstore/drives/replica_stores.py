@@ -1,4 +1,4 @@
-"""The catalogue's stores on the drives of one node: opened as what they are, and let go of before anybody else takes the file."""
+"""The catalog replica stores on a node's drives: opened under their identity, and released before their files are reused."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ _log: Final = structlog.get_logger("objstore.replicas")
 
 
 class ReplicaStores:
-    """What `drive_watch` takes out of service and back."""
+    """The replica stores that `DriveMonitor` takes out of service and back."""
 
     def __init__(
         self, host: ReplicaHost, catalog: ReplicatedCatalog, transport: LocalTransport
     ) -> None:
-        """Make it; nothing is open."""
+        """No store is open at first."""
         self.stamp: Clock | None = None
         """Whose time entries have, where gateways are on other machines, too."""
         self._host = host

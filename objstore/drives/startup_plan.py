@@ -1,17 +1,17 @@
-"""What a start makes of the directories it is given: decided here, from facts alone, before anything is changed.
+"""The startup plan: decides from probe results how to treat each data directory, before anything is changed.
 
-The store says how it is kept and who belongs to it; the command only says where to look. Either everything that was ever
-acknowledged is there, or the start is refused, with the cause and the next step.
+The store itself records its layout and its drives; the command line only says where to look. Either all acknowledged data is
+present, or startup fails with the cause and the next step.
 
-    a drive of the store, in whatever place            opened
-    nothing, where a drive of the store was            away: far more often a missing mount than a new drive
-    nothing, but the very directory that was served    emptied: a new drive in the place of the old one, filled from the others
-    nothing, but a filesystem made for it              the same: this is how a dead drive is replaced where it was mounted
-    nothing, in a place that the store does not know   a new drive: instead of one that is missing and not named, else one more
-    an older copy of a drive, or one that was replaced its shards are looked through, its catalogue is never believed
+    a drive of the store, at any path                  opened
+    empty, where a drive of the store was              offline: a missing mount is far more likely than a new drive
+    empty, but the same directory that was served      wiped: a new drive replaces the old one and is filled from the others
+    empty, on a filesystem created for it              the same: this is how a dead drive is replaced at its mount point
+    empty, at a path that the store does not know      a new drive: replaces a missing drive that is not listed, else is added
+    a stale copy of a drive, or a replaced drive       its shards are checked, its catalog is never trusted
 
-A catalogue in one directory needs that directory. A replicated one needs a majority of each group of drives that hold a part of
-it together; so of three directories any two go on, and one does not.
+An unreplicated catalog needs its directory. A replicated catalog needs a majority of every group of drives that share a
+partition, so any two of three directories can start, but one cannot.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class Age(Enum):
 
 
 class DirectoryProbe(Struct, frozen=True, kw_only=True):
-    """One directory of the command, as it was found."""
+    """The result of probing one configured directory."""
 
     path: str
     real: str
@@ -135,7 +135,7 @@ class Place(Struct, frozen=True, kw_only=True):
 
 
 class StartupPlan(Struct, frozen=True, kw_only=True):
-    """How a store is opened."""
+    """The plan for opening a store, with an action for each directory."""
 
     store: str = ""
     """Its id; empty where it has none yet."""

@@ -1,7 +1,7 @@
-"""The time below which a store takes no new data: what sweeps have fenced, and what names of new data must not be older than.
+"""The write fence: the time before which the catalog rejects new data. New data IDs must not be older than it.
 
-A sweep fences by the clock. One that ran ahead for hours, and was set right since, would have every upload refused until
-the fenced time has come.
+The sweep sets the fence from the clock. If the clock ran hours ahead and was then corrected, IDs based on the clock alone would
+make every upload fail until the clock reached the fence.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Mends a store that was copied while it was running, as far as that can be done, and tells what it lacks.
+"""Best-effort repair of a store that was copied while it was running, with a report of the objects that it lacks.
 
-Such a copy has the catalogue of one moment and files of others. What was deleted in between lies in its trash, and is put back
-before that is emptied; what was written, and not there yet when its folder was copied, is gone.
+The catalog and the shard files of such a copy are from different times. Shards deleted in between are in the trash, and are moved
+back before it is purged. Shards written after their directory was copied are lost.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""What the files of a store say, whether a server runs or not: who belongs to it, where data lies, which data there is.
+"""Read-only access to the files of a running or stopped store: its drives, its rings and its extents.
 
-For programs beside the server; they read the files and change nothing.
+For commands that run outside the server process.
 """
 
 from __future__ import annotations

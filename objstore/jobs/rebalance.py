@@ -86,7 +86,7 @@ class Urgency(IntEnum):
 
 
 class MovableCatalog(Protocol):
-    """The part of the catalogue that finds extents and changes who refers to them."""
+    """The catalog operations that the rebalancer uses to find extents and update their records."""
 
     async def readable(
         self, partition: PartitionId, after: ReferencePosition | None, *, limit: int
@@ -100,7 +100,7 @@ class MovableCatalog(Protocol):
 
 
 class MovableStore(Protocol):
-    """The part of the data store that reads and writes."""
+    """The data store operations that the rebalancer uses to read, rewrite and migrate extents."""
 
     def scheme_of(self, size: int, *, is_reduced: bool = False) -> Scheme:
         """Return how a new body of a size would be kept."""

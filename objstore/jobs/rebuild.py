@@ -36,7 +36,7 @@ _log = structlog.get_logger("objstore.rebuild")
 
 
 class ExtentWalk(Protocol):
-    """The part of the catalogue that lists extents."""
+    """The catalog operation that the rebuild job uses to list extents."""
 
     async def extents(
         self, partition: PartitionId, after: ReferencePosition | None, *, limit: int

@@ -34,7 +34,7 @@ _log = structlog.get_logger("objstore.worker")
 
 
 class RepairableStore(Protocol):
-    """The part of the data store that repairs."""
+    """The data store operations that repair blocks."""
 
     async def repair(
         self, extent: Extent, block: int, *, expected: DriveId | None = None

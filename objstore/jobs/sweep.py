@@ -1,15 +1,15 @@
-"""The sweep: finds shards on drives that nothing refers to, and moves them to the trash (trap T9).
+"""The sweep: finds orphaned shards on the drives and moves them to the trash (trap T9).
 
-Such shards are left by crashes, by uploads whose outcome was unknown, by drives that answer too late, and on spares by
-shards that came home. The order is what makes it safe:
+Orphans are left by crashes, by uploads with an unknown outcome, by drives that respond too late, and on handoff drives after a
+shard has returned to its primary drive. The order of the steps makes the sweep safe:
 
-    1. fence       every metadata partition refuses, durably and from now on, to commit data whose id has a stamp < T
-    2. references  everything that refers to data with a stamp < T; behind the fence nothing can be added to it
-    3. drives      shards with a stamp < T that step 2 did not see go to the trash
-    4. copies      a shard on a drive where the catalogue does not know it goes to the trash, if the right one is intact
+    1. fence       every metadata partition durably rejects further commits of data whose ID has a timestamp < T
+    2. references  collect all references to data with a timestamp < T; after the fence, none can be added
+    3. drives      shards with a timestamp < T that step 2 did not see go to the trash
+    4. copies      a shard on a drive other than its recorded one goes to the trash, if the recorded copy is intact
 
-A partition that does not answer, and a row that cannot be read, end the sweep before step 3. A drive that does not answer
-is left for the next time. Nothing is remembered between two sweeps, so a crash costs no more than the work done.
+An unresponsive partition or an unreadable row aborts the sweep before step 3. An unresponsive drive is skipped until the next
+sweep. No state is kept between sweeps, so a crash loses only the work in progress.
 """
 
 from __future__ import annotations

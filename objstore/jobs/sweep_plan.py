@@ -1,7 +1,7 @@
-"""What the sweep decides, without I/O: which shards nothing refers to, and which are on a drive too many.
+"""Sweep decisions, without I/O: identifies unreferenced shards and surplus copies.
 
-References are kept as 64-bit hashes, by fan-out directory. Two extents of one hash keep each other's shards: an error on
-the safe side, once in 2^64 pairs.
+References are stored as 64-bit hashes, grouped by fan-out directory. Two extents with the same hash keep each other's shards.
+This errs on the safe side and happens once in 2^64 pairs.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""How much buckets grow: what each held a day and 30 days ago, or when that was noted first.
+"""Bucket usage history: the size of each bucket 1 day and 30 days ago, or at its first sample.
 
-Samples of all buckets lie in the control store, in a ring for each span: a new one takes the place of the oldest, so that what is
-kept is bounded, and a crash leaves nothing behind. In a cluster one node takes them, and any can read them.
+Samples of all buckets are kept in the control store, in one ring buffer per time span. A new sample replaces the oldest, so
+storage is bounded and a crash leaves no garbage. In a cluster, one node takes the samples and any node can read them.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _PAGE: Final = 500
 
 
 class BucketUsage(msgspec.Struct, frozen=True, array_like=True):
-    """What was in a bucket."""
+    """The bytes and the number of objects in a bucket at one time."""
 
     bytes: int
     objects: int

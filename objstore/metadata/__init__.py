@@ -1,6 +1,6 @@
-"""The catalogue: which versions, uploads and parts a bucket holds, as one state machine over a log, applied to SQLite.
+"""The catalog: the versions, uploads and parts of each bucket, as a state machine over a log, stored in SQLite.
 
-`Catalog` is the port; `SqlCatalog` over `CatalogStore`s is what a node runs. DESIGN.md says why it is built this way.
+`Catalog` is the interface. A node runs `SqlCatalog` over `CatalogStore`s. DESIGN.md explains the design.
 """
 
 from objstore.metadata.catalog import Catalog, ListPage, UploadsPage, VersionsPage, VersionState

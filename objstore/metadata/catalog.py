@@ -1,12 +1,12 @@
-"""The port through which everything above reads and changes the catalogue.
+"""The catalog interface, through which all higher layers read and change object metadata.
 
-Promises of every implementation
-    * `submit` returns after the command is durable at a quorum and applied; a domain refusal is raised as its error leaf.
-      An uncertain commit raises `Unavailable`: the outcome is unknown, never "no".
+Every implementation guarantees:
+    * `submit` returns after the command is durable on a quorum and applied. A rejected command raises its specific error. An
+      uncertain commit raises `Unavailable`, which means that the outcome is unknown, not that the command failed.
     * Reads are linearizable: they see every command acknowledged before they began.
-    * A read of a bucket that is not there, closed or re-created raises `NoSuchBucket`.
-    * LIST, GET and versions answer from the same rows.
-    * No cursor outlives a call; a page visits rows in slices of at most `SLICE_ROWS_MAX`.
+    * A read of a bucket that is missing, closed or re-created raises `NoSuchBucket`.
+    * LIST, GET and version listings read the same rows.
+    * No cursor outlives a call. A page visits rows in slices of at most `SLICE_ROWS_MAX`.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ class UploadsPage(Struct, frozen=True):
 
 
 class Catalog(Protocol):
-    """Buckets' contents: versions, uploads, parts, garbage."""
+    """The interface to the metadata of all buckets: versions, uploads, parts and the GC queue."""
 
     async def submit(self, bucket: BucketRecord, key: ObjectKey, command: Command) -> CommandResult:
         """Propose a command to the partition that holds the key and wait for its result."""

@@ -1,15 +1,15 @@
-"""Pages of a listing: pure walk over ordered rows, with common prefixes and skips. Knows no SQL.
+"""Listing pagination: a pure walk over ordered rows, with common prefixes and skips. Independent of SQL.
 
-A *cursor* is anything with `scan(start, upper, limit)`: rows in order from a position, the key first in each. The walk
+A *cursor* is any object with `scan(start, upper, limit)`, which returns rows in order from a position, each starting with its
+key. The walk
 
-    1. starts behind the marker; a marker inside a common prefix stands behind all of that prefix (s3 rule 5.2.1),
+    1. starts after the marker; a marker inside a common prefix skips that whole prefix (s3 rule 5.2.1),
     2. takes rows, or their common prefix where the delimiter occurs after the prefix (5.1.2), until the page is full,
-    3. skips from a common prefix to the first key that can follow it: within the rows it holds if that is there, else
-       by a new scan (5.1.4), in small steps while skips are frequent,
-    4. is truncated only when it has seen that something remains (5.1.5).
+    3. skips from a common prefix to the first key that can follow it, within the rows already fetched or else by a new scan
+       (5.1.4), and fetches small batches while skips are frequent,
+    4. marks the page as truncated only if it has seen that more remains (5.1.5).
 
-Order is that of bytes, which for UTF-8 is the order of code points (5.1.1). Keys are valid UTF-8, so that no key is as
-large as `KEY_END`.
+Keys are ordered by bytes, which for UTF-8 is code point order (5.1.1). Keys are valid UTF-8, so every key sorts before `KEY_END`.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class Position(NamedTuple):
 
 
 class Cursor(Protocol):
-    """Ordered rows."""
+    """A source of rows in key order."""
 
     def scan(self, start: Position, upper: bytes, limit: int) -> Sequence[Row]:
         """Return up to `limit` rows from a position, with keys below `upper`."""

@@ -1,7 +1,7 @@
-"""`Catalog` on SQLite files: which partition, which file, merge of pages. See `objstore.metadata.catalog`.
+"""`Catalog` on SQLite files: routes calls to partitions and files, and merges pages. See `objstore.metadata.catalog`.
 
-Point reads and pages run on the event loop: they take tens of microseconds to a millisecond, less than a thread hop
-costs. A page that needs many scans lets others run between them.
+Point reads and pages run on the event loop: they take tens of microseconds to a millisecond, so a thread hop would not pay off. A
+page that needs many scans yields to other tasks between them.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ _Scan = Callable[[CatalogReader, int, Position, bytes, int], Sequence[Row]]
 
 
 class Writer(Protocol):
-    """Who commits to a file: `CatalogWriter`, or somebody who asks the process that has it."""
+    """Commits commands to a catalog file: `CatalogWriter`, or a proxy for the process that owns the file."""
 
     def submit(self, partition: PartitionId, command: Command) -> Awaitable[CommandResult]:
         """Queue a command; the awaitable has its result once that is durable."""
@@ -59,12 +59,10 @@ class Writer(Protocol):
 
 
 class Store(Protocol):
-    """One catalogue file as this process reaches it."""
+    """The writer and the reader of one catalog file in this process."""
 
     @property
-    def writer(self) -> Writer:
-        """Who commits."""
-        ...
+    def writer(self) -> Writer: ...
 
     @property
     def reader(self) -> CatalogReader:
@@ -73,7 +71,7 @@ class Store(Protocol):
 
 
 class Stores(Protocol):
-    """Which file holds which partition, for whoever reads and writes it now."""
+    """Maps each partition to the catalog file that currently serves its reads and writes."""
 
     def at(self, partition: PartitionId) -> Store:
         """Return the store of a partition; raise `Unavailable` where there is none at the moment."""

@@ -1,9 +1,9 @@
-"""Which partition of the metadata ring holds a key. Pure.
+"""Key partitioning: maps an object key to its partition of the metadata ring. Pure.
 
-The hash space is cut into `PARTITIONS_COUNT` equal arcs, fixed when the cluster is created. The keys of a bucket spread
-over `BucketRecord.spread` of them, a power of two: a slot is chosen by the hash of the key, and the bucket's slots lie
-at equal distances round the ring from where its id hashes to, so that no two slots of a bucket share a partition.
-Hashes are xxh3-64, never Python's `hash`, which differs from process to process.
+The hash space is divided into `PARTITIONS_COUNT` equal ranges, fixed when the cluster is created. The keys of a bucket spread
+over `BucketRecord.spread` of them, a power of two. The hash of the key selects one of the bucket's slots. The slots are evenly
+spaced around the ring, starting at the hash of the bucket ID, so no two slots of a bucket share a partition. Hashes are xxh3-64,
+never Python's `hash`, which differs between processes.
 """
 
 from __future__ import annotations

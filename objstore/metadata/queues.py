@@ -1,7 +1,7 @@
-"""The oldest entries of many queues, one a partition, without reading much more than is taken. Pure.
+"""A merge of per-partition queues that returns the oldest entries and reads little more than it returns. Pure.
 
-With hundreds of buckets hundreds of partitions have entries. A whole page of each, of which most is thrown away, would hold all
-requests up.
+With hundreds of buckets, hundreds of partitions have entries. Reading a full page from each, and discarding most of it, would
+delay all requests.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ STEP_FIRST: Final = 4
 
 
 class Queued(Protocol):
-    """An entry."""
+    """A queue entry with the time at which it was queued."""
 
     @property
     def since(self) -> Instant:

@@ -1,14 +1,14 @@
-"""Current versions that were looked up lately, in memory: exact, and bounded in bytes.
+"""A cache of recently read current versions. It is never stale, and its size is bounded in bytes.
 
-The process that owns the files sees every commit. Before one becomes visible, the keys that it changes are dropped here, and
-until it is over nothing that is read of them is kept. So what is found here is what a look-up in the file would find now.
+The process that owns the files sees every commit. The keys that a commit changes are invalidated before it becomes visible, and
+reads of those keys are not cached until it completes. So a hit always equals what a lookup in the file would return.
 
     reader   token = begin(...)   read the file   keep(token, what was found)
     writer   with changing(...): COMMIT
 
-A read that began before a change, and ended after it, may have seen either: its token is worth nothing any more.
+A read that overlaps a change may have seen either state, so its token is invalidated.
 
-Where there is no room, the oldest goes that was not asked for since it was last looked at (the CLOCK rule).
+Eviction uses the CLOCK algorithm: it removes the oldest entry that has had no hit since it was last examined.
 """
 
 from __future__ import annotations
@@ -82,7 +82,7 @@ class _Kept:
 
 
 class VersionCache:
-    """What was found, by key. `find`, `begin` and `keep` belong to the event loop; changes come from any thread."""
+    """Cached current versions by key. Call `find`, `begin` and `keep` on the event loop; changes may come from any thread."""
 
     def __init__(self, bytes_max: int) -> None:
         """Keep about so many bytes; 0 keeps nothing."""

@@ -1,4 +1,4 @@
-"""Floor 3: copies of data over drives: coding, quorum writes, verified reads, repair."""
+"""Data redundancy across drives: replication and erasure coding, quorum writes, verified reads and repair."""
 
 from objstore.replication.block_writer import WriteTimes
 from objstore.replication.locations import DamageReport, Drives, ShardLocations

@@ -1,12 +1,10 @@
-"""Work that outlives the wait for it: a slow drive's write, the next block, the next piece of a
-download.
+"""Background tasks that can outlive their request: a write to a slow drive, the next block, or read-ahead for a download.
 
-A request must not wait for a drive that hangs, and must not take a write back by being cancelled.
-So such work belongs to the data store, and the request holds a `Pending` to wait on.
-An error stays in the `Pending` and never ends other work.
+A request must not wait for a hung drive, and cancelling it must not cancel a write. So the data store owns such tasks, and the
+request holds a `Pending` to wait on. An error stays in the `Pending` and never affects other tasks.
 
-Bare tasks, because there are several for each block: a group of anyio with a scope and an event for each costs a small upload as
-much of the event loop as all the rest of its request.
+These are bare asyncio tasks, because each block needs several. An anyio task group with a scope and an event per task would cost
+a small upload as much event loop time as the rest of its request.
 """
 
 from __future__ import annotations

@@ -1,13 +1,12 @@
-"""Reads ranges of blocks: from where the shards are, around those that are damaged, missing or
-slow.
+"""Block range reads that work around damaged, missing and slow shards.
 
-A copy is read from one drive, the own node's first, another one if that fails. A range of a coded block is read from the
-data shards that hold it; a shard that fails is rebuilt from the same range of k others. What another node does not answer
-soon is asked of a second one, too (`read_times`). What was
-found damaged is reported once and not asked again by the same reader.
+A replicated block is read from one drive, preferably a local one, and from another if that fails. A range of an erasure-coded
+block is read from the data shards that hold it. A shard that fails is reconstructed from the same range of k others. A slow
+remote read is hedged with a request to a second source (`read_times`). A reader reports a damaged shard once and does not read it
+again.
 
-When the bytes cannot be had: `UnreadableData` if what is left can never rebuild them,
-`DriveUnavailable` if they may be back with a drive that is away.
+A failed read raises `UnreadableData` if the remaining shards can never reconstruct the bytes, and `DriveUnavailable` if an
+offline drive may bring them back.
 """
 
 from __future__ import annotations
@@ -56,7 +55,7 @@ class BlockReader:
         on_damage: DamageReport,
         ways: Ways | None = None,
     ) -> None:
-        """Make it; without `ways` all drives are in this machine."""
+        """Without `ways`, all drives are local."""
         self._extent = extent
         self._drives = drives
         self._homes = homes

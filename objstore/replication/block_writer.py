@@ -1,10 +1,8 @@
-"""Drives `BlockWrite`: sends shards to drives in parallel, waits no longer than it must, cleans up
-after a failure.
+"""Block writes: the I/O driver of `BlockWrite`, which sends shards to drives in parallel and cleans up after a failure.
 
-The wait ends when all shards are stored, or when the block is durable and the grace for the
-stragglers is over. Writes under way are never cancelled, because a cancelled write may still
-happen; they end in the background, and what they store after the decision is removed unless the
-extent names it.
+The wait ends when all shards are stored, or when the block is durable and the grace period for stragglers is over. In-flight
+writes are never cancelled, because a cancelled write may still happen. They finish in the background, and a shard stored after
+the decision is removed unless the extent references it.
 """
 
 from __future__ import annotations

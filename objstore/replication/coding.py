@@ -1,13 +1,11 @@
-"""From a block to its shards and back: copies, or Reed-Solomon through ISA-L.
+"""Encoding of blocks into shards and back: full copies, or Reed-Solomon erasure coding through ISA-L.
 
-The code is systematic: data shard i is the bytes [i*S, (i+1)*S) of the block, S = ceil(length / k),
-the last one filled with zeros. So a healthy read touches just the data shards that hold its range.
-Parity shards follow from the Cauchy matrix over GF(256) with polynomial 0x11d
-(`tests.kit.galois` states it in full and decodes slowly). The code is linear byte by
-byte: the same range of any k shards rebuilds that range of every other shard.
+The code is systematic: data shard i is the bytes [i*S, (i+1)*S) of the block, with S = ceil(length / k) and the last shard padded
+with zeros. So a healthy read touches only the data shards that hold its range. Parity shards use the Cauchy matrix over GF(256)
+with polynomial 0x11d (`tests.kit.galois` is a complete but slow reference implementation). The code is linear byte by
+byte: the same range of any k shards reconstructs that range of every other shard.
 
-The code is part of the shard format. There is no fall-back to another one: shards of two codes do
-not mix.
+The code is part of the shard format. There is no fallback to another code, because shards of two codes cannot be mixed.
 """
 
 from __future__ import annotations

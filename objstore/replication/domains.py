@@ -1,7 +1,7 @@
-"""What fails together: the drives of a node. Pure.
+"""Failure domain checks for writes: the drives of a node fail together. Pure.
 
-The rule for every write: *what is durable survives the loss of any one node*. Where each drive counts as a node, as on a single
-machine, the number of durable shards says it all.
+The rule for every write is that *durable data survives the loss of any one node*. If each drive counts as a node, as on a single
+machine, counting the durable shards is enough.
 """
 
 from __future__ import annotations

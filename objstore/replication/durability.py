@@ -1,4 +1,4 @@
-"""What a scheme means for whoever trusts a store with data."""
+"""Operator-facing descriptions of the durability that a redundancy scheme provides."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Several awaits at once, results in order; the first error ends the others."""
+"""Concurrent awaits with results in order. The first error cancels the others."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One answer from two who could give it: the second is asked when the first takes long."""
+"""Hedged reads: query a second source if the first is slow."""
 
 from __future__ import annotations
 

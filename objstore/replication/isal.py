@@ -1,6 +1,7 @@
-"""Reed-Solomon codes by ISA-L, called where the bytes are: nothing is copied, and other threads run meanwhile.
+"""ISA-L bindings for Reed-Solomon coding. Calls work in place, without copies, and release the GIL.
 
-The library comes with the wheels of PyECLib, whose own functions copy every block four times, or from the system.
+The library comes from the PyECLib wheel or from the system. PyECLib's own functions are not used, because they copy every block
+four times.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Where shards belong, as the data store sees it.
+"""Shard locations: the data store's interface to the ring, block IDs, and the choice of handoff drives.
 
-Ports that the composition root connects, and names of blocks.
+The composition root supplies the implementations of the interfaces.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ class Ways(NamedTuple):
 
 
 class ShardLocations(Protocol):
-    """The data ring, in all its versions that extents still name."""
+    """The data store's interface to the data ring, in every version that extents still reference."""
 
     @property
     def version(self) -> int:

@@ -1,8 +1,8 @@
-"""Brings extents to where the newest ring has them: after nodes came, or were told to leave, or died.
+"""Shard migration: moves extents to their place in the newest ring after nodes are added, drained or lost.
 
-A move is a repair: the places of before are written down as exceptions from the new ring, and each shard that is not at home is
-made there from what is left, and verified. So a drive that is gone for good, one that empties and one that is only crowded are
-all the same. The record changes when all that could move has; the copies of before go afterwards.
+A migration is a repair. The old locations are recorded as exceptions to the new ring. Each shard that is not on its primary drive
+is then rebuilt there from the remaining shards and verified. So lost, draining and overfull drives are all handled alike. The
+record is updated once every shard that can move has moved, and the old copies are deleted afterwards.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ __all__ = ["ExtentPlacement", "as_placed_by", "gone_for_good", "left_behind", "s
 
 
 class ExtentPlacement(NamedTuple):
-    """How an extent is kept, against how it should be."""
+    """The placement of an extent compared with the newest ring, and the redundancy that it has lost."""
 
     is_at_home: bool
     lost: int

@@ -1,10 +1,10 @@
-"""When a read of another node's drive is given a second chance at a third one. Pure.
+"""The hedging policy for remote reads: the delay before a second request, and a budget for such requests. Pure.
 
-A node that pauses for a moment is no dead node, and still its readers wait. So after as long as 95 of 100 reads of the last
-minute took, the same bytes are asked of somebody else, and the first answer counts. At most one read of twenty is asked twice:
-where all are slow it is the network or the machine, and more requests would make that worse.
+A node that pauses briefly is not dead, but it delays its readers. So after the 95th percentile of the last minute's read latency,
+the same bytes are requested from another source, and the first response wins. At most 5% of reads are hedged: if all reads are
+slow, the cause is the network or this machine, and more requests would make it worse.
 
-Times are those of the caller's clock, in seconds.
+Times are in seconds, on the caller's clock.
 """
 
 from __future__ import annotations

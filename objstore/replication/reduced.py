@@ -1,8 +1,8 @@
-"""How objects of the class `REDUCED_REDUNDANCY` are kept: with the fewest bytes that survive the loss of any one drive or node.
+"""The `REDUCED_REDUNDANCY` storage class: the fewest bytes that survive the loss of any one drive or node.
 
-Such a block is durable only with all of its shards, each on another node. So it wants as many places as the ring is wide, and
-where one is away, full or slow an upload is kept as others are, which can do with less. That is decided at the start of an
-upload; one that fails later leaves a note, so that the client's next attempt finds the way that works.
+Such a block is durable only when all of its shards are stored, each on a different node. It therefore needs as many nodes as the
+ring is wide. If one is offline, full or slow, the upload uses the standard scheme, which needs fewer. The choice is made when an
+upload starts. If an upload fails later, the standard scheme is used for the next minute, so the client's retry succeeds.
 """
 
 from __future__ import annotations

@@ -1,16 +1,16 @@
-"""Brings one block back to full strength.
+"""Block repair: restores one block to full redundancy.
 
-Order: verify every shard where it is recorded -> read k good ones whole -> rebuild the others ->
-check the block against its checksum -> write each to its home, or to a spare while the home does
-not take it -> verify it there -> tell the caller what to record. Nothing is deleted: a shard that
-came home leaves its copy on the spare to the sweep, after the record has changed. Nothing is
-written when too few good shards are left: damaged data is kept for an operator.
+Order: verify every shard at its recorded location -> read k good shards in full -> rebuild the others -> verify the block
+checksum -> write each shard to its primary drive, or to a handoff drive if that fails -> verify it there -> return the locations
+to record.
 
-Where one drive is filled again nobody records anything: its shards go there and nowhere else, those that it holds in place
-of another drive, too.
+Repair deletes nothing. When a shard returns to its primary drive, the sweep removes the handoff copy after the record has
+changed. If too few good shards are left, nothing is written, and the damaged data is kept for an operator.
 
-A damaged file under a shard's name is moved to quarantine by the drive when the rebuilt shard takes
-the name.
+A drive rebuild changes no records: the drive's shards are written to that drive only, including those that it holds as a handoff
+drive.
+
+When a rebuilt shard takes the name of a damaged file, the drive moves that file to quarantine.
 """
 
 from __future__ import annotations

@@ -1,12 +1,12 @@
-"""Which scheme fits how many failure domains.
+"""Default redundancy schemes by number of failure domains.
 
-With one drive there is nothing to spread over, two and three take copies. From four on Reed-Solomon codes survive two
-losses as three copies do, for less: 2+2 keeps 2 bytes for each, 3+2 1.7, 4+2 1.5. Eleven take 8+3 (1.375, three losses).
+One drive stores a single copy; two and three drives use replication. From four on, Reed-Solomon codes survive two losses, as
+three copies do, with less overhead: 2x for 2+2, 1.7x for 3+2 and 1.5x for 4+2. Eleven or more use 8+3 (1.375x, three losses).
 
-Who can do with less safety (`REDUCED_REDUNDANCY`) has the fewest bytes that survive one loss: as many shards, one of them parity.
+`REDUCED_REDUNDANCY` uses the fewest bytes that survive one loss: the same number of shards, only one of them parity.
 
-Small bodies are kept as copies all the same. A shard costs a file, a sync and a link, about as much as 512 KiB of bytes; copies
-are fewer files to write, and one to read.
+Small bodies are always replicated. Each shard costs a file, a sync and a link, about as much as 512 KiB of data, and replication
+has fewer files to write and only one to read.
 """
 
 from __future__ import annotations

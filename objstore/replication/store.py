@@ -1,14 +1,13 @@
-"""The data store: extents of bytes over drives.
+"""The data store: writes, reads, deletes and repairs extents across drives.
 
-    write     body -> blocks -> shards -> drives; block n+1 is read while block n is written, so that two blocks of an
-              upload are in memory, and up to four where there are few uploads
-    read      verified pieces: of 1 MiB where the page cache has them, else of 2 MiB, the next one under way while one is sent
-    discard   all shards of an extent, through the trash
+    write     body -> blocks -> shards -> drives; block n+1 is read while block n is written, so an upload holds two blocks
+              in memory, or up to four when there are few uploads
+    read      verified pieces of 1 MiB from the page cache, else of 2 MiB; the next piece is read while one is sent
+    discard   moves all shards of an extent to the trash
     repair    see `objstore.replication.repair`
 
-The store keeps no records: an `Extent` says all, and the catalogue keeps it. A write that fails or
-is cancelled leaves nothing that an extent names; what drives could not remove at once is found by
-the sweep.
+The store keeps no records: an `Extent` describes the data completely, and the catalog stores it. A failed or cancelled write
+leaves nothing that an extent references. The sweep finds shards that drives could not remove at once.
 """
 
 from __future__ import annotations
@@ -100,7 +99,7 @@ _REMOVE_AGAIN_S: Final = (1.0, 5.0, 30.0)
 
 
 class BodyReader(Protocol):
-    """Where the bytes of a write come from."""
+    """The source of the bytes of a write."""
 
     @property
     def size(self) -> int | None:
@@ -125,7 +124,7 @@ class DataStore:
         times: WriteTimes | None = None,
         distance: Callable[[DriveId], int] | None = None,
     ) -> None:
-        """Make it; with drives on several nodes `distance` says how far away one is, 0 for those of this node."""
+        """In a cluster, `distance` ranks the drives for reads; it is 0 for local drives."""
         self._drives = drives
         self._homes = homes
         self._on_damage = on_damage

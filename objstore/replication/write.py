@@ -1,15 +1,14 @@
-"""When a block is durable: the pure coordinator of one block's write.
+"""The write quorum of one block: a state machine that decides when the block is durable.
 
-    running  -> durable   `durable_shards_min` shards are on as many different drives, and the loss of any one node leaves enough
-    running  -> lost      what is stored or under way can no longer come to that, and no spare is left
-    durable  -> settled   nothing is under way any more
+    running  -> durable   `durable_shards_min` shards are on distinct drives, and enough survive the loss of any one node
+    running  -> lost      the stored and in-flight shards cannot reach that, and no handoff drive is left
+    durable  -> settled   no write is in flight
 
-Every shard starts at its home. A drive that fails, and one that does not answer in time while the
-block is not durable, is replaced by a spare on the node that has least of the block. The quorum is never lowered. Shards that end
-elsewhere than at home, or nowhere, are told by `misplaced`; shards on drives where nobody will look
-for them by `strays`.
+Every shard is first sent to its primary drive. A drive that fails, or that times out while the block is not yet durable, is
+replaced by a handoff drive on the node with the fewest shards of the block. The quorum is never lowered. `misplaced` reports
+shards that ended up on a handoff drive or nowhere, and `strays` reports copies that no record will point to.
 
-Pure: the driver (`objstore.replication.block_writer`) sends, waits and keeps the time.
+Pure: the driver (`objstore.replication.block_writer`) does the I/O and keeps the time.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""Backups of a store, and stores from backups."""
+"""Backup and restore of a store."""

@@ -1,6 +1,6 @@
-"""Makes a backup: databases of one moment first, then the shards that they name.
+"""Backup creation: takes a consistent snapshot of the databases, then saves the shards that they reference.
 
-A shard that is deleted in the meantime is in the trash of its drive, which is not purged while a backup runs.
+A shard that is deleted meanwhile stays in the trash of its drive, which is not purged while a backup runs.
 """
 
 from __future__ import annotations

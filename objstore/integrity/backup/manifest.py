@@ -1,9 +1,10 @@
-"""The file that makes a folder a backup: written last, it says what the folder holds.
+"""The backup manifest: lists the contents of a backup. It is written last, so it marks the backup as complete.
 
     FOLDER/2027-01-05T02-00-00Z/objstore-backup.json
-                                1/, 2/, ...           what each directory of the store had: databases, root keys, shards
+                                1/, 2/, ...           the contents of each data directory: databases, root keys, shards
 
-A directory of a backup has no identity of a drive, so that no server can be started on it by mistake; its identity is here.
+The directories of a backup have no drive identity file, so a server cannot be started on them by mistake. The manifest holds
+their identities.
 """
 
 from __future__ import annotations

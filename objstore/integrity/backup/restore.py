@@ -1,6 +1,6 @@
-"""Makes a store out of a backup, in directories that are empty.
+"""Restore of a backup into empty directories.
 
-A directory gets its identity when everything else is there: what was cut off is no store, and no server starts on it.
+Each directory gets its identity last, so an interrupted restore is not a store and no server starts on it.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Puts shards into a backup: by a link where it can be one, else as a copy that is verified.
+"""Shard backup: hard-links each shard where possible, and otherwise makes a verified copy.
 
-Shards never change and their names are never used again, so a link to the one in the backup before is as good as a copy. What is
-deleted in the store while the backup goes on is in the trash of its drive.
+Shards are immutable and their names are never reused, so a link to the file in the previous backup is as good as a copy. A shard
+that is deleted during the backup is found in the trash of its drive.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Copies the databases of a running store as they were at one moment.
+"""Consistent point-in-time snapshots of the databases of a running store.
 
 SQLite gives each file a snapshot of its own, and the snapshots are taken one after the other. They are taken again when a
 commit in between has made them inconsistent:

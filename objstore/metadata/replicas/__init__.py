@@ -1,1 +1,1 @@
-"""A catalogue that is kept on several drives: three directories and more."""
+"""The replicated catalog, used with three or more data directories."""

@@ -1,7 +1,8 @@
-"""When commands that wait go on together. Pure.
+"""Commit batching: decides when waiting commands are committed together. Pure.
 
-A commit in three files costs about as much for one command as for thirty. Clients that were answered together ask again at about
-the same time: it pays to wait for all of them, instead of beginning with the first and letting the others wait for that.
+A commit to three files costs about the same for one command as for thirty. Clients that got their responses together send their
+next requests at about the same time. Waiting for all of them is faster than committing the first and making the others wait for
+that commit.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ DOUBTS_MAX: Final = 64
 
 
 class CommitBatching:
-    """Expects as many commands as were answered last, and learns when they do not come."""
+    """Expects the next batch to be as large as the last one, and backs off when the commands do not arrive."""
 
     __slots__ = ("_doubts", "_expected", "_unasked")
 

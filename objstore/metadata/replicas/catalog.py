@@ -1,9 +1,9 @@
-"""`Catalog` over replicas: every call goes to the leader of its partition, and waits instead of failing.
+"""`Catalog` over replicas: routes each call to the leader of its partition and retries across leader changes.
 
-A call that meets a partition without a leader, or a leader that fails under it, is made again, with the same op-id,
-until it is answered or its deadline is over: a client sees latency. Only then it is told `Unavailable`: unknown. A command
-that waits in a store is given up by the keeper; reads wait for nothing. A look-up that finds a file damaged is made again
-like the others, at the replica that leads next, as long as there may be one that is whole.
+If the partition has no leader or the leader fails, the call is retried with the same op-id until it succeeds or its deadline
+passes, so a client sees only latency. After the deadline it raises `Unavailable`, and the outcome is unknown. The local
+coordinator times out commands that wait in a store; reads never wait there. A lookup that finds a damaged file is retried on the
+next leader, as long as an intact replica may exist.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ RETRY_S: Final = 0.02
 
 
 class Replicas(Stores, Protocol):
-    """Who serves which partition: the keeper, or in another process somebody who follows it."""
+    """Tracks the serving replica of each partition: the local coordinator, or a view of it in a worker process."""
 
     def is_serving(self, partition: PartitionId) -> bool:
         """Tell whether `at` would answer."""

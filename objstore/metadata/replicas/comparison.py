@@ -1,8 +1,8 @@
-"""Are the replicas of a catalogue the same? Reads their files, also beside a server that has them open, and changes nothing.
+"""Read-only comparison of catalog replicas. It also works while a server has the files open.
 
-Two replicas that have applied the same entries must have the same rolling hash of all results, and the same rows. One that
-has applied less is behind, which is no fault: followers apply late. One that has everything and no vote yet counts for nobody:
-until it does, a drive that is lost may leave no majority.
+Two replicas that have applied the same entries must have the same rolling hash of all results and the same rows. A replica that
+has applied fewer is lagging, which is normal because followers apply late. A replica that is up to date but not yet a voter does
+not count: until it is promoted, losing a drive may leave no majority.
 """
 
 from __future__ import annotations

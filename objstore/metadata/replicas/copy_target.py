@@ -1,4 +1,4 @@
-"""Where a copy of a partition goes: a store of this process, or one of another node (`metadata.nodes.copies`)."""
+"""Targets of a partition snapshot copy: a local store, or a store on another node (`metadata.nodes.copies`)."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ STAGE_S: Final = 30.0
 
 
 class CopyTarget(Protocol):
-    """Who takes a copy. Called on a thread, and blocks; raises `Unavailable`."""
+    """The receiver of a snapshot copy. Methods are called on a thread, block, and may raise `Unavailable`."""
 
     def stage(self, partition: PartitionId, copy: CopyId, piece: Slice | None) -> bool:
         """Have a slice written (None: a copy begins); tell whether it is kept, or another copy has displaced this one."""
@@ -32,11 +32,11 @@ class CopyTarget(Protocol):
 
 
 class StagingStore(Protocol):
-    """A store, as copies see it."""
+    """The part of a replica store that a snapshot copy uses."""
 
     @property
     def path(self) -> Path:
-        """Its file."""
+        """The path of the store's catalog file."""
         ...
 
     def post(self, event: Event) -> None:

@@ -1,8 +1,8 @@
-"""Copying the state of partitions from a file of this process into others, beside everything else.
+"""Background snapshot copies of partitions from a local catalog file to other replicas.
 
-The read transaction begins on the leader's writer thread, between two of its own, so that it sees exactly the index that
-the log names; reading, sending and comparing then run on a thread of their own. A few copies run at a time; the others
-wait, and begin with the state of that moment. A copy whose digest differs at the target is thrown away.
+The read transaction begins on the leader's writer thread, between two write transactions, so it sees exactly the index that the
+log specifies. Reading, sending and verifying then run on a separate thread. Only a few copies run at a time; a queued copy takes
+its snapshot when it starts. A copy whose digest differs at the target is discarded.
 """
 
 from __future__ import annotations

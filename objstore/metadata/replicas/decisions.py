@@ -1,7 +1,7 @@
-"""Who is to lead, and which members come next, of all partitions at once. Pure.
+"""Leader assignments and membership changes, decided for all partitions at once. Pure.
 
-Asked by whoever names leaders: the keeper of one machine, which sees its stores, and the steward of a cluster, which has
-reports. What both know of the replicas is a `Picture`.
+Both kinds of coordinator use this module: the local coordinator, which observes its stores directly, and the cluster coordinator,
+which relies on reports. Each passes its view of the replicas as a `Picture`.
 """
 
 from __future__ import annotations

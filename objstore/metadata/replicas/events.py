@@ -1,4 +1,4 @@
-"""What the replicas of one file are told, and what they tell the keeper. Values that pass between threads."""
+"""Events to the replicas of one catalog file, and their reports to the replica host. These values pass between threads."""
 
 from __future__ import annotations
 
@@ -201,7 +201,7 @@ Change: TypeAlias = tuple[PartitionId, Sequence[Command]]
 
 
 class Outlet(Protocol):
-    """Where effects go. Called on the machine's thread; none of them may block."""
+    """Receives the effects of a `ReplicaMachine`. Methods are called on the machine's thread and must not block."""
 
     def send(self, partition: PartitionId, message: Message) -> None:
         """Pass a message to its target."""

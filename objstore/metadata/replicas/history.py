@@ -1,7 +1,8 @@
-"""The logs of a file, as far as they reach back: for replicas that are away.
+"""Log retention on disk, so that offline replicas can catch up.
 
-A log in memory keeps little. Its file keeps entries until the log has moved on, or, while a replica of the partition is missed,
-until that is back or given up: then it needs what happened meanwhile, and not a copy of everything.
+The in-memory log keeps few entries. The file normally keeps entries only until the log has advanced. While a replica of the
+partition is offline, it keeps them until that replica returns or the retention limit is reached. The replica then needs only the
+entries that it missed instead of a full snapshot.
 """
 
 from __future__ import annotations

@@ -1,9 +1,10 @@
-"""The replica stores of one node: which of them serves which partition, and which are under suspicion.
+"""The replica host: tracks which store of a node serves each partition, and which stores are suspect.
 
-Who leads is named elsewhere: by the keeper of one machine (`keeper`), or by the steward of a cluster (`metadata.nodes.host`).
+Leaders are assigned elsewhere: by the `local_coordinator` on a standalone node, or by the cluster coordinator (see
+`metadata.nodes.host`).
 
-Suspicion: an operation of the drive that takes longer than a second (on a machine that is busy, longer than that:
-`lateness`), an error, a full drive. It decides only who may try to lead; safety is the log's.
+A store becomes suspect after an error, when its drive is full, or when a drive operation takes more than 1 second (longer on a
+busy machine: see `scheduling_lag`). Suspicion only decides which replica may try to lead; the log provides safety.
 """
 
 from __future__ import annotations
@@ -57,7 +58,7 @@ _log = structlog.get_logger("objstore.replicas")
 
 
 class Names(Protocol):
-    """Who was named last to lead each partition."""
+    """The latest leader assignment of each partition."""
 
     def __getitem__(self, partition: PartitionId, /) -> LeaderAssignment:
         """Return the name of a partition."""

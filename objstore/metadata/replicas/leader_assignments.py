@@ -1,6 +1,6 @@
-"""Who leads which partition, as the control store says: one item for all of them, changed by compare-and-set.
+"""Leader assignments of all partitions, stored as one control store item and updated by compare-and-set.
 
-An epoch is handed out once: it is in the control store before anybody is told of it.
+An epoch is issued only once, because it is written to the control store before any replica learns of it.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ KEY: Final = "metadata/leaders"
 
 
 class LeaderAssignment(msgspec.Struct, frozen=True, array_like=True):
-    """The leader of an epoch."""
+    """An epoch of a partition, and the replica assigned to lead it."""
 
     epoch: Epoch = Epoch(0)
     leader: ReplicaId = NO_REPLICA
@@ -40,7 +40,7 @@ def decode_assignments(value: bytes) -> tuple[LeaderAssignment, ...]:
 
 
 class LeaderAssignments:
-    """The item, as it was last read or written by this process."""
+    """The leader assignments in the control store, as this process last read or wrote them."""
 
     def __init__(self, control: ControlStore) -> None:
         self._control = control

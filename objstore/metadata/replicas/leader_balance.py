@@ -1,11 +1,11 @@
-"""When leaders move although nothing is wrong with those who lead: back to a drive that returned, evenly. Pure.
+"""Leader balancing: spreads leaders evenly over healthy drives, for example after a drive returns. Pure.
 
-A move costs the writes of its partition a few milliseconds, so it must be worth it and must not be in vain:
+A leadership transfer pauses the writes of its partition for a few milliseconds, so needless transfers are avoided:
 
-* A replica takes part when it was well for a while. Each time it was not, that while doubles; it shrinks again with time. A
-  drive that comes and goes is led by others, and moves nothing.
-* Moves begin when drives differ clearly, and then go on until they differ by one at most.
-* A few at a time.
+* A replica is eligible after it has been healthy for a while. That period doubles with each failure and shrinks again over time,
+  so a flapping drive causes no transfers.
+* Transfers start when the leader counts of the drives differ clearly, and continue until they differ by at most one.
+* Only a few transfers run at a time.
 """
 
 from __future__ import annotations

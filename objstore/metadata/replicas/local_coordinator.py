@@ -1,12 +1,17 @@
-"""Keeps a replicated catalogue serving: names leaders, and brings members in line with the ring.
+"""The local coordinator of a standalone replicated catalog: assigns leaders and reconciles membership with the ring.
 
-One process holds all stores and is the only one that names leaders, and everything here runs on its event loop.
+One process holds all stores and is the only one that assigns leaders. Everything here runs on its event loop.
 
-Why a read needs no round of confirmation here: a partition stops serving, in the host's table, before anybody else is named;
-the new leader serves only after it has applied its own opening entry, and so all that any leader before it can have
-acknowledged; and what this process reads or acknowledges goes through this table. A look-up is one step of the event
-loop between the question who leads and the answer from that leader's file. Processes beside this one read through what
-`publish_to` shows them; `serving_board` says why that holds.
+Reads need no quorum read check here, for these reasons:
+
+* A partition stops serving, in the host's table, before another leader is assigned.
+* The new leader serves only after it has applied its own opening entry, and therefore everything that any earlier leader can have
+  acknowledged.
+* Every read and acknowledgement of this process goes through that table. A lookup finds the leader and reads its file in one step
+  of the event loop.
+
+Worker processes read through the state that `publish_to` shares with them; `metadata.workers.serving_board` explains why that is
+safe.
 """
 
 from __future__ import annotations
@@ -40,7 +45,7 @@ _log = structlog.get_logger("objstore.replicas")
 
 
 class LocalCoordinator(ReplicaHost):
-    """The host of the only node, which decides for itself."""
+    """The replica host of a standalone node, which assigns leaders and changes membership itself."""
 
     def __init__(
         self, control: ControlStore, wanted: Mapping[PartitionId, Sequence[ReplicaId]]

@@ -1,11 +1,11 @@
-"""The log of replicas on disk: entries, promises and compaction points, in the file of the state that they lead to.
+"""The on-disk replica log: entries, promises and compaction points, stored in the same file as the applied state.
 
-    replicas      one row for each partition that this file has a replica of: promised epoch and to whom, commit index,
+    replicas      one row per partition with a replica in this file: promised epoch and leader, commit index,
                   compaction point, membership at the apply cursor
-    replica_log   the entries behind the compaction point
+    replica_log   the entries after the compaction point
 
-The tables are made when a file first holds replicas; the file of a log of one replica has none. A partition without a
-row is a replica that knows nothing: it makes no promises (trap T2).
+The tables are created when a file first holds replicas; an unreplicated catalog has none. A replica whose partition has no row
+has no state and makes no promises (trap T2).
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""Which drives have reached their reserve, as looks at one after the other tell.
+"""Low-space tracking: finds from periodic probes which drives have reached their reserve at the same time.
 
-Looks are up to half a second apart. One drive may have been given room and another filled in between, so the latest look at each
-does not tell that two lack room at once: for that, there must be a moment that lies between two looks at either.
+Probes are up to 0.5 seconds apart. In between, space may have been freed on one drive while another filled up, so the latest
+probes do not prove that both were full at once. Two drives count as full together only if the periods in which probes found them
+full overlap.
 """
 
 from __future__ import annotations

@@ -1,23 +1,22 @@
-"""All replicas of one catalogue file as one machine: events in; one transaction; messages, answers and reports out.
+"""The state machine for all replicas in one catalog file: turns events into one transaction, messages, responses and reports.
 
-It drives the partition logs by the contract of `objstore.consensus.ready`: persist, send, apply, advance. A round takes
-the Readies of all logs of the file that have one, and carries out persisting and applying in one transaction. The
-machine has no thread and no clock of its own, so that tests can interleave several as they like.
+It drives the partition logs by the contract of `objstore.consensus.ready`: persist, send, apply, advance. A round takes the
+pending Readies of all logs in the file, and persists and applies them in one transaction. The machine has no thread or clock of
+its own, so tests can interleave several machines freely.
 
-Three things are faster than the contract, and safe:
+Three optimizations go beyond the contract and are safe:
 
-* A leader's appends leave before its own COMMIT, unless the Ready carries a promise, a truncation or a snapshot. What it holds
-  itself counts only after `advance`; if it dies before its COMMIT it lacks the entry, and cannot propose in that epoch again.
-* A follower promises that an entry is durable, not that it is applied. What is committed waits in `behind` until there is
-  enough for one larger transaction, or a quiet moment, so that rows which every entry changes are written once. Whoever
-  leads, or is about to, and whoever hands out a snapshot, has applied everything first.
-* A transaction that only applies is committed without an fsync of its own. The entries are durable in this very file,
-  earlier in the same WAL; the apply cursor moves with the state. After a power failure WAL recovery keeps a prefix, so
-  that a lost transaction is applied again from the log. Nothing durable can be behind a lost one: the fsync that made
-  it durable covers everything before it.
+* A leader sends appends before its own COMMIT, unless the Ready carries a promise, a truncation or a snapshot. Its own copy
+  counts only after `advance`. If it crashes before the COMMIT, it lacks the entry and cannot propose in that epoch again.
+* A follower acknowledges that an entry is durable, not that it is applied. Committed entries wait in `behind` until there are
+  enough for one larger transaction or the file is idle, so rows that every entry changes are written once. A replica applies
+  everything before it leads or provides a snapshot.
+* A transaction that only applies entries is committed without its own fsync. The entries are already durable earlier in the same
+  WAL, and the apply cursor changes with the state. After a power failure, WAL recovery keeps a prefix, so a lost transaction is
+  applied again from the log. No durable transaction can follow a lost one, because its fsync covers everything before it.
 
-A command that fails for a reason of its own is answered `InvariantError`, on every replica alike. A damaged row is this
-file's fault alone: the replica stops, the others go on.
+A command that fails because of its own content gets `InvariantError` on every replica alike. A damaged row is a fault of this
+file only: the replica stops and the others continue.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Which replicas were away lately, so that the others keep for them what they miss. Pure."""
+"""Tracking of recently offline replicas, for which the other replicas retain log entries. Pure."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ CATCH_UP_S: Final = 600.0
 
 
 class OfflineReplicas:
-    """Times are monotonic seconds."""
+    """The replicas for which log entries are retained, each until a deadline. Times are monotonic seconds."""
 
     def __init__(self) -> None:
         self._until: dict[ReplicaId, float] = {}

@@ -1,6 +1,6 @@
-"""One partition's replica in a file: its log, who waits for what in it, and what of it is committed but not applied yet.
+"""One partition's replica in a catalog file: its log, its pending commands, and its committed but unapplied entries.
 
-What is committed may wait: see `replica_machine`. What may be removed from the log waits as well, so that it happens in
+Applying committed entries may be deferred: see `metadata.replicas.machine`. Log compaction is deferred too, so that it happens in
 larger steps.
 """
 

@@ -1,7 +1,7 @@
-"""Who holds each partition, and who is to: what the keeper knows of members.
+"""The current and the wanted members of each partition, as known to the replica host.
 
-What a leader tells is so. Before any leads, the best log that was found says it, as a leader would find out: a drive that was
-away for some time may know members that are none any more, and nobody of those could be named leader.
+A leader's report is authoritative. Until a partition has a leader, its membership is taken from the best log found, as a leader
+would do. A drive that was offline may list only former members, none of which could be assigned as leader.
 """
 
 from __future__ import annotations

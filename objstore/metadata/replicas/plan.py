@@ -1,4 +1,4 @@
-"""Decisions about the replicas of a partition: who is to lead, and the next step towards the wanted members. Pure."""
+"""Replica planning for a partition: the choice of leader, and the next change toward the wanted membership. Pure."""
 
 from __future__ import annotations
 

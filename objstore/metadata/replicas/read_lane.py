@@ -1,11 +1,11 @@
-"""Look-ups on a thread of their own: a drive that hangs must hold up those who need it, and never the event loop.
+"""A dedicated thread for catalog lookups, so that a hung drive blocks only its own readers and never the event loop.
 
-A read of a catalogue file can hang in the kernel although everything that it needs is in memory: a reader marks in the
-shared index of the WAL what it reads, and a filesystem that is stuck lets nobody write to a mapped page.
+A read of a catalog file can hang in the kernel even if all its data is cached. A reader writes its read mark to the shared WAL
+index, and a hung filesystem blocks writes to mapped pages.
 
-One thread serves all files, because most look-ups take less time than waking a thread; what has come together is answered
-together. When one hangs, the thread is left to it and another one goes on with the rest; the hanging file is told to
-`on_hang` and must not be read again until `on_end` says that the call came back.
+One thread serves all files, because most lookups take less time than waking a thread. Lookups that arrive together are completed
+as a batch. When a lookup hangs, a new thread takes over the remaining work. The hung file is reported to `on_hang` and must not
+be read again until `on_end` reports that the call has returned.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""How late this process gets its turn: on a machine that has too much to do every drive looks slow.
+"""Scheduling lag of this process, measured so that an overloaded machine is not mistaken for slow drives.
 
-A drive is judged by how long its operations take, and that measures the machine, too. Whoever judges waits now and then, and a
-wait that ends late is a witness: no drive was part of it. An operation takes several turns, and is given several times as much.
+Drives are assessed by the duration of their operations, which includes scheduling delays. A timer that fires late measures those
+delays alone, because no drive is involved. An operation has to be scheduled several times, so it is allowed a multiple of the
+lag.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ HALVED_AFTER_S: Final = 5.0
 
 
 class SchedulingLag:
-    """What one who waits again and again learns of the machine. Use from one event loop."""
+    """An estimate of scheduling lag from timers that fire late. Use from one event loop."""
 
     def __init__(self) -> None:
         self._late_s = 0.0

@@ -17,7 +17,7 @@ STATES: Final = ("leader", "follower", "learner", "offline", "unreadable")
 
 
 class ReplicaStatistics(NamedTuple):
-    """The replicas of all partitions at a moment."""
+    """Replica and leader counts over all partitions at one time."""
 
     states: Mapping[str, int]
     leads: Mapping[ReplicaId, int]
@@ -41,7 +41,7 @@ def replica_statistics(
     in_service: Collection[ReplicaId],
     unreadable_count: int,
 ) -> ReplicaStatistics:
-    """Count them; `leaders` are those of the partitions that are served, `usable` the stores that may lead."""
+    """`leaders` are the leaders of the served partitions, and `usable` the stores that may lead."""
     counts = dict.fromkeys(STATES, 0)
     for membership in members_of.values():
         counts["learner"] += len(membership.learners)

@@ -1,15 +1,15 @@
-"""One drive's catalogue file in a replicated catalogue: a queue, a thread, the machine of its replicas, a reader.
+"""The replica store: one drive's catalog file, with its event queue, writer thread, `ReplicaMachine` and reader.
 
     events (any thread) -> queue -> writer thread: machine rounds, one COMMIT each -> messages to peers' queues,
-                                                                                   -> answers to the event loop
+                                                                                   -> responses to the event loop
 
-Promises
-    * Nobody is answered before what the answer says is durable at a majority and applied here.
-    * The queue is bounded in commands and bytes; beyond that `SlowDown` (trap T17).
-    * After an error of the drive the file is not touched again, everybody who waits gets `DriveUnavailable` (unknown) and
-      `on_failure` is called once. A full drive is not such an error: the round waits, and is tried again; meanwhile the
-      store serves nobody (`is_full`).
-    * `abandon` takes the store out of service at once, also while its thread hangs in the drive.
+Guarantees
+    * A command is acknowledged only after it is durable on a majority and applied here.
+    * The queue is bounded in commands and bytes; beyond that it raises `SlowDown` (trap T17).
+    * After a drive error the file is not touched again, all waiting callers get `DriveUnavailable` (outcome unknown), and
+      `on_failure` is called once. A full drive is not such an error: the round waits and is retried, and meanwhile the store
+      serves no requests (`is_full`).
+    * `abandon` takes the store out of service at once, even while its thread hangs in drive I/O.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Whether a store can be emptied: only when the others hold all that is committed, and not just when they are there.
+"""The safety check before a replica store is discarded: the others must hold everything committed, not merely be online.
 
-A store that was away is usable as soon as it comes back, and may lack hours of writes. Emptying another one then would leave
-a single copy of them.
+A store that was offline is usable as soon as it returns, but may lack hours of writes. Discarding another store at that point
+would leave a single copy of them.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ RETRY_S: Final = 0.1
 
 
 class ReplicaProgress(NamedTuple):
-    """What the leader of a partition knows of its voters."""
+    """The commit index of a partition and the durable index of each voter, as known to the leader."""
 
     commit_index: int
     durable: Mapping[ReplicaId, int]

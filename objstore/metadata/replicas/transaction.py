@@ -1,8 +1,8 @@
-"""The transactions of a file of replicas, in as few calls of SQLite as can be.
+"""Transactions on a replica file, with as few SQLite calls as possible.
 
-SQLite works without the interpreter lock, and after each call a thread has to win it back from a busy event loop. That takes
-longer than most statements. So what is one statement is a transaction by itself, and `BEGIN` does nothing but begin: the first
-statement that needs the locks of the file takes them, and nobody else writes it.
+SQLite releases the GIL, and after each call the thread has to reacquire it from a busy event loop. That takes longer than most
+statements. So a single statement runs as its own transaction, and `BEGIN` is deferred: the first statement that needs the file
+locks takes them. This is safe because the file has no other writer.
 """
 
 from __future__ import annotations

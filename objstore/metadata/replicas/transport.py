@@ -1,7 +1,7 @@
-"""Messages between the stores of one process: a value goes from one queue into another. Others add nodes: `metadata.nodes`.
+"""In-process message transport between replica stores. `metadata.nodes` adds transport between nodes.
 
-Nothing is encoded: messages are frozen values. A store that is not there, or whose queue is full, loses what it is sent:
-the logs live with lost messages.
+Messages are frozen values and are passed between queues without encoding. A message to a missing store or a full queue is
+dropped; the logs tolerate lost messages.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ QUEUED_MAX = 20_000
 
 
 class Receiver(StagingStore, Protocol):
-    """A store, as its peers see it."""
+    """The part of a replica store that the transport delivers to."""
 
     @property
     def queued(self) -> int:

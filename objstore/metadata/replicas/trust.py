@@ -1,13 +1,13 @@
-"""Which replicas may lead: what look-ups and appliers found damaged. Pure; asked by `replica_keeper`.
+"""Damage tracking, which decides the replicas that may lead. Pure; used by the replica `host`.
 
-    damaged       the replica met a damaged row while it applied, or another history: it takes part no longer
-    unreadable    a look-up met a damaged row or page: the replica goes on voting with its log, and leads only where nobody
-                  better is left
-    hopeless      a look-up met damage at every replica that there is: asking another one, or copying anew, would not help
+    damaged       the replica found a damaged row while applying, or a diverged history: it stops taking part
+    unreadable    a lookup found a damaged row or page: the replica keeps voting with its log, and leads only if no better
+                  replica is left
+    hopeless      a lookup found damage on every replica: neither another replica nor a new copy would help
 
-A replica is unreadable until its store is replaced. That has to wait until look-ups had time to ask all others: where the same
-row is damaged everywhere, a store that was thrown away could not be filled again. A hopeless partition is served as it is, so
-that everything else in it can be had, and is doubted again after a while.
+A replica stays unreadable until its store is replaced. The replacement waits until lookups have had time to try all other
+replicas, because a discarded store cannot be refilled if the same row is damaged everywhere. A hopeless partition is served as it
+is, so its other rows stay available, and is reassessed after a while.
 """
 
 from __future__ import annotations

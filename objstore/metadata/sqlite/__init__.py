@@ -1,1 +1,1 @@
-"""One catalogue file, whoever commits to it."""
+"""SQLite storage of one catalog file, shared by the replicated and the unreplicated catalog."""

@@ -1,7 +1,7 @@
-"""State and op-id results of one partition, and commands carried out on them within the open transaction.
+"""The command applier of one partition: updates its state and its op-id results within the open transaction.
 
-What a log of one replica and a replicated one have in common: a command is looked up by op-id, else applied; its result
-is staged; an entry ends with one row of results and moves the cursor and the rolling hash. A refusal is a result, too.
+The replicated and the unreplicated catalog share it. A command is looked up by op-id, applied if it is new, and its result is
+staged. Each log entry ends with one row of results and advances the cursor and the rolling hash. A rejection is also a result.
 """
 
 from __future__ import annotations

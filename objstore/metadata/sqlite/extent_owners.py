@@ -1,4 +1,4 @@
-"""Whose bytes an extent has: for reports that name objects instead of files."""
+"""Reverse lookup from extents to their objects, for reports that name objects instead of files."""
 
 from __future__ import annotations
 

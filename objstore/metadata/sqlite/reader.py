@@ -1,7 +1,7 @@
-"""Reading a catalogue file: look-ups and ordered scans on a connection that cannot write.
+"""The catalog reader: lookups and ordered scans on a read-only connection.
 
-Each call is one statement, or one short transaction, and so one snapshot of what is durable. Nothing waits: with WAL a
-reader is never blocked by the writer. Any process of the machine may open a reader of the same file.
+Each call is one statement or one short transaction, so it sees one snapshot of the durable state. With WAL, the writer never
+blocks a reader. Any process on the machine may open a reader of the same file.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ _VERSIONING: Final = {state.value: state for state in Versioning}
 
 
 class BucketPartitionView(NamedTuple):
-    """A shard as a reader sees it."""
+    """A reader's view of a bucket partition: its number, versioning state and usage."""
 
     number: int
     versioning: Versioning

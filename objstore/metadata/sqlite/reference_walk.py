@@ -1,14 +1,14 @@
-"""Everything that refers to bytes on drives, in slices: what the sweep may not touch (trap T9).
+"""The reference walk: lists, in slices, all references to data on drives, which the sweep must keep (trap T9).
 
-    for each bucket shard, in order of bucket id:   objects and versions by key, then parts of open and finished uploads
+    for each bucket partition, by bucket ID:   objects and versions by key, then parts of open and finished uploads
     then the GC queue
 
-A walk is many short reads while writers go on, so a reference could move from where the walk has not been to where it has
-been. It cannot here: a version moves only between `objects` and `versions` *of its own key*, and one slice reads both tables
-over the same span of keys in one snapshot; parts stay where they are; whatever leaves these tables goes to the GC queue,
-which comes last. So each reference that is there during the whole walk is returned at least once; some are returned twice.
+A walk is many short reads with concurrent writers, so it would miss a reference that moved from the unvisited part to the visited
+part. That cannot happen. A version moves only between `objects` and `versions` *under the same key*, and one slice reads both
+tables over the same key range in one snapshot. Parts do not move. Anything that leaves these tables goes to the GC queue, which
+is read last. So every reference that exists during the whole walk is returned at least once; some are returned twice.
 
-Positions hold ids and keys and no row numbers: they mean the same in every replica's file.
+Positions hold IDs and keys but no row numbers, so they are valid in every replica's file.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Tells whether a catalogue may still grow: what a drive keeps free is for deletes, whatever the size of the objects."""
+"""The free-space check of an unreplicated catalog. The drive's reserve is kept for deletes, even against small objects."""
 
 from __future__ import annotations
 

@@ -1,10 +1,10 @@
-"""The op-id results of one partition: what a command that arrives a second time is answered (trap T7).
+"""Command deduplication: the results of one partition by op-id, returned when a command is retried (trap T7).
 
-A row holds the results of one log entry, packed; an index in memory, rebuilt when the partition is first used, says
-which entry an op-id is in. Kept are the last `RECENT_COUNT` results, and of older ones those not older than `KEPT_MS`:
-a call is tried again for 15 s, and one that was forgotten meanwhile would be carried out a second time, and bring old bytes back.
-Age is measured between the times of entries, so that every replica forgets the same ones. `KEPT_COUNT` is three times what was
-ever measured in that time; it bounds memory where a clock was set back.
+A row holds the packed results of one log entry. An in-memory index, rebuilt on the first use of the partition, maps op-ids to
+entries. The last `RECENT_COUNT` results are kept, and older ones up to an age of `KEPT_MS`. A call is retried for 15 s; if its
+result were dropped meanwhile, it would run twice and could bring back old data. Age is measured between entry timestamps, so
+every replica drops the same results. `KEPT_COUNT` bounds memory if the clock is set back; it is three times the highest count
+measured in that period.
 """
 
 from __future__ import annotations

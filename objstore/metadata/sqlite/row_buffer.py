@@ -1,13 +1,13 @@
-"""Rows of `objects` and `inline` that the open transaction changes: read ahead and written behind, many in a statement.
+"""A read-ahead and write-behind buffer for the `objects` and `inline` rows that the open transaction changes.
 
-The writer gives the interpreter lock back around every step of SQLite and has to win it again from a busy event loop. A
-statement for each row makes that the largest part of a small write's cost; one for sixty-four rows makes it vanish.
+The writer releases the GIL for every SQLite step and has to reacquire it from a busy event loop. With one statement per row, that
+is the largest cost of a small write. With one statement per 64 rows, it is negligible.
 
-Promises
-    * Whoever reads through the buffer sees what was changed through it.
-    * `write` leaves in the file exactly what statements at once would have left. Until then the file has the rows of
-      before: whatever reads these two tables by another way has to call `write` first.
-    * It is empty after `write` and after `forget`, so that a transaction that is rolled back leaves nothing behind.
+Guarantees
+    * Reads through the buffer see the changes made through it.
+    * `write` leaves the file exactly as unbuffered statements would have. Until then the file has the old rows, so code that
+      reads these two tables directly must call `write` first.
+    * The buffer is empty after `write` and after `forget`, so a rolled-back transaction leaves nothing behind.
 """
 
 from __future__ import annotations

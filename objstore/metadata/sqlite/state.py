@@ -1,7 +1,7 @@
-"""`CatalogState` on SQLite: the rows of one partition, within the transaction that the writer has open.
+"""`CatalogState` on SQLite: the rows of one partition, within the writer's open transaction.
 
-Shards and cursors are kept in memory between transactions; they and the changed rows of the hot tables are written once
-per transaction by `flush`, and `load` forgets them after a rollback. Nothing here decides anything.
+Bucket partitions and cursors are cached between transactions. `flush` writes them and the changed rows of the hot tables once per
+transaction, and `load` discards them after a rollback. This module makes no decisions.
 """
 
 from __future__ import annotations

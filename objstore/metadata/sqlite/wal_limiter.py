@@ -1,13 +1,13 @@
-"""Keeps the WAL of a catalogue file bounded: its writer's thread asks between transactions.
+"""The WAL size limit of a catalog file, enforced by its writer thread between transactions.
 
-PASSIVE above 16 MiB, all of it when the writer is idle or above 256 MiB. A reader in the way and a full drive are no errors; a
-failing drive is, and is raised.
+A PASSIVE checkpoint runs above 16 MiB, and a complete one when the writer is idle or above 256 MiB. A blocking reader and a full
+drive are not errors; a drive failure is raised.
 
-What the WAL keeps of its blocks when all of it is in the file (`bring_in`) is room in which deletes can be written when
-somebody else has filled the drive; `truncate` gives it back. Where the file has no blocks for what the WAL holds, `make_room`
-gives up what is kept beside it (`BallastFile`).
+After a complete checkpoint (`bring_in`) the WAL keeps its blocks, so deletes can be written even if another program fills the
+drive; `truncate` releases them. If the database file has no blocks for the pages in the WAL, `make_room` releases the
+`BallastFile`.
 
-What was deleted goes back to the filesystem in quiet moments, and under load when all of the WAL is in the file (`FreePages`).
+Free pages are returned to the filesystem when the writer is idle, and under load after each complete checkpoint (`FreePages`).
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ IDLE_S: Final = 0.5
 
 
 class WalLimiter:
-    """Checkpoints on the writer's connection."""
+    """Bounds the size of a WAL by running checkpoints on the writer's connection."""
 
     def __init__(
         self,

@@ -1,1 +1,1 @@
-"""The writer of a catalogue that lies in one file: one directory, or two."""
+"""The writer of an unreplicated, single-file catalog, used with one or two data directories."""

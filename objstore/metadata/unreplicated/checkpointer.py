@@ -1,8 +1,8 @@
-"""Brings a WAL into its file while commits go on, up to a rest that takes milliseconds.
+"""Background WAL checkpoints that run during commits and leave only milliseconds of work for the writer.
 
-A checkpoint copies megabytes and waits for the drive, a tenth of a second for 16 MiB. Whoever commits need not wait for
-that: SQLite copies what is committed beside the one who writes. Only the last pages need a writer that stands still, because
-the WAL begins anew when all of it is in the file.
+A checkpoint copies megabytes and waits for the drive: about 0.1 seconds for 16 MiB. Commits need not wait for it, because SQLite
+can copy committed pages while another connection writes. The writer has to pause only for the last pages, because the WAL
+restarts only after it is fully checkpointed.
 """
 
 from __future__ import annotations

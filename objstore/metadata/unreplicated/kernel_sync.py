@@ -1,7 +1,7 @@
-"""Makes a write-ahead log durable without a thread: the kernel syncs it, and says through a descriptor that it has.
+"""Asynchronous WAL fsync without a thread: the kernel syncs the file and signals completion on a descriptor.
 
-A thread that waits for the drive has to win the interpreter lock back from a busy event loop, and takes it away from there,
-twice for every commit. Linux syncs a file for whoever asks (`io_submit`), and the event loop hears of it as of any socket.
+A thread that waits for the drive competes with a busy event loop for the GIL twice per commit. Linux can sync a file
+asynchronously (`io_submit`), and the event loop polls for completion as it does for a socket.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _NEGATIVE: Final = 2**64
 
 
 class WalSync(Protocol):
-    """Syncs one file, once at a time."""
+    """Syncs one file asynchronously, with at most one sync in flight."""
 
     def begin(self, done: Synced) -> None:
         """Sync what was written, and call back on the event loop. Raises `OSError`."""

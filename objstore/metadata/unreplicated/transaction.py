@@ -1,12 +1,11 @@
-"""One transaction of the writer: a batch of commands applied, their results recorded, committed with one fsync.
+"""One transaction of the catalog writer: applies a batch of commands, records their results and commits with one fsync.
 
-For each partition that the batch touches, in this order: propose the commands to its log as one entry, deduplicate by
-op-id and apply what the log commits, write the results as one row, move cursors and counters; then COMMIT, and only when that is
-durable advance the logs. All of it, or nothing, is durable.
+For each partition in the batch, in this order: propose the commands to its log as one entry, deduplicate by op-id and apply what
+the log commits, write the results as one row, and update cursors and counters. Then COMMIT, and advance the logs only when the
+commit is durable. The batch is atomic.
 
-A command that fails for a reason of its own that is not a refusal (a damaged row, a bug) must not take the batch
-with it: the transaction is rolled back and done again without that command. Whatever SQLite says of the file or the
-drive is not a command's fault and leaves this module as it is.
+A command that fails for a reason other than a rejection (a damaged row, a bug) must not fail the batch, so the transaction is
+rolled back and repeated without it. SQLite errors about the file or the drive are not a command's fault and propagate unchanged.
 """
 
 from __future__ import annotations

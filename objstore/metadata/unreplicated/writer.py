@@ -1,23 +1,22 @@
-"""The writer of one catalogue file: the event loop applies and commits what waits, and the kernel syncs it.
+"""The writer of an unreplicated catalog: the event loop applies and commits batches, and the kernel syncs them.
 
-    submit -> what is read in the same turn of the loop, or comes during a sync, waits
-    event loop: apply all that waits, COMMIT -> kernel: sync the WAL -> event loop: answer all, apply what waits now
+    submit -> commands that arrive in the same loop iteration, or during a sync, are queued
+    event loop: apply the queue, COMMIT -> kernel: sync the WAL -> event loop: respond to all, apply the next batch
 
-Both take microseconds; a thread that did them would have to win the interpreter lock back from a busy event loop again and again.
-There is one all the same, for whatever may take long: large batches, the first page of a WAL, a full drive, the rest of a
-checkpoint, and every commit where other processes read the file or the kernel does not sync for us. What it commits is
-synced by SQLite itself. The file belongs to one of the two at a time.
+Applying and committing take microseconds, and a thread would have to reacquire the GIL from a busy event loop many times. A
+thread is still used for work that may be slow: large batches, the first page of a WAL, a full drive, the end of a checkpoint, and
+every commit if other processes read the file or asynchronous sync is unavailable. SQLite itself syncs the commits of that thread.
+Either the event loop or the thread owns the file at any time.
 
-Promises
-    * A command that comes alone is committed at once; commands that come during a commit share the next one, and its one
-      fsync. Answers go back to the event loop in one call for the whole batch.
-    * Nobody is answered, and nobody reads anything of it, before a commit is durable: readers are held at what was there.
-    * The queue is bounded in number and bytes; beyond that `SlowDown` (trap T17).
-    * When SQLite reports an error of the drive, the outcome is unknown: everybody who waits, and everybody who comes
-      later, gets `DriveUnavailable`, `on_fatal` is called once, and the file is not touched again. Only a restart, with
-      WAL recovery, decides. A full drive is different: `StorageFull` for what needs room, while deletes are tried again
-      alone, and the store goes on.
-    * The WAL is bounded: it is brought in beside the commits (`Checkpointer`), and truncated when nobody writes.
+Guarantees
+    * A single command is committed at once. Commands that arrive during a commit share the next commit and its one fsync. The
+      results of a batch return to the event loop in one call.
+    * A commit is neither acknowledged nor visible before it is durable: readers are held at the previous snapshot.
+    * The queue is bounded in commands and bytes; beyond that it raises `SlowDown` (trap T17).
+    * When SQLite reports a drive error, the outcome is unknown. All waiting and later callers get `DriveUnavailable`, `on_fatal`
+      is called once, and the file is not touched again. Only WAL recovery at restart decides the outcome. A full drive is
+      different: commands that need space get `StorageFull`, deletes are retried alone, and the store keeps running.
+    * The WAL is bounded: it is checkpointed in the background (`Checkpointer`) and truncated when the writer is idle.
 """
 
 from __future__ import annotations
@@ -74,7 +73,7 @@ IDLE_S: Final = 0.5
 
 
 class Snapshot(Protocol):
-    """Who reads the file on the same event loop, and must not see what is not durable yet."""
+    """A reader on the writer's event loop, which is held at its snapshot while a commit is not yet durable."""
 
     def hold(self) -> None:
         """See nothing that is committed from now on."""
