@@ -1,9 +1,10 @@
-"""The entry point of `objstore-node`: sees to signals before anything that takes time is imported.
+"""The entry point of `objstore-node`, which installs signal handlers before any slow import.
 
-The first process of a container gets only the signals that it handles: a container that was stopped in the second after its start
-would run on until it was killed. Python's own answer to Ctrl-C would be a traceback out of an import.
+The first process of a container receives only the signals that it handles, so a container stopped in its first second would
+otherwise run until it is killed. Python's default response to Ctrl-C would be a traceback from an import.
 
-Standard streams that whoever started this has closed lead nowhere, instead of into the next file that is opened.
+Standard streams that the parent process closed are redirected to the null device, so that output cannot end up in the next file
+that is opened.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Asks a running server whether it is ready, with the standard library only: a probe has to be cheap."""
+"""The readiness probe for a running server. It uses only the standard library, because a probe has to be cheap."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """The command line, `objstore-node`.
 
-Only what the help needs is imported here: a command imports its own machinery when it runs, so that `--help` answers at
-once. What goes wrong before serving is told in plain words with a next step, exit code 2, no traceback.
+Only what the help needs is imported here. Each command imports the rest when it runs, so `--help` is fast. A startup error is
+printed as a plain message with a next step, without a traceback, and gives exit code 2.
 """
 
 from __future__ import annotations

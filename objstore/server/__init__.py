@@ -1,4 +1,4 @@
-"""The composition root and the process around it: settings, command line, HTTP, lifecycle. DESIGN.md tells the order.
+"""The server: the composition root, the HTTP layer and the process lifecycle. DESIGN.md gives the startup order.
 
-Nothing is re-exported: importing the command line must not load the server, and the modules are the public surface.
+Nothing is re-exported, so that importing one module does not load the whole server. The modules are the public interface.
 """

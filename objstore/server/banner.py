@@ -1,7 +1,7 @@
-"""What a person sees when the server is ready: where it is, what it serves, which keys, what to try first.
+"""The startup banner: the server's address, its storage, its keys and first commands to try.
 
-Lines fit 80 columns as far as paths and names allow. Commands are quoted for the shell and reach this server with every release
-of the aws command: those of before 2.13 and 1.29 do not know `AWS_ENDPOINT_URL`, and would ask Amazon.
+Lines fit 80 columns where paths and names allow. Commands are shell-quoted and reach this server with every release of the AWS
+CLI. Releases before 2.13 and 1.29 ignore `AWS_ENDPOINT_URL` and would contact Amazon.
 """
 
 from __future__ import annotations

@@ -1,12 +1,14 @@
-"""Runs one node in this process from start to end.
+"""The server lifecycle: runs one node in this process from startup to shutdown.
 
-Order of a start: raise the file limit, take the ports (a taken one is told before anything is opened), answer health pages,
-open the node, freeze the heap, tell the person. Order of an end: readiness says no, for a while if load balancers need it,
-the ports close, requests in flight finish within the deadline, the node closes. A second signal ends the process at once;
-that loses nothing that was acknowledged. Closing the terminal of the start begins the same end.
+Startup order: raise the file limit, bind the ports (a port in use is reported before anything is opened), serve the health
+endpoints, open the node, freeze the heap, print the banner.
 
-Exit codes: 0 ended in order, also in the middle of a start; 1 requests were cut at the drain deadline; 2 refused to start;
-128+n ended at once by the second signal n.
+Shutdown order: fail the readiness check (for a while, if load balancers need it), close the ports, let in-flight requests finish
+within the deadline, close the node. Closing the server's terminal starts the same shutdown. A second signal exits immediately,
+which loses no acknowledged data.
+
+Exit codes: 0 clean shutdown, also during startup; 1 requests were aborted at the drain deadline; 2 startup error; 128+n immediate
+exit on the second signal n.
 """
 
 from __future__ import annotations
@@ -63,7 +65,7 @@ _log = structlog.get_logger("objstore.serve")
 
 
 class ServedNode(Protocol):
-    """What serving needs of a node; the composition root opens it."""
+    """The interface that the server lifecycle needs from an open node. The composition root provides it."""
 
     @property
     def app(self) -> AsgiApp:
@@ -107,7 +109,7 @@ class ServedNode(Protocol):
 
 
 class Workers(Protocol):
-    """The other processes that serve S3 for this node."""
+    """The worker processes that serve S3 for this node."""
 
     def reload_certificates(self) -> None:
         """Let each of them read its certificate again."""

@@ -1,4 +1,4 @@
-"""The test kit that ships with the store: a real server for tests, fakes of the ports, simulation."""
+"""The test kit that ships with objstore: a real S3 server for tests, pytest fixtures and a raw HTTP client."""
 
 from __future__ import annotations
 

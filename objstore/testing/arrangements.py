@@ -1,4 +1,4 @@
-"""What a test can ask of its server beside S3: other content, errors, delays, another time, and what it was asked for."""
+"""Test server controls beyond S3: resetting content, injecting errors and delays, setting the time, and listing requests."""
 
 from __future__ import annotations
 

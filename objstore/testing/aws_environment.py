@@ -1,4 +1,4 @@
-"""The environment of code that uses S3 and must not notice that this is a test: a server of the kit, and nothing else of AWS."""
+"""AWS environment variables that point unmodified S3 code at a test server and hide all other AWS configuration."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Sessions of boto3 that share what they have read: to describe S3 to a new one takes twenty times as long as a client."""
+"""Sessions of boto3 that share their service models. Loading the S3 model takes 20 times as long as creating a client."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Buckets that last for a block, on a server of the test kit; needs no SDK."""
+"""Temporary buckets on a test server that last for a `with` block. No SDK is needed."""
 
 from __future__ import annotations
 

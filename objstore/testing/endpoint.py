@@ -1,4 +1,4 @@
-"""What there is to know about a running server for whoever wants to reach it."""
+"""The connection details of a running test server."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class TlsFiles:
 
 
 class Endpoint(Protocol):
-    """A server with its root keys; `S3Server` is one."""
+    """The address and the root keys of a running server. `S3Server` implements it."""
 
     access_key: str
     secret_key: str

@@ -1,7 +1,7 @@
-"""Servers that need not wait for imports: they are forked from a process that has done them, for all workers of pytest-xdist.
+"""The fork server's client: starts test servers without import time. All pytest-xdist workers share one fork server.
 
-A process that starts several servers has such a process, too, from the second one on, or as soon as it knows that there will be
-one (`warm_up`). Where that cannot be (another system, a plugin that forbids sockets) a server is started as the first one.
+A process that starts several servers also uses a fork server, from the second server on or after `warm_up`. Where that is not
+possible (another operating system, a plugin that forbids sockets), each server is started as a new process.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ _START_S: Final = 300.0
 
 
 class ServerProcess(Protocol):
-    """What the kit needs of `subprocess.Popen`."""
+    """The part of `subprocess.Popen` that the test kit uses."""
 
     pid: int
     returncode: int | None

@@ -1,4 +1,4 @@
-"""Requests of the kit itself, beside those of tests: not counted, with nothing arranged for them, each in its own time."""
+"""The test kit's internal client. Its requests are not recorded, bypass fault injection, and carry their own time."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A TCP port of this machine for a server that a test will start."""
+"""Allocation of free local TCP ports for test servers."""
 
 from __future__ import annotations
 

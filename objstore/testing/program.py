@@ -1,4 +1,4 @@
-"""The program that a server of the kit is, and what of its owner's shell reaches it."""
+"""The command line and the inherited environment of a test server process."""
 
 from __future__ import annotations
 

@@ -1,14 +1,14 @@
-"""Fixtures for tests that need a real S3. Installed with objstore; nothing is loaded or started unless a test asks for one.
+"""The pytest plugin: fixtures for tests that need a real S3 server. Nothing is loaded or started unless a test uses one.
 
-As soon as such a test is found, a process gets ready to serve, while pytest looks for the others.
+The plugin is installed with objstore. As soon as such a test is collected, a server process warms up while collection continues.
 
-    s3_server, objstore_server     a running server, one for the session
-    s3_bucket, objstore_bucket     a new bucket for a test; also s3_module_bucket and s3_session_bucket
-    s3_make_bucket                 makes as many as a test wants
+    s3_server, objstore_server     a running server, one per session
+    s3_bucket, objstore_bucket     a new bucket per test; also s3_module_bucket and s3_session_bucket
+    s3_make_bucket                 a factory for any number of buckets
     s3_client                      a boto3 client for the server
-    s3_environment                 lets code find the server by itself, as it would find AWS
+    s3_environment                 environment variables through which code finds the server as it would find AWS
 
-Those with the short names use `s3_server`, so that a suite can have its own under this name.
+The `s3_` fixtures use `s3_server`, so a suite can override that fixture with its own server.
 """
 
 from __future__ import annotations

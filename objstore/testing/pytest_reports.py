@@ -1,4 +1,4 @@
-"""What a session does about its server between tests: what one has arranged ends with it, and a failure shows the log."""
+"""Per-test pytest hooks: undo a test's injected faults and other arrangements, and show the server log on failure."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""A client with nothing hidden: it signs exactly what it is told to, and shows exactly what came back.
+"""A raw S3 client: signs exactly what it is given and returns exactly what it receives.
 
-SDKs repair, retry and interpret. A test of the wire must be able to send a wrong signature, a header that is not signed, or a
-body of another length than announced. The signer is written from the specification of Signature Version 4 and shares no code with
-the server.
+SDKs correct, retry and interpret. A wire-level test must be able to send a wrong signature, an unsigned header, or a body that
+differs from its declared length. The signer is written from the Signature Version 4 specification and shares no code with the
+server.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Objects that a test has from the beginning: the files of a folder, and single ones with a date of their own."""
+"""Seed data for tests: uploads the files of a folder, or single objects with a chosen modification time."""
 
 from __future__ import annotations
 

@@ -1,11 +1,11 @@
-"""A real server for tests: the same binary, its own process, a real socket, real signatures.
+"""A real server for tests: the same program in its own process, with a real socket and real signatures.
 
     with S3Server() as server:
         client = boto3.client("s3", **server.client_arguments())
 
-It listens on a free loopback port, keeps its data in a temporary directory unless told where, and is gone after the block, or as
-soon as the process that started it is gone, however that ends. `kill` ends it as a power cut of the process would; `start` brings
-it back on the same data and port.
+It listens on a free loopback port and keeps its data in a temporary directory unless one is given. It stops at the end of the
+block, or when the process that started it exits for any reason. `kill` simulates a process crash, and `start` restarts the server
+with the same data and port.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The test kit's end of the socket to a server that it started: news, calls, and a sign of life for the server.
+"""The test kit's end of the control socket to a test server: status reports, calls and liveness.
 
-A server ends when the last holder of this end is gone. A forked child lets go of it at once: it did not start the server, and
-must neither end it nor keep it.
+A server exits when the last holder of this end is gone. A forked child closes its copy at once: it did not start the server, so
+it must neither stop it nor keep it alive.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""The commands that manage users and policies of a store, whether its server runs or not."""
+"""Administration commands for the users, policies and buckets of a running or stopped store."""

@@ -1,4 +1,4 @@
-"""Policy documents read from a file or standard input, as editors on any system save them."""
+"""Policy documents read from a file or standard input, in the encodings that common editors produce."""
 
 from __future__ import annotations
 

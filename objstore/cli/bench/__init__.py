@@ -1,6 +1,6 @@
-"""`objstore-node bench`: measures an S3 endpoint, ours or any other, with a load generator light enough not to measure itself.
+"""The benchmark `objstore-node bench`: measures any S3 endpoint with a low-overhead load generator.
 
-Nothing is imported here: the command line imports `command` for its help, and that imports the rest when it runs.
+This package imports nothing: the command line imports `command` for its help, and that imports the rest when it runs.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The bytes of objects: the same in every process for one number, checked without keeping copies.
+"""Deterministic object bodies: the same in every process for a given number, and verifiable without keeping copies.
 
-All bodies are windows of one pool that no compression shortens; sixteen windows (two for large objects) are in use, so that an
-answer with another object's bytes is found out, and no hash is computed while a measurement runs.
+All bodies are windows into one pool of incompressible bytes. Sixteen windows are used (two for large objects), so a response with
+another object's bytes is detected without computing a hash during a measurement.
 """
 
 from __future__ import annotations

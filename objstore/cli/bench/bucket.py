@@ -1,6 +1,6 @@
-"""The bench's own place in a store: makes a bucket or uses the given one, and takes away what it made.
+"""The benchmark's bucket: creates one or uses the given one, and deletes what the benchmark wrote.
 
-It touches nothing outside its bucket and prefix. `ask` sends single requests, for which speed does not matter.
+Nothing outside that bucket and prefix is touched. `ask` sends single requests whose speed does not matter.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The cases: what a client does over and over, as scripts. Pure.
+"""Benchmark cases: the operations that a client repeats, written as scripts. Pure.
 
-Every case is a row of `CASES`. Clients of all processes share one sequence of numbers (each process takes every n-th), so that
-no two write the same key, and reads walk over all prepared objects in a fixed order that no cache prefers.
+Every case is a row of `CASES`. The clients of all processes share one sequence of numbers, of which each process takes every
+n-th. So no two clients write the same key, and reads cover all prepared objects in a fixed order that favors no cache.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""One kept-alive connection: writes a request, hands the answer to a callback. No coroutine on the way.
+"""A keep-alive HTTP connection for the benchmark: writes a request and passes the response to a callback, without coroutines.
 
-Bodies of requests are written from where they lie, piece by piece as the socket takes them. Bodies of answers are compared or
-counted in the receive buffer and thrown away; only short ones that nobody expects are kept, for error codes and ids.
+Request bodies are written without copying, as fast as the socket accepts them. Response bodies are compared or counted in the
+receive buffer and discarded. Only short bodies with no expected content are kept, for error codes and IDs.
 """
 
 from __future__ import annotations

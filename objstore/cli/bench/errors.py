@@ -1,4 +1,4 @@
-"""What the bench says when it cannot measure: the cause and the next step, for a person."""
+"""The error raised when the benchmark cannot run, with its cause and the next step for the user."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ __all__ = ["BenchError"]
 
 
 class BenchError(Exception):
-    """There is nothing to measure; the text says why, `next_step` what to do about it."""
+    """The benchmark cannot run. The message gives the cause, and `next_step` the remedy."""
 
     def __init__(self, cause: str, *, next_step: str = "") -> None:
         super().__init__(cause)

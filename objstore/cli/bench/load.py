@@ -1,8 +1,8 @@
-"""Runs clients against a target for a while and says what happened.
+"""The load generator: runs clients against a target and returns their counts and latencies.
 
-Each client owns one connection and does one operation after the other, driven by callbacks. A run ends when its time, its
-number of operations or its bytes are used up; operations under way are finished and counted. Every wait has an end: an answer
-that makes no progress for half a minute is an error, and a client that cannot connect five times in a row gives up.
+Each client owns one connection and runs one operation at a time, driven by callbacks. A run ends at its limit of time, operations
+or bytes; in-flight operations are finished and counted. Every wait is bounded: a response that makes no progress for 30 seconds
+is an error, and a client stops after five consecutive failures to connect.
 """
 
 from __future__ import annotations

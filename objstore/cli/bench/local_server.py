@@ -1,4 +1,4 @@
-"""A server of the bench's own: the same command that a person would type, on a directory that goes with it."""
+"""A temporary local server for the benchmark, started with the normal command on a directory that is removed afterwards."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _TAIL_CHARS: Final = 1_500
 
 
 class LocalServer(NamedTuple):
-    """A running server and how to reach it."""
+    """The endpoint, credentials and process of a server that the benchmark started."""
 
     endpoint: str
     access_key: str

@@ -1,4 +1,4 @@
-"""What a figure was measured on: machine, Python, version and commit. A figure without them cannot be compared."""
+"""The benchmark environment: machine, Python, version and commit. Results cannot be compared without them."""
 
 from __future__ import annotations
 

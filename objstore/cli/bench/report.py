@@ -1,4 +1,4 @@
-"""What a person reads: one line that moves while a case runs, and a table at the end. Pure: texts in, texts out."""
+"""Benchmark report formatting: a progress line while a case runs, and a table at the end. Pure."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""What a client script asks for and what it gets: plain values between the scripts and the connections. Pure.
+"""Request and response values that pass between benchmark scripts and connections. Pure.
 
-A *script* is a generator: it yields requests, receives answers, and returns the bytes of object data that it moved. One run
-of a script is one operation, however many requests it takes. Scripts do no I/O, so that a test can play the server.
+A *script* is a generator: it yields requests, receives responses, and returns the number of object bytes that it transferred. One
+run of a script is one operation, however many requests it takes. Scripts do no I/O, so a test can stand in for the server.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Reads HTTP/1.1 answers, one at a time, from pieces of any size. Pure: bytes in, state out.
+"""An incremental HTTP/1.1 response parser. Pure.
 
-It promises the same result however the bytes are split, and refuses what it does not understand instead of guessing. It keeps
-no body: pieces go to `on_body` as they come. It does not do pipelining: bytes after the end of an answer are a fault.
+The result is the same however the input is split, and input that it does not understand is rejected. It keeps no body: pieces go
+to `on_body` as they arrive. Pipelining is not supported: bytes after the end of a response are an error.
 
     head --(no body)--> done
     head --(content-length)--> counted body --> done

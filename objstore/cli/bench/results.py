@@ -1,4 +1,4 @@
-"""Figures of one measurement: rates and percentiles from what the clients counted. Pure."""
+"""Results of one measurement: rates and percentiles computed from the counts of the clients. Pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is shown and written while the bench runs: a moving line on a terminal, JSON lines in a file."""
+"""Live benchmark output: a progress line on a terminal, and JSON lines in a file."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""One run of the bench: from a plan to figures, with preparation before and tidying after.
+"""A benchmark session: runs a plan, including preparation and cleanup, and returns the results.
 
-Order: make the place, then for each case, size and number of clients prepare what it needs, measure, and take away what it
-wrote when that is much. At the end, also after a fault or an interrupt, everything is taken away unless the plan keeps it.
+The session first sets up its bucket. For each case, size and client count, it prepares objects, measures, and deletes what was
+written if that is a lot. At the end, even after an error or an interrupt, it deletes everything unless the plan says to keep it.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Signs requests of one client with Signature Version 4 at the smallest cost: one hash, one HMAC and two joins a request.
+"""A fast Signature Version 4 signer for one client: one hash, one HMAC and two joins per request.
 
-The signing key and the date lines are kept for the second or the day that they are good for. Always signed are host,
-payload hash, date and, where there is one, the session token; other headers travel unsigned.
+The signing key is cached for its day, and the date lines for their second. The host, the payload hash, the date and any session
+token are always signed; other headers are not.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Where requests go: the endpoint, taken apart once, and how to trust it."""
+"""The benchmark target: the parsed endpoint URL and its TLS trust settings."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One process's share of a measurement: a value that can be sent to a worker, and what the worker does with it."""
+"""Benchmark worker processes, and the share of a measurement that each one runs."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""HTTP/1.1 on a port: connections, heads, certificates."""
+"""The HTTP/1.1 server: listeners, connections, response heads and TLS certificates."""

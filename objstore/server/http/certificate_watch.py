@@ -1,4 +1,4 @@
-"""Hears of certificates that were renewed without a word: Kubernetes changes files of a running container and signals nobody."""
+"""Detection of renewed certificate files. Kubernetes replaces files in a running container without sending a signal."""
 
 from __future__ import annotations
 

@@ -1,13 +1,12 @@
-"""One request and its answer on a connection: the ASGI side of the protocol.
+"""One HTTP request and its response: the ASGI side of the protocol.
 
-Promises:
-- Head and first body bytes leave in one write: a small answer is one segment (and one TLS record), never two that
-  wait for each other.
-- `100 Continue` is sent at the first `receive()` and only then, so that every refusal that needs no body comes before
-  the body (s3 rule 1.6.1).
-- Bodies of answers may be `bytes`, `bytearray` or `memoryview` and are not copied before the transport.
-- An answer that ends before its announced length cuts the connection: a client sees a short read, never a short
-  success.
+Guarantees:
+- The head and the first body bytes go out in one write, so a small response is one TCP segment (and one TLS record), never two
+  that wait for each other.
+- `100 Continue` is sent only at the first `receive()`, so every error that does not depend on the body is sent before the client
+  sends the body (s3 rule 1.6.1).
+- Response bodies may be `bytes`, `bytearray` or `memoryview` and reach the transport without a copy.
+- A response that ends before its declared length aborts the connection, so a client sees a short read, never a truncated success.
 """
 
 from __future__ import annotations
@@ -51,7 +50,7 @@ class BodyEnd:
 
 
 class Connection(Protocol):
-    """What an exchange needs of the connection that it happens on."""
+    """The interface that an `Exchange` needs from its HTTP connection."""
 
     transport: asyncio.Transport
     loop: asyncio.AbstractEventLoop

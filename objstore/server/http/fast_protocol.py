@@ -1,7 +1,7 @@
-"""A connection that remembers the heads of its client, and answers what repeats without parsing it.
+"""The HTTP fast path: a connection that caches its client's request heads and serves repeats without parsing them.
 
-Between two requests, when the next one arrives as a whole, `FastPath` gets to see it first. Nothing of the parser's state is
-touched then: it goes on with the next request that is not taken.
+If a request arrives in one piece while the connection is idle, `FastPath` sees it first. The parser's state is untouched, so it
+continues with the next request that the fast path declines.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Response heads as bytes, and the few answers that the protocol gives by itself.
+"""Serialization of response heads, and the few error responses that the protocol sends by itself.
 
-Header names keep the spelling that the application chose (`ETag`): some S3 clients compare it case-sensitively. Values
-may come from users (metadata, overrides), so a head is checked as a whole for line breaks: one count instead of a
-pattern for each value.
+Header names keep the application's capitalization (`ETag`), because some S3 clients compare them case-sensitively. Values may
+come from users (metadata, overrides), so each head is checked for line breaks. One count over the whole head is cheaper than a
+pattern match per value.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Open ports: binds sockets, hands connections to the HTTP protocol, watches over them, empties them at the end.
+"""The HTTP listener: binds sockets, passes connections to the protocol, enforces timeouts and drains at shutdown.
 
-Uvicorn supplies the protocol machinery; the lifecycle around it is ours, because draining, TLS reload and time limits
-have to follow the node and not a framework. One sweep a second looks at all connections, so that time limits cost a
-request nothing but an assignment.
+Uvicorn supplies the protocol implementation. The lifecycle is implemented here, because draining, TLS reload and timeouts have to
+follow the node rather than a framework. All connections are checked once a second, so a timeout costs a request only one
+assignment.
 """
 
 from __future__ import annotations

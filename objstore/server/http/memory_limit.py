@@ -1,7 +1,7 @@
-"""Keeps uploads within the memory that this process may use: a container that goes beyond its limit is killed.
+"""Admission control for uploads under a memory limit, because a container that exceeds its limit is killed.
 
-Each upload in flight holds about two blocks. Where a limit is set, as many as fit into it are taken at once; the others wait
-with their bodies unread, and are asked to come back where that takes too long. Without a limit nothing is counted.
+Each upload in flight holds about two blocks. If a limit is set, only as many uploads as fit run at once. The others wait with
+their bodies unread, and are told to retry if the wait is too long. Without a limit, nothing is counted.
 """
 
 from __future__ import annotations

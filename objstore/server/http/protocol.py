@@ -1,17 +1,15 @@
-"""HTTP/1.1 on one connection: uvicorn's protocol on httptools, hardened for an object store.
+"""The HTTP/1.1 protocol of one connection: uvicorn's httptools protocol, hardened for an object store.
 
-What it adds to its parent:
-- Malformed HTTP, heads beyond their bounds and too many connections are answered with S3 error documents. Where there are
-  too many, the one that has been idle for longest is closed first.
-- A body that the application did not read is never taken for the next request: a short rest is read and dropped,
-  anything else ends the connection after a bounded linger, so that the client can still read the refusal (s3 rule 9.2).
-- Time limits: for the head as a whole (not for a single byte of it), between requests, and for a transfer that stands
-  still.
-- Raw bytes above 0x7F in a request target arrive percent-encoded, which names the same key and is what clients sign.
-- `Transfer-Encoding` together with `Content-Length`, and a repeated `Content-Length`, are refused by the parser (s3
-  rule 9.5).
+It adds the following to its base class:
+- Malformed HTTP, oversized heads and excess connections get S3 error documents. At the connection limit, the connection that has
+  been idle longest is closed first.
+- A body that the application did not read is never parsed as the next request. A short remainder is read and dropped. Otherwise
+  the connection closes after a bounded linger, so the client can still read the error (s3 rule 9.2).
+- Timeouts apply to the head as a whole (not per byte), to the idle time between requests, and to a stalled transfer.
+- Raw bytes above 0x7F in a request target are percent-encoded, which names the same key and is what clients sign.
+- The parser rejects `Transfer-Encoding` together with `Content-Length`, and a repeated `Content-Length` (s3 rule 9.5).
 
-What it does not do: HTTP/2, WebSockets, or anything that depends on what the request asks for.
+It does not support HTTP/2 or WebSockets, and does nothing that depends on the S3 operation.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Requests that parse as HTTP and are refused all the same, before any application sees them."""
+"""Error responses for requests that parse as HTTP but are rejected before they reach an application."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
 """Unusual request lines: absolute targets, and raw bytes above 0x7F.
 
-Raw bytes are percent-encoded before the parser sees them, because it refuses them.
-Where in a read a request line begins, only the parser knows. So a read that holds such bytes is fed in parts: none reaches
-beyond the end of a head or of a body, and what follows an end begins a line.
+Raw bytes are percent-encoded before parsing, because the parser rejects them. Only the parser knows where a request line begins
+within a read. So a read that contains such bytes is fed in parts: no part extends past the end of a head or a body, and the data
+after such an end starts a request line.
 """
 
 from __future__ import annotations

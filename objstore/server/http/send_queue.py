@@ -1,7 +1,7 @@
-"""How much of an answer may wait in a connection's queue before the application has to wait, too.
+"""Send buffer limits: the response bytes that a connection may queue before the application has to wait.
 
-Clients that read slowly keep it filled. So the later a connection comes among many, the shorter is its queue: all of them
-together hold 128 MiB where there are 128, and about 600 MiB where there are 4,096, instead of 1 MiB each.
+Slow clients keep their queues full, so a connection gets a smaller limit the more connections are already open. Instead of 1 MiB
+each, 128 connections hold 128 MiB in total, and 4,096 hold about 600 MiB.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Where requests arrive while a node opens: its port is open from the first second, and a recovery may take minutes.
+"""The startup gate: holds requests while the node opens. The port is open from the start, and recovery may take minutes.
 
-Health pages are answered at once: a supervisor that gets no answer would end the process in the middle of it. Everybody else
-waits for the node, as long as clients do without trouble, so that a port that can be reached always leads to an answer.
+Health endpoints respond at once, because a supervisor that gets no response would kill the process during recovery. Other
+requests wait for the node, for as long as clients normally tolerate, so a reachable port always gives a response.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ RETRY_TIMEOUT_S: Final = 20.0
 
 
 class StartupGate:
-    """ASGI application that hands requests on to a node as soon as there is one."""
+    """An ASGI application that holds requests until the node is open, then forwards them."""
 
     def __init__(
         self, pages: AsgiApp, names: HostNames, *, retry_timeout_s: float = RETRY_TIMEOUT_S
@@ -38,7 +38,6 @@ class StartupGate:
         self._node.set_result(node)
 
     async def __call__(self, scope: MutableMapping[str, Any], receive: Receive, send: Send) -> None:
-        """Answer one request."""
         app = self._node.result() if self._node.done() else self._before
         await app(scope, receive, send)
 

@@ -1,8 +1,8 @@
-"""Certificates: loaded at start, replaced while running, refused in plain words.
+"""TLS certificates: loading at startup, reloading while running, and clear errors for invalid ones.
 
-A new pair gets a context of its own, to which the one in use hands new connections over: a botched renewal leaves the server
-with the certificate that works, and a renewal of another kind (RSA after ECDSA) leaves nothing of the old one, which OpenSSL
-would keep beside it and prefer.
+A new certificate and key get their own context, and the active context switches new connections to it. So a failed renewal leaves
+the working certificate in place. A change of key type (RSA after ECDSA) also drops the old certificate, which OpenSSL would
+otherwise keep in the same context and prefer.
 """
 
 from __future__ import annotations

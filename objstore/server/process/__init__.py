@@ -1,1 +1,1 @@
-"""The process around the node: signals, its terminal, limits, its end."""
+"""Process-level setup of a node: signals, terminal, event loop, allocator, thread limit and systemd notification."""

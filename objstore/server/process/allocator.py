@@ -1,8 +1,8 @@
-"""How memory is kept between requests, by the C library and by Python.
+"""Memory tuning for the C allocator and Python's garbage collector.
 
-Bodies pass through buffers of 64 KiB to some MiB that live for a moment. With its defaults glibc gives such memory back to
-the kernel each time, and each time the kernel clears the pages anew: a quarter of the system time of an upload. Keeping at
-most `_KEPT_BYTES` at the top of the heap ends that. Elsewhere than on glibc nothing is changed.
+Bodies pass through short-lived buffers of 64 KiB to a few MiB. By default, glibc returns such memory to the kernel each time, and
+the kernel clears the pages again on reuse, which costs 25% of the system time of an upload. Keeping up to `_KEPT_BYTES` at the
+top of the heap avoids this. Other C libraries are left unchanged.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The event loop of all our processes: uvloop's, or Python's own where there is no uvloop."""
+"""The event loop for all objstore processes: uvloop if it is installed, otherwise asyncio's default."""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""Signals of a server: who asks for its end, and when, decides how it ends.
+"""Signal handling for server shutdown and reload.
 
-The first SIGTERM or SIGINT asks for the end, a second one ends at once. SIGHUP has things read again, or asks for the end
-where the terminal of the start was closed. Shell and kernel both send it then, so that a second one says nothing new.
+The first SIGTERM or SIGINT starts a graceful shutdown, and a second one exits immediately. SIGHUP triggers a reload, or a
+graceful shutdown if the server's terminal was closed. In that case both the shell and the kernel send it, so a second SIGHUP has
+no further effect.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ _log = structlog.get_logger("objstore.serve")
 
 
 class ShutdownSignals:
-    """Whether somebody asked for the end; a start that is under way is given up then. Make it in the task that starts."""
+    """Records a shutdown request, and cancels a startup that is in progress. Create it in the task that runs the startup."""
 
     def __init__(self) -> None:
         self.asked = asyncio.Event()

@@ -1,7 +1,7 @@
-"""What systemd is told about this process (`Type=notify`): a line of text in a datagram, without any library.
+"""Status notifications to systemd (`Type=notify`), sent as text datagrams without a library.
 
-A start, or an end, that takes long says every few seconds that it goes on: otherwise it would be killed at the time limit of
-the unit. Without `NOTIFY_SOCKET` nobody wants to know, and nothing is sent.
+A slow startup or shutdown reports progress every few seconds, so that the unit's timeout does not kill it. Without
+`NOTIFY_SOCKET`, nothing is sent.
 """
 
 from __future__ import annotations

@@ -1,9 +1,8 @@
-"""The terminal that a server was started in: whether it was closed; and where its output goes.
+"""The server's terminal: hangup detection, and the setup of its output streams.
 
-SIGHUP has two senders. Closing a terminal sends it to what runs there, which then has to end; administrators and service
-managers send it to have certificates read again. The two are told apart by the terminal: the server ends where it had one at its
-start and has it no more. Under `nohup` (SIGHUP is ignored at the start), `setsid` and service managers (there is no terminal) it
-always reads certificates.
+SIGHUP has two meanings. Closing a terminal sends it to the processes there, which must then exit. Administrators and service
+managers send it to reload certificates. The server exits only if it had a terminal at startup and has lost it. Under `nohup`
+(SIGHUP is ignored at startup), `setsid` and service managers (no terminal), it always reloads certificates.
 """
 
 from __future__ import annotations

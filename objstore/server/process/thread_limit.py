@@ -1,7 +1,7 @@
-"""Makes sure that this process may have the threads that it needs: one for each thing that must never wait for another.
+"""The startup check of the thread limit. The process needs one thread for each activity that must never wait for another.
 
-Containers, service managers and users have limits of processes, and threads count. More than these are taken where they can be
-had (`objstore.machine.ThreadPool`).
+Containers, service managers and user accounts have process limits, and threads count toward them. Threads beyond this minimum are
+used if they are available (`objstore.machine.ThreadPool`).
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""The server as the test kit starts it: the same node, with an owner without whom it does not go on."""
+"""The test server process: a normal node that is controlled by its owner process and exits with it."""

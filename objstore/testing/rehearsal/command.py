@@ -1,4 +1,4 @@
-"""The command line of a server that the test kit started: `serve`, with its options and its words, and news for the owner."""
+"""The command line of a test server: `serve` with its usual options and output, plus status reports to the owner."""
 
 from __future__ import annotations
 

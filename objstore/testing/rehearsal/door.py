@@ -1,4 +1,4 @@
-"""What the owner of a server may ask for while it runs: the one door of the stage, behind the socket that only he has."""
+"""The control interface of a running test server, reachable only through the socket of its owner process."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a test has arranged to go wrong: errors, delays and cut connections, by operation, bucket and key. Reads no clock."""
+"""Fault injection rules: errors, delays and dropped connections by operation, bucket and key. Reads no clock."""
 
 from __future__ import annotations
 

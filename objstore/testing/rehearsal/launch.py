@@ -1,12 +1,12 @@
-"""Starts a server for the test kit. Run by its path, as `python -P launch.py SHELL_PATH [SYNCS SCRATCH DIR...]`.
+"""The launcher of a test server. Run by its path, as `python -P launch.py SHELL_PATH [SYNCS SCRATCH DIR...]`.
 
-With SHELL_PATH alone it does so again and again, for whoever asks (`objstore.testing.rehearsal.mould`).
+With SHELL_PATH alone, it runs as a fork server (`objstore.testing.rehearsal.mould`).
 
-Standard input is a socket to the owner (`objstore.testing.rehearsal.owner`). It is watched before anything is imported that takes
-time: an owner who is ended a moment after the start leaves nothing behind either.
+Standard input is a socket to the owner process (`objstore.testing.rehearsal.owner`). It is watched before any slow import, so an
+owner that is killed just after the launch leaves nothing behind.
 
-The modules that the developer's own files may hide come first: what PYTHONPATH names in his shell is looked through last, and
-the folder of the tests not at all.
+The developer's files must not shadow the server's modules. So the shell's PYTHONPATH is searched last, and the test directory not
+at all.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""A process that has imported the server, and starts each server of a test run as a fork of itself: only one waits for imports.
+"""The fork server: imports the server once, then forks itself for each server of a test run.
 
-Standard input is a listening socket. Whoever connects is an *owner*: he sends one order when he likes, with the server's link to
-him and its log, and gets its process id and, when it has ended, its exit code. It has one thread and opens nothing, so that a
-fork is as good as a start. It ends when no owner is left.
+Standard input is a listening socket. Each client that connects is an *owner*. It sends one launch request at any time, with the
+server's control socket and log, and receives the process ID and later the exit code. The fork server has one thread and opens
+nothing, so a fork is equivalent to a fresh start. It exits when no owner is left.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The process that started this server, at the other end of a socket: it hears news, asks for things, and is needed.
+"""The control socket to the owner, the process that started this test server. It carries status reports and requests.
 
-The kernel closes the socket however the owner ends. Then nobody can use the server any more, and it ends at once, with its
-processes and its temporary files. Messages are lines of JSON.
+The kernel closes the socket however the owner exits. The server then exits at once, stops its processes and removes its temporary
+files. Messages are lines of JSON.
 """
 
 from __future__ import annotations

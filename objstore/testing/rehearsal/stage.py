@@ -1,7 +1,7 @@
-"""A node that a test can arrange things with: it is closed, changed and opened again while its port stays open.
+"""A controllable node for tests, which can be closed, changed and reopened while its port stays open.
 
-The node is the one that `objstore-node` opens. A new content comes while it is closed, so that nothing of the old one can be left
-in any memory; requests wait meanwhile. All of it is a wrapper: the product knows nothing of it.
+It wraps the same node that `objstore-node` opens, and the product code knows nothing of it. Content is replaced while the node is
+closed, so no cache can keep old content. Requests wait meanwhile.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The application of a server under test: it sees every request, and does what was arranged for it before the node gets it."""
+"""The ASGI wrapper of a test server: records each request and injects faults before the node receives it."""
 
 from __future__ import annotations
 
@@ -75,7 +75,6 @@ class StageApp:
         await self._idle.wait()
 
     async def __call__(self, scope: MutableMapping[str, Any], receive: Receive, send: Send) -> None:
-        """Answer one request."""
         node = await self._opened()
         raw = RawRequest(
             method=scope["method"],

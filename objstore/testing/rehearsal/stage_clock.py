@@ -1,4 +1,4 @@
-"""The time of a server under test: real, standing still, or that of whoever sends a request."""
+"""The clock of a test server: real, frozen, or following the signature dates of requests."""
 
 from __future__ import annotations
 

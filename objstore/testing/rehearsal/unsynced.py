@@ -1,7 +1,7 @@
-"""Nothing is synced to a drive in this process: for data that only a test will miss, and only if the machine fails.
+"""Disabling of fsync in a test server process, for data that need not survive a machine crash.
 
-A server that is killed loses nothing: what it has written, the kernel has. The product has no such mode, so its calls are taken
-away from under it, before it opens anything.
+A killed server loses nothing, because the kernel has its writes. The product has no such mode, so its sync calls are patched out
+before it opens anything.
 """
 
 from __future__ import annotations
