@@ -1,9 +1,9 @@
 """`Catalog` over replicas: routes each call to the leader of its partition and retries across leader changes.
 
 If the partition has no leader or the leader fails, the call is retried with the same op-id until it succeeds or its deadline
-passes, so a client sees only latency. After the deadline it raises `Unavailable`, and the outcome is unknown. The local
-coordinator times out commands that wait in a store; reads never wait there. A lookup that finds a damaged file is retried on the
-next leader, as long as an intact replica may exist.
+passes, so a client sees only latency. After the deadline it raises `Unavailable`, and the outcome is unknown. The replica host
+times out commands that wait in a store; reads never wait there. A lookup that finds a damaged file is retried on the next leader,
+as long as an intact replica may exist.
 """
 
 from __future__ import annotations
