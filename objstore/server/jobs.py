@@ -9,6 +9,7 @@ from objstore.jobs.job import Job
 from objstore.jobs.rebalance import Rebalancer
 from objstore.jobs.rebuild import Rebuilder
 from objstore.jobs.repair import Repairer
+from objstore.jobs.share_counters import ShareCounterJob
 from objstore.jobs.sweep import Places, Sweeper, SweepSettings
 from objstore.jobs.usage_history import UsageSampler
 from objstore.model.instant import Instant
@@ -25,7 +26,7 @@ def node_jobs(
     """Return the jobs in the order in which the admin API lists them."""
     control, catalog, rings, local = (
         backend.control,
-        backend.catalog,
+        backend.job_catalog,
         backend.rings,
         backend.directories,
     )
@@ -68,6 +69,7 @@ def node_jobs(
         TrashPurger(local.drives.values(), clock, retention_s=storage.trash_retention_s),
         BucketRecovery(control, registry, clock),
         UsageSampler(control, registry, catalog, clock),
+        ShareCounterJob(path.gateway.fetches),
         DriveGauges(local.drives),
         *backend.jobs,
     ]

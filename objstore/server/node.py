@@ -78,7 +78,7 @@ async def open_node(
             raise StartupError(error.message, next_step=error.next_step) from error
         register_catalog_metrics(metrics, backend.catalog_writers, backend.replica_statistics)
         ids = await new_ids(in_service(backend.directories), clock)
-        repairer = Repairer(backend.catalog, ids, clock)
+        repairer = Repairer(backend.job_catalog, ids, clock)
         path = await open_request_path(
             process, backend, ids=ids, on_damage=repairer.report_damage, host_id=os.urandom(24)
         )

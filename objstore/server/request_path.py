@@ -96,6 +96,8 @@ async def open_request_path(
     )
     gateway = process.stack.enter_context(open_gateway(parts))
     process.readiness.on_drain(gateway.pipeline.drain)
-    await process.start(process.metrics.sample_loop_lag, gateway.follow, stores.rings.follow)
+    await process.start(
+        process.metrics.sample_loop_lag, gateway.directory.follow, stores.rings.follow
+    )
     await gateway.directory.loaded()
     return RequestPath(data, parts, gateway)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, cast
+from typing import Any, TypeVar, cast
 
 from objstore.cluster.feature_level import FeatureGate
 from objstore.metadata.catalog import Catalog
@@ -14,9 +14,12 @@ from objstore.model.objects import BucketRecord
 __all__ = ["gated_catalog"]
 
 
-def gated_catalog(catalog: Catalog, gate: FeatureGate) -> Catalog:
+_Catalog = TypeVar("_Catalog", bound=Catalog)
+
+
+def gated_catalog(catalog: _Catalog, gate: FeatureGate) -> _Catalog:
     """Return the catalog with its writes gated. They raise `UpgradeIncomplete` while a node lacks what a command uses."""
-    return cast("Catalog", _GatedCatalog(catalog, gate))
+    return cast("_Catalog", _GatedCatalog(catalog, gate))
 
 
 class _GatedCatalog:

@@ -176,7 +176,6 @@ class BucketRegistry:
         marked = msgspec.structs.replace(_CODEC.decode(item.value), is_deleting=True)
         revision = await self._swap(item, marked)
         await self._finish_removal(marked, revision, now)
-        await self._delete_configurations(marked)
 
     async def _delete_configurations(self, dropped: BucketRecord) -> None:
         """Delete the configuration items of a bucket whose partitions are dropped, including unreferenced ones."""
@@ -235,6 +234,7 @@ class BucketRegistry:
             await self._take_back(marked, revision, now)
             raise
         self.forget(marked.name)
+        await self._delete_configurations(marked)
         await self._unpublish(marked)
 
     async def _take_back(self, marked: BucketRecord, revision: int, now: Instant) -> None:

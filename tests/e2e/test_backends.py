@@ -25,7 +25,14 @@ BACKENDS = {"single": (1, 1), "multidrive": (1, 3), "cluster": (3, 1)}
 COORDINATOR_JOBS = {"rebuilder", "mover", "sweeper", "bucket-recovery", "growth-sampler"}
 TAGS = {"TagSet": [{"Key": "state", "Value": "recovered"}]}
 """A bucket that is marked for deletion rejects configuration changes."""
-NODE_JOBS = {"repairer", "garbage-collector", "trash-purger", "drive-gauges", "metrics-history"}
+NODE_JOBS = {
+    "repairer",
+    "garbage-collector",
+    "trash-purger",
+    "drive-gauges",
+    "metrics-history",
+    "share-counters",
+}
 
 FAULTS = """
 import os, signal

@@ -10,8 +10,8 @@ from dataclasses import replace
 
 import anyio
 import pytest
-from objstore.server.bootstrap import open_node
 
+from objstore.server.node import open_node
 from tests.http.conftest import Clock, Web, settings_for
 from tests.kit.clients.browser import Browser
 

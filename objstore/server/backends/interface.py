@@ -5,9 +5,11 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, ClassVar, Protocol, TypeAlias
 
+from objstore.cluster.feature_level import FeatureGate
 from objstore.config.settings import Settings
 from objstore.drives.directories import DataDirectories
 from objstore.jobs.job import Job
@@ -18,6 +20,7 @@ from objstore.metadata.replicas.statistics import NO_REPLICAS, ReplicaStatistics
 from objstore.observability.catalog_stats import CatalogStats
 from objstore.replication import durability
 from objstore.server.request_path import RequestPath, Stores
+from objstore.service.gated_catalog import gated_catalog
 
 if TYPE_CHECKING:
     from objstore.cluster.peers.peers import Peers
@@ -57,6 +60,11 @@ class Backend(Stores, ABC):
     @abstractmethod
     def share_with_workers(self, page: SharedPage) -> Methods:
         """Give worker processes access to the control store and the catalog. Return the RPC methods for them."""
+
+    @cached_property
+    def job_catalog(self) -> NodeCatalog:
+        """The catalog behind the feature gate, for code that submits commands outside the gateway."""
+        return gated_catalog(self.catalog, FeatureGate(self.control))
 
     def is_coordinator(self) -> bool:
         return True

@@ -9,7 +9,6 @@ from __future__ import annotations
 import os
 import random
 import socket
-from asyncio import TaskGroup
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
@@ -98,12 +97,6 @@ class Gateway(Struct, frozen=True):
         """Return what the server runs, with the node's own pages."""
         s3 = limit_uploads(self.pipeline, settings)
         return NodeApp(s3, pages, self.names, self.queries)
-
-    async def follow(self) -> None:
-        """Keep up with other processes for as long as the gateway serves; until cancelled."""
-        async with TaskGroup() as group:
-            group.create_task(self.directory.follow())
-            group.create_task(self.fetches.follow())
 
 
 @contextmanager

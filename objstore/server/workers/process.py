@@ -27,6 +27,8 @@ from objstore.api.app import NodeApp
 from objstore.clock import SystemClock
 from objstore.config.addresses import parse_address
 from objstore.config.sockets import bind
+from objstore.jobs.runner import JobRunner
+from objstore.jobs.share_counters import ShareCounterJob
 from objstore.lazy_imports import preload_lazy_imports
 from objstore.model.digests import load_native
 from objstore.model.errors import Unavailable
@@ -142,6 +144,7 @@ async def _open(process: Process, assignment: Assignment, context: WorkerContext
     )
     ask_owner(gateway.refused, context.main)
     gateway.quotas.under_way = AnnouncedWrites(context.main, context.name)
+    await process.start(JobRunner([ShareCounterJob(gateway.fetches)]).run)
     local = health_app(readiness=readiness, metrics=metrics, clock=clock, cluster=dict)
     app = gateway.application(stores.settings, NodeEndpoints(local, context.main))
     return _Worker(app, readiness, metrics, stores, gateway)

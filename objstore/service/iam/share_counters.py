@@ -1,18 +1,15 @@
-"""How often shared objects were fetched, and when last.
+"""Download counts of share links.
 
-A fetch costs a note in the memory of its process. A minute after the first one, what is new is added to items of the control
-store, where the numbers of all processes come together: a few hundred at a time, the rest in the next minute. A process that ends
-loses what it had not added yet.
+A process counts downloads in memory. `objstore.jobs.share_counters` adds them to items of the control store once a minute, at most
+200 links at a time. A process that exits loses the counts that it has not saved.
 """
 
 from __future__ import annotations
 
-from asyncio import Event
 from collections.abc import Awaitable, Callable
 from itertools import islice
 from typing import Any, Final
 
-import anyio
 import msgspec
 
 from objstore.cluster.control.store import ControlStore
@@ -27,7 +24,6 @@ from objstore.service.ports import Call
 __all__ = ["Fetched", "ShareCounters"]
 
 _PREFIX: Final = "shares/fetched/"
-_SAVE_EVERY_S: Final = 60.0
 _SAVED_MAX: Final = 200
 """Shares whose numbers are added at a time."""
 
@@ -49,21 +45,13 @@ _CODEC: Final = RecordCodec(Fetched, version=1)
 
 
 class ShareCounters:
-    """Counts them."""
+    """The counts of one process."""
 
-    def __init__(
-        self,
-        control: ControlStore,
-        directory: Directory,
-        *,
-        pause: Callable[[float], Awaitable[None]] = anyio.sleep,
-    ) -> None:
+    def __init__(self, control: ControlStore, directory: Directory) -> None:
         self._control = control
         self._directory = directory
-        self._pause = pause
         self._new: dict[str, Fetched] = {}
         """What is not in the control store yet, by item."""
-        self._news = Event()
 
     def counting(self, handler: _Handler) -> _Handler:
         """Return the use case GetObject that counts. Players ask for many ranges: those from the first byte on are fetches."""
@@ -80,26 +68,16 @@ class ShareCounters:
 
     def _note(self, key: str, fetched: Fetched) -> None:
         self._new[key] = self._new.get(key, Fetched()) + fetched
-        self._news.set()
 
-    async def follow(self) -> None:
-        """Save what is new, from time to time; until cancelled."""
-        while True:
-            await self._news.wait()
-            await self._pause(_SAVE_EVERY_S)
-            self._news.clear()
-            await self._save()
-
-    async def _save(self) -> None:
+    async def save(self) -> None:
+        """Add the new counts to the control store. They are kept if it is unavailable."""
         for key in list(islice(self._new, _SAVED_MAX)):
             fetched = self._new.pop(key)
             try:
                 await self._add(key, fetched)
             except Unavailable:
                 self._note(key, fetched)
-                return
-        if self._new:
-            self._news.set()
+                raise
 
     async def _add(self, key: str, fetched: Fetched) -> None:
         """Add to what is saved, whoever else does the same."""

@@ -10,13 +10,13 @@ from pathlib import Path
 
 import apsw
 import pytest
-from objstore.server.replicated import open_replicated
 
 from objstore.clock import SystemClock
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
+from objstore.config.settings import Settings, StorageSettings
 from objstore.drives import failed_mount
 from objstore.drives import monitor as drive_watch
-from objstore.drives.directories import DataDirectories, DataDirectory
+from objstore.drives.directories import DataDirectory
 from objstore.drives.failed_mount import FailedMount
 from objstore.drives.monitor import DriveState, look_at, prove
 from objstore.metadata.partitioning import PARTITIONS_COUNT
@@ -27,14 +27,15 @@ from objstore.model.instant import Instant
 from objstore.model.limits import MIB
 from objstore.model.names import DriveId
 from objstore.model.startup import StartupError
+from objstore.observability.health import Readiness
 from objstore.observability.metrics import Metrics
 from objstore.placement import METADATA_PARTITIONS
-from objstore.replication.data_rings import open_rings
+from objstore.server.backends.multidrive import open_multidrive
+from objstore.server.backends.standalone import open_directories
+from objstore.server.request_path import Process
 from objstore.storage import DriveIdentity, format_drive
 from objstore.storage.drive import DriveUsage
 from objstore.storage.layout import IDENTITY_NAME, renew_identity
-from objstore.storage.posix_drive import DriveSettings
-from objstore.storage.system import SYSTEM
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 
 BUCKET = bucket_record()
@@ -150,32 +151,31 @@ def failing(number):
 class Node:
     """A node on directories of a test, without its gateway."""
 
-    def __init__(self, node):
-        self.control, self.sites, self.replicas = node.control, node.sites, node.replicas
+    def __init__(self, backend):
+        self.control, self.sites = backend.control, backend.directories
+        self.host, self.catalog = backend.host, backend.catalog
         self.kit = CommandKit(BUCKET.bucket_id)
-        for waiting in (self.replicas.keeper, self.replicas.catalog):
+        for waiting in (self.host, self.catalog):
             waiting.retry_timeout_s = 600.0  # every store looks slow on a busy machine
 
     async def open_bucket(self):
-        await self.replicas.catalog.submit_all(
-            BUCKET, OpenShard, op_id=self.kit.next_id(), at=self.kit.at
-        )
+        await self.catalog.submit_all(BUCKET, OpenShard, op_id=self.kit.next_id(), at=self.kit.at)
         await self.put(b"k", b"1")
 
     async def put(self, key, data):
-        await self.replicas.catalog.submit(BUCKET, key, self.kit.put(key, data))
+        await self.catalog.submit(BUCKET, key, self.kit.put(key, data))
 
     async def found(self, key):
-        return (await self.replicas.catalog.find(BUCKET, key)).version.body.data
+        return (await self.catalog.find(BUCKET, key)).version.body.data
 
     def is_led(self):
-        return self.replicas.keeper.statistics().states["leader"] == METADATA_PARTITIONS
+        return self.host.statistics().states["leader"] == METADATA_PARTITIONS
 
     def is_whole(self):
-        states = self.replicas.keeper.statistics().states
+        states = self.host.statistics().states
         return (
             all(site.drive is not None for site in self.sites.sites)
-            and not self.replicas.keeper.unaligned()
+            and not self.host.unaligned()
             and states["offline"] == states["unreadable"] == 0
         )
 
@@ -185,14 +185,11 @@ async def open_node(base, *, count=3):
     """A node with so many directories below `base`, for the length of the block."""
     dirs = tuple(base / f"d{number}" for number in range(count))
     async with AsyncExitStack() as stack:
-        sites = DataDirectories.find(dirs, SystemClock(), DriveSettings(), SYSTEM)
-        stack.callback(sites.close)
-        stack.callback(sites.record_clean_shutdown)
-        sites.open()
-        node = Node(await open_replicated(stack, sites, Metrics()))
-        await open_rings(node.control, sites.drives)
-        sites.end_founding()
-        yield node
+        process = Process(stack, SystemClock(), Metrics(), Readiness())
+        sites, settings = await open_directories(
+            process, Settings(storage=StorageSettings(dirs=dirs))
+        )
+        yield Node(await open_multidrive(process, settings, sites))
 
 
 async def until(condition, *, within_s=600):
@@ -349,9 +346,7 @@ def test_a_doubted_catalogue_is_kept_while_other_drives_need_it(tmp_path):
             await until(lambda: other.drive is None)
             await until(lambda: site.drive is not None)
             assert site.drive_id == old
-            await until(
-                lambda: node.replicas.keeper.statistics().states["leader"] == PARTITIONS_COUNT
-            )
+            await until(lambda: node.host.statistics().states["leader"] == PARTITIONS_COUNT)
             (tmp_path / "elsewhere").rename(other.directory)
             await until(lambda: site.drive_id != old)
             await until(node.is_whole)

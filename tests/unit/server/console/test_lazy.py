@@ -12,7 +12,7 @@ from objstore.server.console.lazy import AdminApiRouter, ConsoleApps, LazyConsol
 def test_a_start_imports_neither_starlette_nor_the_console() -> None:
     """They are loaded in the background once the server is ready."""
     program = (
-        "import sys, objstore.server.serve, objstore.server.bootstrap, objstore.server.cluster_node; "
+        "import sys, objstore.server.serve, objstore.server.node, objstore.server.backends.cluster; "
         "print(*sys.modules)"
     )
     modules = subprocess.check_output([sys.executable, "-c", program], text=True).split()

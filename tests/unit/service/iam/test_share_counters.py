@@ -5,7 +5,10 @@ from __future__ import annotations
 import asyncio
 from types import SimpleNamespace
 
+import pytest
+
 from objstore.cluster.control.sqlite_store import SqliteControlStore
+from objstore.jobs.share_counters import ShareCounterJob
 from objstore.model.errors import Unavailable
 from objstore.s3.inputs import GetObjectInput, RangeSpec
 from objstore.service.iam.share_counters import Fetched, ShareCounters
@@ -21,18 +24,11 @@ async def answer(_call, _asked):
 
 
 class Process:
-    """One that serves links; its minutes pass when the test says so."""
+    """A process that serves links."""
 
     def __init__(self, control):
-        self.waits = asyncio.Event()
-        self.minute = asyncio.Event()
-        self.fetches = ShareCounters(control, DIRECTORY, pause=self._pause)
+        self.fetches = ShareCounters(control, DIRECTORY)
         self.get = self.fetches.counting(answer)
-
-    async def _pause(self, _seconds):
-        self.waits.set()
-        await self.minute.wait()
-        self.minute.clear()
 
     async def fetch(self, key, at, first=None):
         """Read an object with a key."""
@@ -45,30 +41,21 @@ def test_fetches_of_all_processes_add_up(tmp_path) -> None:
     """A link that is fetched a thousand times a second must not cost a thousand writes, whichever process it comes to."""
 
     async def scenario():
-        async with (
-            SqliteControlStore(tmp_path / "control.sqlite", on_fatal=print) as control,
-            asyncio.TaskGroup() as group,
-        ):
+        async with SqliteControlStore(tmp_path / "control.sqlite", on_fatal=print) as control:
             processes = [Process(control) for _ in range(2)]
-            followers = [group.create_task(each.fetches.follow()) for each in processes]
             for number, process in enumerate(processes):
                 for at in range(3):
                     await process.fetch("link", 10 * number + at)
                 await process.fetch("link", 99, first=5)  # a player goes on
                 await process.fetch("AKIA", 99)
-                await process.waits.wait()
             assert await processes[0].fetches.of(ACCOUNT) == {"link": Fetched(3, 2)}
             assert await control.revision() == 0
-            for revision, process in enumerate(processes):
-                process.minute.set()
-                async for _ in control.watch("shares/", after_revision=revision):
-                    break
+            for process in processes:
+                await ShareCounterJob(process.fetches).work()
             assert await control.revision() == 2
             assert await Process(control).fetches.of(ACCOUNT) == {"link": Fetched(6, 12)}
             await processes[0].fetches.forget_all_but(ACCOUNT, {"other"})
             assert await control.list("shares/") == []
-            for follower in followers:
-                follower.cancel()
 
     asyncio.run(scenario())
 
@@ -82,9 +69,10 @@ def test_nothing_is_forgotten_while_the_control_store_is_away(tmp_path, monkeypa
             await process.fetch("link", 1)
             with monkeypatch.context() as patch:
                 patch.setattr(control, "put", away)
-                await process.fetches._save()
+                with pytest.raises(Unavailable):
+                    await process.fetches.save()
             await process.fetch("link", 2)
-            await process.fetches._save()
+            await process.fetches.save()
             assert await Process(control).fetches.of(ACCOUNT) == {"link": Fetched(2, 2)}
 
     asyncio.run(scenario())
