@@ -6,6 +6,7 @@ import os
 import pwd
 import shlex
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -57,11 +58,14 @@ def refuse_foreign(found: Mapping[Path, str]) -> StartupError:
 def _why_foreign(directory: Path) -> str:
     if not _may(directory, os.W_OK):
         return ""
-    for path in (directory / name for name in _NAMES):
-        needed = os.R_OK | os.W_OK | (os.X_OK if path.is_dir() else 0)
-        if path.exists() and not _may(path, needed):
-            owner, who = user_name(path.stat().st_uid), user_name(os.geteuid())
-            return f"{path} belongs to {owner}: {who}, who runs this server, has no permission to read and write it"
+    with suppress(
+        OSError
+    ):  # An I/O error is a drive fault, which discovery and the monitor report.
+        for path in (directory / name for name in _NAMES):
+            needed = os.R_OK | os.W_OK | (os.X_OK if path.is_dir() else 0)
+            if path.exists() and not _may(path, needed):
+                owner, who = user_name(path.stat().st_uid), user_name(os.geteuid())
+                return f"{path} belongs to {owner}: {who}, who runs this server, has no permission to read and write it"
     return ""
 
 

@@ -1,7 +1,7 @@
 """Download counts of share links.
 
-A process counts downloads in memory. `objstore.jobs.share_counters` adds them to items of the control store once a minute, at most
-200 links at a time. A process that exits loses the counts that it has not saved.
+A process counts downloads in memory. `objstore.jobs.share_counters` adds them to items of the control store once a minute, at
+most 200 links at a time. A process that exits loses the counts that it has not saved.
 """
 
 from __future__ import annotations
