@@ -1,3 +1,3 @@
-"""The edge of S3: plain ASGI in, plain ASGI out. `pipeline` is the application; DESIGN.md tells its steps."""
+"""The S3 API layer, in plain ASGI. `pipeline` is the application; DESIGN.md describes its steps."""
 
 __all__: list[str] = []

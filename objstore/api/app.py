@@ -35,7 +35,6 @@ class NodeApp:
         self._names = names
 
     async def __call__(self, scope: MutableMapping[str, Any], receive: Receive, send: Send) -> None:
-        """Answer one request."""
         if scope["type"] != "http":
             raise RuntimeError(f"unexpected scope {scope['type']}")
         raw_path: bytes = scope["raw_path"]

@@ -1,10 +1,10 @@
-"""The body of a request, from ASGI messages to verified bytes.
+"""Request body reader: turns ASGI messages into verified bytes.
 
-    receive() -> [aws-chunked framing] -> pieces -> caller, digests beside
+    receive() -> [aws-chunked framing] -> pieces -> caller, with digests computed alongside
 
-`RequestBody` is the `BodySource` of the services. It promises that `finish` returns only if length, framing, chunk signatures and
-every digest that the client stated are right; until then the caller must not commit. It never holds more than the caller asked
-for plus what the server hands over at once. That a client falls silent is the server's to notice (`stalled`).
+`RequestBody` is the `BodySource` of the services. `finish` returns only if the length, the framing, the chunk signatures and
+every digest that the client stated are correct. The caller must not commit before that. The reader buffers at most what the
+caller requested plus one delivery from the HTTP server. Detecting a stalled client is the HTTP server's job (`stalled`).
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ one byte would fill the memory with two hundred times what it sends."""
 
 
 class ChunkDecoder(Protocol):
-    """What takes a framing off (`objstore.s3.bodies`)."""
+    """An incremental decoder that removes the framing from a body (`objstore.s3.bodies`)."""
 
     def feed(self, data: Buffer) -> Sequence[Buffer]:
         """Return the payload pieces that this data completes."""

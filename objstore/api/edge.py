@@ -1,4 +1,4 @@
-"""What a request meets at the edge, whichever way it goes."""
+"""Dependencies shared by the request pipeline and the fast path: bucket registry, identities, authenticator, clock, observer."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _NO_NAMES: Final = HostNames()
 
 
 class Observer(Protocol):
-    """Who counts and logs requests."""
+    """The interface for request metrics and request logging."""
 
     def request_done(
         self,

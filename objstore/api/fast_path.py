@@ -1,14 +1,14 @@
-"""The short way of requests that repeat: plain reads and writes of small objects, from bytes to bytes.
+"""The fast path for repeated requests: plain reads and writes of small objects, from request bytes to response bytes.
 
-A head that differs from an earlier one in its key, time and signature only (`objstore.s3.repeated_head`) needs no parsing, no
-resolving and no decoding, and an object that lies in the catalogue needs no waiting. What is left are the steps that decide:
-signature, rules, catalogue, digests. Each is the one that the pipeline takes.
+A request head that differs from an earlier one only in key, time and signature (`objstore.s3.repeated_head`) needs no parsing,
+routing or decoding, and an object stored inline in the catalog needs no waiting. The remaining steps are the signature, the
+rules, the catalog and the digests. Each uses the same code as the pipeline.
 
-A head is learnt when the pipeline says that a request with it went through. What may refuse the next one is one list for both
-ways (`objstore.s3.rules`): a rule that is added there holds here, too.
+A head is learned after the pipeline reports that a request with it succeeded. Both paths apply the same list of checks
+(`objstore.s3.rules`), so a rule added there also holds here.
 
-It answers what ends well. Everything else is given back by `take` before anything has happened, and the pipeline answers. Only
-a write that was proposed is seen through here, whatever becomes of it.
+The fast path serves only requests that succeed. `take` returns any other request before it has had an effect, and the pipeline
+serves it. The exception is a write that has already been proposed: it is completed here, whatever its outcome.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ _SIGNED: Final = Signed(Mechanism.V4_HEADER)
 
 
 class Answering(Protocol):
-    """One request on a connection, to be answered in one go."""
+    """The connection's interface for sending the complete response to one request in a single call."""
 
     @property
     def is_disconnected(self) -> bool:

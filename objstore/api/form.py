@@ -1,7 +1,7 @@
-"""A browser's upload, opened: its fields are read and judged, its file is yet to come (s3 rule 2.6).
+"""Browser form uploads (POST Object): reads and validates the fields that precede the file (s3 rule 2.6).
 
-The signature and the key of such a request are in its body, so up to 20 KiB of it are read before anybody knows who
-sends it. From there on it is a request like an upload by PUT, for everybody who judges it.
+The signature and the key of such a request are in its body, so up to 20 KiB are read before the sender is authenticated. All
+later checks treat the request like an upload by PUT.
 """
 
 from __future__ import annotations

@@ -1,13 +1,13 @@
-"""One request, from the ASGI scope to the answer: always the same steps in the same order.
+"""The S3 request pipeline: the same steps in the same order for every request, from the ASGI scope to the response.
 
-    request id -> parse target -> resolve operation -> authenticate -> find bucket and authorise -> read and decode -> service
+    request id -> parse target -> resolve operation -> authenticate -> find bucket and authorize -> read and decode -> service
     -> encode -> send
 
-Resolving comes before authentication because the row says how the body is read, and so that refused requests are counted
-under their operation. Authorisation is a step with a mandatory column of the operations table, not something a handler could
-forget. Nothing of the body is read before every check that can be made without it has passed (s3 rule 1.6.1).
+The operation is resolved before authentication, because its row in the operations table says how to read the body, and so that
+denied requests are counted under their operation. Authorization is a pipeline step driven by a mandatory column of that table, so
+a handler cannot forget it. The body is not read until every check that does not need it has passed (s3 rule 1.6.1).
 
-Errors become answers here and nowhere else. After the head of an answer is out, only cutting the connection is left.
+Errors become responses here and nowhere else. Once the response head is sent, a failure can only close the connection.
 """
 
 from __future__ import annotations
@@ -127,7 +127,6 @@ class Pipeline:
         self.is_draining = False
 
     async def __call__(self, scope: MutableMapping[str, Any], receive: Receive, send: Send) -> None:
-        """Answer one request."""
         exchange = _Exchange(self, scope, receive, send)
         started = self._clock.monotonic_s()
         try:

@@ -1,7 +1,7 @@
-"""IAM and STS on the port of S3: forms that are sent to `/`, or queries of it, that name an action (s3 rules 7.1.1 to 7.1.4).
+"""The IAM and STS query API on the S3 port: forms or query strings sent to `/` that name an action (s3 rules 7.1.1 to 7.1.4).
 
-The same steps as those of S3, in the same order: who, whether he may, then the action. The scope of the signature says which
-service is meant.
+The steps follow the same order as for S3: authenticate, authorize, run the action. The credential scope of the signature selects
+the service.
 """
 
 from __future__ import annotations
@@ -93,7 +93,6 @@ class QueryApi:
         }
 
     async def __call__(self, scope: MutableMapping[str, Any], receive: Receive, send: Send) -> None:
-        """Answer one request."""
         started_s = self._edge.clock.monotonic_s()
         request_id = self._pipeline.next_request_id()
         headers = dict(scope["headers"])

@@ -1,4 +1,4 @@
-"""Answers of IAM and STS, from nested values to their documents (s3 rules 7.1.3 and 7.1.4)."""
+"""XML result and error documents of IAM and STS, rendered from nested values (s3 rules 7.1.3 and 7.1.4)."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Answers onto the wire: replies in two messages, streams with back-pressure.
+"""Response sending: complete replies as two ASGI messages, streams with back-pressure.
 
-A stream that fails after its head was sent cannot become an error document any more. `StreamAborted` tells the server to cut
-the connection, so that the client sees a short read and never a short success.
+A stream that fails after its head was sent cannot become an error document. `StreamAborted` makes the server close the
+connection, so that the client sees a short read and never a truncated success.
 """
 
 from __future__ import annotations

@@ -1,3 +1,3 @@
-"""Floor 0: nouns, ids, errors, limits, checksums. Pure; imports nothing of the store."""
+"""The data model (layer 0): records, IDs, errors, limits and checksums. Pure; imports no other objstore package."""
 
 __all__: list[str] = []

@@ -1,6 +1,6 @@
-"""The ten checksum algorithms of S3, their types, and how the checksum of a whole follows from its parts.
+"""S3's ten checksum algorithms and the checksum types, which define how an object's checksum derives from its parts.
 
-Values are raw big-endian digests here; headers and XML carry their base64 (s3 rules 3.2).
+Values here are raw big-endian digests; headers and XML carry them in base64 (s3 rules 3.2).
 """
 
 from __future__ import annotations

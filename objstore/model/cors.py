@@ -1,7 +1,7 @@
-"""Rules for pages of other origins, as a bucket keeps them (s3 rule 6.5).
+"""CORS rules as stored with a bucket (s3 rule 6.5).
 
-They are a record of their own inside the bucket's: whoever reads a bucket carries them along as bytes, and only a request that
-comes from a page has them read.
+They are a separate record nested in the bucket record. It stays encoded when the bucket is read, and is decoded only for
+cross-origin requests.
 """
 
 from __future__ import annotations

@@ -1,12 +1,10 @@
-"""The digest engine: ten checksum algorithms over one pass of a body, and digests of wholes.
+"""Digest computation: ten checksum algorithms in one pass over a body, and combination of the digests of parts.
 
-It promises raw big-endian digests equal to those of S3's clients (s3 rules 3.2.1 to 3.2.4),
-whatever the size of the pieces that a body arrives in. Native code does the work; hashing of large
-pieces releases the interpreter lock. It does not decide which digests a request needs, and it does
-not compare: both are the caller's rules.
+Results are raw big-endian digests equal to those of S3 clients (s3 rules 3.2.1 to 3.2.4), however the body is split into pieces.
+Native code does the hashing and releases the GIL for large pieces. The caller chooses which digests to compute and compares them.
 
-CRCs are linear, so the CRC of a whole follows from the CRCs and lengths of its parts without the
-bytes. Hashes are not; for them S3 defines a composite, the hash over the parts' digests.
+CRCs are linear, so an object's CRC can be computed from the CRCs and lengths of its parts without the data. Hashes are not
+linear. For them S3 defines a composite checksum: the hash over the parts' digests.
 """
 
 from __future__ import annotations

@@ -1,21 +1,21 @@
-"""Errors of the whole store, by what the caller has to do about them.
+"""The error hierarchy of the store, grouped by how the caller has to react.
 
     ObjstoreError
       InvalidRequest    the caller must change the request
-      Denied            not allowed, or not proven
-      NotFound          what was named is not there
-      Conflict          the state of things forbids it
+      Denied            not authorized, or not authenticated
+      NotFound          the named resource does not exist
+      Conflict          the current state forbids the request
       Unavailable       try again later; the outcome of a write is *unknown*
-      Corrupt           stored bytes failed verification; never sent on as data
-      Unsupported       known to S3, not built here
-      InvariantError    a bug of ours
+      Corrupt           stored bytes failed verification; they are never returned as data
+      Unsupported       an S3 feature that is not implemented
+      InvariantError    a bug in objstore
 
-Leaves are specific and carry values, never HTTP: `objstore.s3.errors` maps every leaf to its S3 code, status and
-text, and a test fails for a leaf without a row. Values are keyword arguments in snake case; the S3 error document
-shows them under their Pascal-case names (`upload_id` as `UploadId`).
+Leaf classes are specific and carry values, but nothing about HTTP. `objstore.s3.errors` maps every leaf to its S3 code, status
+and message, and a test fails if one is missing. Values are snake-case keyword arguments, which the S3 error document shows in
+Pascal case (`upload_id` as `UploadId`).
 
-Leaves whose name ends the story (`NoSuchKey`) need no message; the ones that S3 uses as catch-alls
-(`InvalidArgument`, `BadRequestError`) are raised with S3's own text.
+Self-explanatory leaves (`NoSuchKey`) need no message. Those that S3 uses as catch-alls (`InvalidArgument`, `BadRequestError`) are
+raised with S3's own message.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""A histogram of plain numbers: counts of values up to each bound, and their sum.
+"""A numeric histogram: the count of values up to each bound, and their sum.
 
-Adding a value is a bisection and two additions, well under a microsecond, so that hot paths can afford it. It is not locked: one
-thread adds, any thread reads.
+Adding a value costs a bisection and two additions, well under a microsecond, so hot paths can use it. There is no lock: one
+thread adds, and any thread may read.
 """
 
 from __future__ import annotations

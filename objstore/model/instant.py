@@ -1,8 +1,8 @@
-"""Points in time as plain integers: milliseconds since the Unix epoch.
+"""Timestamps as plain integers (milliseconds since the Unix epoch), and the clock interface.
 
-Cores receive an `Instant` as an argument and never read a clock. S3 shows whole seconds in headers and
-`.000Z` in XML; the store keeps milliseconds so that writes of one key stay ordered (last modified of a
-new version is at least one millisecond after the one that it replaces).
+Pure code receives an `Instant` as an argument and never reads a clock. S3 shows whole seconds in headers and `.000Z` in XML. The
+store keeps milliseconds so that writes to one key stay ordered: a new version's last-modified time is at least 1 millisecond
+after that of the version it replaces.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ MS_PER_DAY = 24 * 3_600 * MS_PER_SECOND
 
 
 class Clock(Protocol):
-    """Where the imperative shell takes time from; tests hand in their own."""
+    """The time source of code that performs I/O. Tests supply their own."""
 
     def now(self) -> Instant:
         """Return the wall time. May step backwards; never order data by it."""

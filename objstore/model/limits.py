@@ -1,6 +1,6 @@
-"""Every fixed limit of the store, with its unit and its reason.
+"""Fixed limits of the store, each with its unit and its reason.
 
-What an operator may tune is a setting (`config/settings.py`); what S3 or a format fixes is a constant here.
+Values that S3 or a storage format fixes are constants here. Values that an operator may tune are settings (`config/settings.py`).
 """
 
 from __future__ import annotations

@@ -1,9 +1,8 @@
-"""Names of things: buckets, keys, versions, uploads, drives.
+"""Name and ID types for buckets, keys, versions, uploads and drives.
 
-A key is opaque UTF-8 and is kept as bytes from the request line to the row: S3 orders keys by their bytes,
-and nothing in the store may ever interpret one as a path. Ids that the store makes itself are ULID-shaped:
-48 bits of milliseconds and 80 random bits, so that they sort by birth and carry the stamp that the
-garbage-collection fence compares.
+A key is opaque UTF-8 and stays bytes from the request line to the catalog row. S3 orders keys by their bytes, and the store must
+never interpret one as a path. Generated IDs are ULID-shaped: a 48-bit millisecond timestamp and 80 random bits. They therefore
+sort by creation time and carry the timestamp that the garbage-collection fence compares.
 """
 
 from __future__ import annotations

@@ -1,15 +1,15 @@
 """Core records of the store: buckets, object versions, bodies, uploads and parts.
 
-These are the records that the catalogue keeps (see `objstore.model.versioned` for their envelope) and that services hand
-around. They are immutable; a change makes a new record.
+The catalog stores these records (in the envelope of `objstore.model.versioned`) and services exchange them. They are immutable; a
+change creates a new record.
 
-Where the bytes of an object are
-    `InlineBody`    in the catalogue, up to the inline limit
-    `ExtentBody`    one `Extent`: the bytes of a single write, cut into blocks of equal size
-    `PartsBody`     a finished multipart upload: runs of part sizes; part n's extent is kept in the row of that part
+Location of an object's data
+    `InlineBody`    in the catalog, up to the inline limit
+    `ExtentBody`    one `Extent`: the bytes of a single write, split into blocks of equal size
+    `PartsBody`     a completed multipart upload: runs of part sizes; each part's extent is stored in that part's row
 
-A block has no record of its own. Its name follows from the data id, the part number and the block's index, its shards'
-homes follow from the ring at `ring_version`, and `Extent.misplaced` lists the exceptions.
+A block has no record of its own. Its name derives from the data ID, the part number and the block index. The primary drives of
+its shards derive from the ring at `ring_version`, and `Extent.misplaced` lists the exceptions.
 """
 
 from __future__ import annotations

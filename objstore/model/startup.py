@@ -13,7 +13,7 @@ EXIT_STARTUP_ERROR: Final = 2
 
 
 class StartupError(Exception):
-    """The server cannot start; `causes` says why, `next_step` says what to do about it."""
+    """A failure to start the server or run a command. `causes` gives the reasons and `next_step` the remedy."""
 
     def __init__(self, *causes: str, next_step: str = "") -> None:
         super().__init__("; ".join(causes))

@@ -1,4 +1,4 @@
-"""Versioned, checksummed records: the envelope of everything that is kept or sent.
+"""The versioned, checksummed envelope of every record that is stored or sent.
 
     offset  bytes  content
     0       1      format version of the payload

@@ -1,8 +1,8 @@
-"""Who may do what with a bucket: policies where there are any, and without them each account what is its own.
+"""Authorization of S3 requests: policies and ACLs decide where they exist; otherwise an account can access only its own buckets.
 
-Deny is the default: a row of the operations table without a bucket, a bucket of somebody else, a caller who did not sign, all end
-in `AccessDenied` unless a policy lets them in. One exception needs no identity at all: CORS preflight, which browsers never sign
-(s3 rule 6.5.2).
+The default is to deny. A request for another account's bucket or from an anonymous caller ends in `AccessDenied` unless a policy
+or an ACL allows it. A bucket operation that arrives without a bucket is for the administrator only. CORS preflight needs no
+identity, because browsers never sign it (s3 rule 6.5.2).
 """
 
 from __future__ import annotations

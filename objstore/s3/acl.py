@@ -1,8 +1,8 @@
-"""Access control lists: what each of them grants, as S3 shows it and as a policy says it (s3 rule 4.18).
+"""ACLs: validation, stored form, and their grants as S3 shows them and as policy statements (s3 rule 4.18).
 
-A canned list is kept by its name, any other as `READ=<grantee>,WRITE=<grantee>`; an empty one grants nothing but
-to the owner. A bucket takes lists while its objects prefer its owner, and none
-where ownership is enforced, as it is in every new bucket.
+A canned ACL is stored by name, any other as `READ=<grantee>,WRITE=<grantee>`. An empty ACL grants access to the owner only. A
+bucket accepts ACLs while its object ownership is `BucketOwnerPreferred` or `ObjectWriter`. It accepts none under
+`BucketOwnerEnforced`, which is the default.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Arguments that several operations share: version ids, part numbers, page sizes - with S3's own refusals."""
+"""Parsers for arguments that several operations share (version IDs, part numbers, page sizes), with S3's errors."""
 
 from __future__ import annotations
 

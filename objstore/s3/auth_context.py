@@ -1,7 +1,7 @@
-"""A request as policies see it: which permissions it takes, on which resource, and what conditions can ask about it.
+"""The authorization context of a request: the permissions it needs, its resource, and its policy condition keys.
 
-Everything is looked up when a condition asks. What is not at hand then - the tags of the object, the tags in a document that was
-not read - is `FactAway`: whoever judges fetches it and asks again.
+A condition key is looked up only when a condition uses it. If the value is not available yet, such as the object's tags or the
+tags in an unread request document, the lookup raises `FactAway`. The caller then fetches the value and evaluates again.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ class Signed(NamedTuple):
 
 
 class AuthorizationContext(NamedTuple):
-    """A request, as far as rules may ask."""
+    """The properties of a request that authorization rules and policy conditions can inspect."""
 
     caller: Caller
     operation: Operation

@@ -1,6 +1,6 @@
-"""What a request says about its body: length, digests, and the checksum that a trailer will bring (s3 rules 3.1, 3.3).
+"""Checksum, digest and length headers of a request, including the announced trailing checksum (s3 rules 3.1, 3.3).
 
-This judges the statements only. The body reader computes and compares; nothing is stored when a comparison fails
+This module validates only the headers. The body reader computes and compares the digests, and nothing is stored if one differs
 (s3 rule 3.3.6).
 """
 

@@ -1,8 +1,8 @@
-"""Conditional reads: If-Match and its three relatives, on reads and on copy sources (s3 rule 4.1).
+"""Conditional reads: If-Match, If-None-Match and the two date conditions, on reads and copy sources (s3 rule 4.1).
 
-The order is that of RFC 9110 section 13.2.2: If-Match, or where it is absent If-Unmodified-Since, decides about 412;
-then If-None-Match, or where it is absent If-Modified-Since, decides about 304. Existence comes before (404) and
-ranges after. Conditions of writes are judged where the write commits, not here.
+The order follows RFC 9110 section 13.2.2. If-Match, or If-Unmodified-Since in its absence, decides on 412. Then If-None-Match, or
+If-Modified-Since in its absence, decides on 304. Existence (404) is checked before the conditions and ranges after them. Write
+conditions are evaluated at the commit, not here.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The tags of a bucket by its ARN, as the API of S3 Control has them: `/v20180820/tags/ARN`.
+"""Bucket tagging through the S3 Control API, which addresses a bucket by ARN: `/v20180820/tags/ARN`.
 
-Terraform's provider reads and writes tags so. Its requests name the account in a header, which no other request of S3 has, and
-before the host, where a bucket would stand. They are taken for requests to the bucket that the ARN names.
+Terraform's provider reads and writes tags this way. Its requests name the account in a header that no other S3 request has, and
+as a host prefix, where a bucket name would be. They are treated as requests to the bucket that the ARN names.
 """
 
 from __future__ import annotations

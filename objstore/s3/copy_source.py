@@ -1,4 +1,4 @@
-"""Where a copy takes its bytes from: `x-amz-copy-source`, its conditions and its range (s3 rules 4.9.1, 4.10.1)."""
+"""The source of a copy: `x-amz-copy-source`, its conditions and its range (s3 rules 4.9.1, 4.10.1)."""
 
 from __future__ import annotations
 

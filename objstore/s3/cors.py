@@ -1,10 +1,10 @@
-"""What a page of another origin may do with a bucket, and the headers that tell its browser (s3 rule 6.5).
+"""CORS rule matching and response headers (s3 rule 6.5).
 
-    configuration, question -> the first rule that fits -> grant -> headers
+    configuration, cross-origin request -> first matching rule -> grant -> headers
 
-A browser asks before it sends what a form could not have sent (`preflight`), and looks at the headers of every answer before a
-page may read it. No request is refused here: without a grant it is served as any other, and the browser keeps the answer to
-itself.
+A browser sends a preflight request before any request that an HTML form could not have sent, and checks the headers of every
+response before a page may read it. No request is denied here. Without a grant it is served as usual, and the browser withholds
+the response from the page.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Dates as S3 writes and reads them: in headers, and in XML.
+"""Date formatting and parsing for S3 headers and XML.
 
-The store keeps milliseconds, S3 shows whole seconds; both writers cut, neither rounds up, so that
-a date that was read back never lies in the future of the object (s3 rules 1.7.9 and 4.4.7). The
-reader takes every form that HTTP ever had, and ISO 8601; what it cannot read counts as absent.
+The store keeps milliseconds and S3 shows whole seconds. Both formatters truncate, so that a date that a client sends back is
+never later than the object's own (s3 rules 1.7.9 and 4.4.7). The parser accepts all HTTP date formats and ISO 8601. A date that
+it cannot parse counts as absent.
 """
 
 from __future__ import annotations

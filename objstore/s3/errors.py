@@ -1,12 +1,11 @@
-"""From errors of the store to S3's error answers: code, status, text, document, headers.
+"""S3 error responses: maps the store's errors to code, status, message, document and headers.
 
-One row for each leaf of `objstore.model.errors`. A leaf without a row answers like its family, but
-a test does not let that happen. Faults of ours - damage, bugs, missing quorums - show S3's text and
-nothing of what is inside: which drive, which node and which bytes is for the log.
+There is one row for each leaf class of `objstore.model.errors`. A leaf without a row falls back to its family, but a test
+requires the row. Server faults (corruption, bugs, missing quorums) return S3's standard message and no internal details. The
+drive, node and bytes concerned go only to the log.
 
-Details of an error become children of the document under their Pascal-case names. Details whose
-name begins with `header_` become headers instead: `header_delete_marker` (a version id),
-`header_last_modified` (an `Instant`), `header_allow`.
+An error's details become child elements of the document, with Pascal-case names. Details whose names start with `header_` become
+headers instead: `header_delete_marker` (a version ID), `header_last_modified` (an `Instant`), `header_allow`.
 """
 
 from __future__ import annotations

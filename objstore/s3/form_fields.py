@@ -1,7 +1,7 @@
-"""From the fields of a browser's form to the request that they stand for (s3 rules 2.6.2, 2.6.8).
+"""Conversion of the fields of a browser form upload into the equivalent request (s3 rules 2.6.2, 2.6.8).
 
-A form names in fields what other uploads name in path and headers. Put in their places, everybody behind reads one kind of
-request: who may, which headers are refused, and what an object carries.
+A form carries in fields what other uploads carry in the path and headers. After the conversion, authorization, header validation
+and object metadata need to handle only one kind of request.
 """
 
 from __future__ import annotations

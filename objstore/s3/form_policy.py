@@ -1,8 +1,8 @@
-"""The policy of a browser's form: what the one who signed it allows the one who sends it (s3 rules 2.6.4 to 2.6.7).
+"""The POST policy of a browser form upload: the signer's conditions on what may be uploaded (s3 rules 2.6.4 to 2.6.7).
 
-    base64 JSON -> FormPolicy -> judge(fields) -> range of sizes for the file
+    base64 JSON -> FormPolicy -> judge(fields) -> allowed range of file sizes
 
-It promises S3's texts, which people search for, and that nothing of the form is left to chance: each field needs a condition.
+Error messages match S3's, because users search for them. Every form field must be covered by a condition.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""What a Host header says: this server, a bucket of it, or something that it alone cannot tell (s3 rule 1.1.2).
+"""Virtual-hosted-style addressing: classifies a Host header as this server, one of its buckets, or ambiguous (s3 rule 1.1.2).
 
-Many clients put the bucket in front of the endpoint's name. Which part of a host is the endpoint can be told by whoever knows
-the names of the server; a bucket and a proxy's name look alike. `docs/adr/0012-buckets-in-host-names.md` has the reasons.
+Many clients prefix the endpoint's name with the bucket. A bucket and a proxy's name look alike, so a host can be split only below
+a name that is known to be the server's. `docs/adr/0012-buckets-in-host-names.md` gives the reasons.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Typed inputs of the operations: what a handler gets after everything textual has been judged.
+"""Typed inputs of the S3 operations: the validated arguments that a handler receives.
 
 One class per operation. Decoders (`objstore.s3.decode`) build them from an `S3Request` and a document; services read
 them and never see a header, a query or XML.

@@ -1,8 +1,7 @@
-"""Metadata of objects: the seven system headers and `x-amz-meta-*` (s3 rules 4.4 and 4.6).
+"""Object metadata: the seven system headers and `x-amz-meta-*` (s3 rules 4.4 and 4.6).
 
-Values are kept as text. What comes in as an RFC 2047 encoded word is decoded; what goes out and is not plain ASCII is
-encoded the same way, so that a header never carries bytes that a client could misread. System headers are kept and
-returned verbatim.
+Values are stored as text. Incoming RFC 2047 encoded words are decoded. Outgoing values that are not plain ASCII are encoded the
+same way, so that a header never carries bytes that a client could misread. System headers are stored and returned verbatim.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Refuses a request that shows that it means another operation than the one found.
+"""Rejection of misdirected requests, which evidently mean a different operation than the one they resolve to.
 
-A client that puts the bucket into the host name sends `PUT /notes.txt` to upload an object. Where the server does not know
-the name behind the bucket, that reads as the creation of a bucket called `notes.txt`. At such an open host a bucket is made or
-removed only where the request cannot be about an object: `docs/adr/0012-buckets-in-host-names.md` has the rule.
+A virtual-hosted-style client sends `PUT /notes.txt` to upload an object. If the server does not know the domain after the bucket
+name, the request resolves to creating a bucket called `notes.txt`. At such an ambiguous (*open*) host, a bucket is created or
+deleted only if the request cannot be about an object. `docs/adr/0012-buckets-in-host-names.md` gives the rule.
 """
 
 from __future__ import annotations

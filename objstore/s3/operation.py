@@ -1,8 +1,8 @@
-"""What the store knows about one operation of S3, as a row of a table.
+"""The row type of the S3 operations table.
 
-The rows stand in `operations_bucket`, `operations_object` and `operations`; `resolve` picks the row
-of a request. A row says everything that is decided before a handler runs: how the request is
-recognised, which permission it needs, how its body is read, how its answer starts.
+The rows are in `operations_bucket`, `operations_object` and `operations`; `resolve` selects the row for a request. A row holds
+everything that is decided before a handler runs: how the request is matched, which permission it needs, how its body is read and
+how its response starts.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""The operations table: one row for each operation of S3, and what follows from all rows together.
+"""The operations table: one row for each S3 operation, with lookups and consistency checks over all rows.
 
-The service model has 116 operations; browser form upload and CORS preflight are not in it but on
-the wire. Routing, permission check, metrics label, audit name, body limit and the compatibility
-page of the documentation all come from here.
+The S3 service model has 116 operations. The table adds those outside the model, such as browser form upload and CORS preflight.
+Routing, permission checks, metrics labels, audit names, body limits and the documentation's compatibility page all derive from
+it.
 """
 
 from __future__ import annotations

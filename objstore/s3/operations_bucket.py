@@ -1,6 +1,6 @@
-"""The operations that address a bucket: all 83 of the service model, built or not.
+"""Bucket rows of the operations table: all 83 bucket operations of the S3 service model, implemented or not.
 
-Even what is not built needs its row: `DELETE /B?lifecycle` without one would be DeleteBucket.
+An unimplemented operation needs a row too: without one, `DELETE /B?lifecycle` would resolve to DeleteBucket.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The operations that address an object: all 30 of the service model, built or not."""
+"""Object rows of the operations table: all 30 object operations of the S3 service model, implemented or not."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Typed outputs of the operations: what a handler returns. Encoders (`objstore.s3.encode`) write them.
+"""Typed outputs of the S3 operations, which handlers return and encoders (`objstore.s3.encode`) render.
 
-`version_id` is what the header `x-amz-version-id` shall show; None = no such header.
+`version_id` is the value of the `x-amz-version-id` header; None omits the header.
 """
 
 from __future__ import annotations

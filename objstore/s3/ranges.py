@@ -1,7 +1,7 @@
-"""The Range header: one byte range, or none at all (s3 rule 4.2.1).
+"""The Range header, limited to a single byte range (s3 rule 4.2.1).
 
-S3 never answers `multipart/byteranges`. A header that is malformed or names several ranges is ignored, and the
-whole object is served; only a well-formed range without a byte in the object is an error.
+S3 never responds with `multipart/byteranges`. A header that is malformed or names several ranges is ignored, and the whole object
+is served. Only a well-formed range that contains no byte of the object is an error.
 """
 
 from __future__ import annotations

@@ -1,10 +1,11 @@
-"""Heads that a client sends again and again: read once, recognised afterwards.
+"""Recognition of repeated request heads for the fast path: a head is parsed once, and similar ones are matched against it.
 
-Between two requests of one client little of a head changes: the key, the time, the signature, and for an upload the
-length and the hash of the body. `learn` reads a head as any other and cuts it at these places. Another head that differs
-from it nowhere else means the same, but for the key; only its signature is left to verify.
+Little changes between two requests of one client: the key, the time, the signature, and for an upload the length and hash of the
+body. `learn` parses a head normally and splits it at these fields. A head that differs nowhere else has the same meaning except
+for the key, so only its signature remains to be verified.
 
-Both can only say yes. What is unusual, wrong or late is None and goes the long way, which finds the error and words it.
+Neither learning nor matching rejects a request. Anything unusual, invalid or expired yields None and goes to the full pipeline,
+which finds and reports the error.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""An answer before it becomes bytes on the wire."""
+"""An S3 response before it is serialized."""
 
 from __future__ import annotations
 

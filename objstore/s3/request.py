@@ -1,7 +1,7 @@
-"""A request as the protocol layer sees it, between the wire and the typed inputs.
+"""Request types of the protocol layer, between the raw HTTP request and the typed inputs.
 
-`RawRequest` is what came in, untouched. `S3Request` adds what was parsed once: bucket, key, query and header look-up.
-Nothing here decodes a body.
+`RawRequest` is the request exactly as received. `S3Request` adds the parts that are parsed once: bucket, key, query and header
+lookup. Nothing here decodes a body.
 """
 
 from __future__ import annotations

@@ -1,17 +1,15 @@
-"""From a request to its row of the operations table (s3 rules 1.4.1 to 1.4.5).
+"""Request routing: selects the row of the operations table for a request (s3 rules 1.4.1 to 1.4.5).
 
-The row with the most discriminators that the request shows wins. What matters more is what must
-never happen: a request that names a sub-resource must not reach a row without one. `PUT /B/K?acl`
-that overwrote the object, or `DELETE /B?lifecycle` that deleted the bucket, would destroy data. So:
+The row with the most matching discriminators wins. Above all, a request that names a subresource must never reach a row without
+one: a `PUT /B/K?acl` that overwrote the object, or a `DELETE /B?lifecycle` that deleted the bucket, would destroy data.
+Therefore:
 
-- every sub-resource name of the service model is known, built or not; one that does not fit the
-  method or the level is an error, and two in one request are an error;
-- parameters that select an operation (`uploadId`) are an error where the row found does not take
-  them;
-- a request that shows that it means another operation is refused (`meant`);
-- a write with a bare name that nobody knows (`PUT /B/K?foo`) is refused as a sub-resource that is
-  not built. Reads ignore it, and so does everybody an unknown `name=value`: cache busters, SDK
-  labels and parameters of the signature travel that way.
+- Every subresource of the service model is known, implemented or not. One that does not fit the method or the level is an error,
+  and so are two in one request.
+- A parameter that selects an operation (`uploadId`) is an error if the matched row does not accept it.
+- A request that evidently means another operation is rejected (`misdirected`).
+- A write with an unknown bare parameter (`PUT /B/K?foo`) is rejected as an unimplemented subresource. Reads ignore it. All
+  requests ignore an unknown `name=value`, because cache busters, SDK labels and signature parameters have that form.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Storage classes: labels that a store of one tier keeps (s3 rule 4.7). One of them says how safe the bytes are to be.
+"""Storage classes, which are labels in this single-tier store (s3 rule 4.7). Only `REDUCED_REDUNDANCY` changes redundancy.
 
-Nothing is archived here, every byte can be read at once. Tools go by the label, though: they skip what is listed as `GLACIER`
-or `DEEP_ARCHIVE` when they download, or ask for a restore first and wait until it is told as done. So objects of
-these classes are shown as the archive class that is read at once, with a restore that has ended.
+Nothing is archived, and all data is readable immediately. Tools act on the label, however: they skip `GLACIER` and `DEEP_ARCHIVE`
+objects when downloading, or request a restore and wait for it to complete. Objects of these classes are therefore shown as
+`GLACIER_IR`, with a completed restore.
 """
 
 from __future__ import annotations

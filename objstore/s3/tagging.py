@@ -1,7 +1,8 @@
 """Tag sets: the `x-amz-tagging` header and the Tagging document (s3 rule 4.8).
 
-Both ways in end in the same rules about characters, lengths, reserved names and number. A document keeps its order; the header, a
-query without one, is put in the order of its keys, which the public suite expects (S3 promises none, rule 4.8.5).
+Both are validated by the same rules on characters, lengths, reserved names and count. A document keeps its order. Tags from the
+header, an unordered query string, are sorted by key, as the public conformance suite expects (S3 guarantees no order, rule
+4.8.5).
 """
 
 from __future__ import annotations

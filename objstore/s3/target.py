@@ -1,11 +1,10 @@
-"""From what came in to bucket, key, query and headers (s3 rules 1.1 and 1.2).
+"""Parsing of a raw request into bucket, key, query and headers (s3 rules 1.1 and 1.2).
 
-Works on the raw bytes of the target: signatures and keys need them as they were sent. A key is
-percent-decoded once and then left alone: no merging of slashes, no resolving of dots, no
-normalising. The query is decoded here as well; what its names mean is decided in `resolve`.
+It works on the raw bytes of the request target, because signatures and keys need them as sent. A key is percent-decoded once and
+never normalized: slashes are not merged and dot segments are not resolved. The query is also decoded here; `resolve` interprets
+its names.
 
-Every request passes here, so the plain case (path style, nothing encoded, headers in UTF-8) takes a
-short way.
+Every request is parsed here, so the common case (path style, no percent-encoding, UTF-8 headers) has a shortcut.
 """
 
 from __future__ import annotations

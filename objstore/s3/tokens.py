@@ -1,9 +1,9 @@
-"""Continuation tokens: a place in a listing, as opaque text (s3 rule 5.3.2).
+"""Continuation tokens for pagination: a listing position as opaque text (s3 rule 5.3.2).
 
-A token is base64url of a version byte, a short check, and the raw bytes of the position, so that any key survives
-URL and XML and the token stays valid when its key is deleted. The check covers the context (bucket, prefix,
-delimiter): a token of another listing, or garbage, is refused instead of leading somewhere. It is no secret and no
-signature; what a caller may list is decided by permissions, not by tokens.
+A token is the base64url encoding of a version byte, a short checksum and the raw bytes of the position. Any key therefore
+survives URLs and XML, and a token stays valid when its key is deleted. The checksum covers the bucket, prefix and delimiter, so
+garbage and tokens of other listings are rejected. A token is neither secret nor signed: permissions alone decide what a caller
+may list.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""URLs in answers: keys inside them (s3 rule 1.2.12), and addresses that a client wants to be sent to."""
+"""URLs in responses: encoding of keys (s3 rule 1.2.12), and redirect targets that clients supply."""
 
 from __future__ import annotations
 

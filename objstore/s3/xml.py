@@ -1,13 +1,12 @@
-"""XML in and out: a small hardened reader of request documents, and the text tools of the encoders.
+"""XML support: a small hardened parser for request documents, and text helpers for the encoders.
 
-The reader (`decode`) is a thin layer on expat. It promises: no DTD, no entity but the five that XML
-predefines, nothing external; bounded bytes, depth and number of elements; text exactly as sent,
-never stripped, because a key may be a blank; and no exception but leaves of `ObjstoreError`,
-whatever the bytes. Elements may be in the S3 namespace under any prefix, or in none (s3 rule
-1.6.4). Attributes, comments and processing instructions are read over.
+The parser (`decode`) is a thin layer over expat. It allows no DTD, no external references and only the five predefined entities.
+Size, depth and element count are bounded. Text is never stripped, because a key may be a single space. Whatever the input, it
+raises only leaf classes of `ObjstoreError`. Elements may be in the S3 namespace under any prefix, or in no namespace (s3 rule
+1.6.4). Attributes, comments and processing instructions are ignored.
 
-The writer does not build trees: encoders join strings. It promises that what they pass through
-`escape_text` comes out as well-formed text that gives the same characters back.
+Encoders join strings instead of building trees. The output of `escape_text` is well-formed and parses back to the same
+characters.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Bodies: the framings that a payload may come in, read without I/O as the bytes arrive."""
+"""Incremental decoders for the framings of request bodies (aws-chunked and multipart forms), without I/O."""
 
 from objstore.s3.bodies.aws_chunked import AwsChunkedDecoder
 

@@ -1,15 +1,14 @@
-"""The aws-chunked framing of a body, taken off as the bytes arrive (s3 rules 2.4).
+"""Incremental decoder of the aws-chunked body framing (s3 rules 2.4).
 
     <hex size>[;chunk-signature=<64 hex>] CRLF <data> CRLF   ...   0[;chunk-signature=...] CRLF
     [<name>:<value> CRLF ...] CRLF
 
-`AwsChunkedDecoder` promises payload pieces that are views of what was fed, bounded memory whatever
-the sizes that the client announces, and linear time however the bytes are cut. A piece is handed on
-before the signature over its chunk is known: the caller commits nothing until `finish` returns.
+`AwsChunkedDecoder` returns payload pieces as views of its input. Memory is bounded whatever sizes the client announces, and time
+is linear however the input is split. A piece is returned before the signature of its chunk is verified, so the caller must not
+commit until `finish` returns.
 
-Chunk headers are strict, because a lenient reader of lengths can be made to disagree with another.
-Trailers are lenient about line ends, because clients differ (2.4.2). Whether the trailing checksum
-fits the data is the caller's comparison.
+Chunk headers are parsed strictly, because a lenient length parser can be made to disagree with another parser. Trailers are
+lenient about line endings, because clients differ (2.4.2). The caller compares the trailing checksum with the data.
 """
 
 from __future__ import annotations

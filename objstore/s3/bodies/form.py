@@ -1,11 +1,11 @@
-"""The body of a browser's upload: `multipart/form-data` as it comes off the wire (s3 rule 2.6.1, RFC 7578).
+"""Incremental decoder of `multipart/form-data`, the body of a browser form upload (s3 rule 2.6.1, RFC 7578).
 
     --boundary CRLF  headers  CRLF CRLF  value      one part for each field, then
     --boundary CRLF  headers  CRLF CRLF  file       the part called `file`; what follows is ignored
     --boundary--
 
-It promises bounded memory: fields may take 20 KiB in all, and of the file no more is held back than could begin a delimiter. The
-file's pieces are handed on as they are, without a copy. What fields mean is not its concern.
+Memory is bounded: the fields may take 20 KiB in total, and file bytes are buffered only if they could start a delimiter. Pieces
+of the file are returned without a copy. The decoder does not interpret the fields.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""From requests to typed inputs: every rule about arguments, headers and documents, with S3's own refusals.
+"""Request decoders: validate arguments, headers and documents, raise S3's errors, and return typed inputs.
 
-A decoder takes the request and its document, parsed and with its digests verified, or None where there is none. It
-judges form only: what exists, and who may, is decided elsewhere. Parameters of a presigned URL that stand for
-headers are in `request.headers` by then. Bodies of objects never come here.
+A decoder receives the request and its document, parsed and with digests verified, or None if there is no document. It validates
+only the form; existence and authorization are checked elsewhere. Presigned URL parameters that stand for headers are already in
+`request.headers`. Object bodies never reach a decoder.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What a request names: its bucket, its key, its version."""
+"""Decoders of a request's target: bucket, key, version ID and upload ID."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Conditions: of reads (s3 rule 4.1), of writes (4.5) and of deletes (4.14.2).
+"""Decoders of conditional headers for reads (s3 rule 4.1), writes (4.5) and deletes (4.14.2).
 
-A condition that the store would not evaluate is never passed over: the writer relied on it. It is refused with 501,
-as S3 does.
+A condition that the store would not evaluate is never ignored, because the client relies on it. It is rejected with 501, as in
+S3.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Decoder of PutBucketQuota, an operation of this store alone."""
+"""Decoder of PutBucketQuota, an objstore extension to S3."""
 
 from __future__ import annotations
 

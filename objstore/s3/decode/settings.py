@@ -1,6 +1,7 @@
-"""Decoders of settings that this store does not keep, and of access control lists.
+"""Decoders of ACLs and of the bucket configurations that this store does not implement.
 
-A write is judged here and let through only if it asks for what is in force anyway (s3 rule 6.1); all else is refused by name.
+A Put of such a configuration is accepted only if it requests the state already in force (s3 rule 6.1). Any other gets an error
+that names the operation.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Headers that ask for something this store does not do.
+"""Rejection of request headers for features that this store does not implement.
 
-Dropping such a header would store an object in clear that should have been encrypted, unlocked that should have been
-locked, or private to nobody's surprise but the owner's. So each of them is refused, with S3's own error where S3 has
-one. A value that asks for what happens anyway (`x-amz-acl: private`) is let through.
+Ignoring such a header would store an object unencrypted, unlocked or with other access than the client requested. Each is
+therefore rejected, with S3's own error where one exists. A value that requests the default behavior (`x-amz-acl: private`) is
+accepted.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""From typed outputs to replies: status, headers and documents of every success answer.
+"""Response encoders: turn typed outputs into the status, headers and document of every successful response.
 
-Encoders decide nothing: whether a version shows, whether a page is truncated, whether a checksum may be told is in
-the output. Errors are written elsewhere. The bytes of an object never come here; GET and HEAD share one encoder and
-the caller streams.
+Encoders make no decisions. The output says whether to show a version, whether a page is truncated and whether to return a
+checksum. `objstore.s3.errors` renders errors. Object data never reaches an encoder: GET and HEAD share one, and the caller
+streams the body.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What several documents share: replies with XML, dates, owners, checksums, url-encoded names."""
+"""Helpers shared by the XML encoders: replies, version headers, owners, checksums and URL-encoded names."""
 
 from __future__ import annotations
 

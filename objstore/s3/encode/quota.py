@@ -1,4 +1,4 @@
-"""Encoder of GetBucketQuota, an operation of this store alone."""
+"""Encoder of GetBucketQuota, an objstore extension to S3."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
-"""The rows of a page: the part of a listing that has to be fast.
+"""XML rendering of listing rows, the hot path of a listing.
 
-A page of 1,000 keys is rendered in one pass of f-strings. What repeats from row to row - dates, storage classes,
-owners, checksum kinds - is rendered once per page, and whether any key needs escaping is found out with one look at
-all of them together.
+A page of 1,000 keys is rendered in one pass of f-strings. Values that repeat between rows (dates, storage classes, owners,
+checksum types) are rendered once per page. A single scan over all keys determines whether any needs escaping.
 """
 
 from __future__ import annotations

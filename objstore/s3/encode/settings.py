@@ -1,4 +1,4 @@
-"""Encoders of settings that nobody made (s3 rule 6.1) and of access control lists (s3 rule 4.18)."""
+"""Encoders of unimplemented bucket configurations (s3 rule 6.1) and of ACLs (s3 rule 4.18)."""
 
 from __future__ import annotations
 

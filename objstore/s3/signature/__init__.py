@@ -1,4 +1,4 @@
-"""Signatures: who sent a request, proven by SigV4 in a header, or by SigV4 or SigV2 in a query or a form. Pure functions."""
+"""Request authentication: SigV4 in a header, and SigV4 or SigV2 in a query or a form. Pure functions."""
 
 from objstore.s3.signature.canonical import SignedParts
 from objstore.s3.signature.chunked import ChunkChain

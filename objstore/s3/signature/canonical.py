@@ -1,11 +1,11 @@
-"""The canonical request of SigV4, from the bytes that came over the wire.
+"""The SigV4 canonical request, built from the raw bytes of a request.
 
-It promises the text that a correct S3 client signed, byte for byte (s3 rules 2.2.2 to 2.2.5), for
-what the client *sent*: nothing here normalises a path, and header values stay bytes. It does not
-judge: whether a header had to be signed, or a date is near, is decided in `v4` and `presigned`.
+The result is byte for byte the text that a correct S3 client signed (s3 rules 2.2.2 to 2.2.5). It reflects what the client
+*sent*: paths are not normalized and header values stay bytes. Validation, such as which headers must be signed and the allowed
+clock skew, is left to `v4` and `presigned`.
 
-S3 encodes a path once (other services twice) and removes no dot segments. The common case, a
-target of unreserved characters only, is canonical as it stands: one regular expression finds it.
+S3 encodes a path once (other services twice) and removes no dot segments. In the common case the target has only unreserved
+characters and is already canonical, which one regular expression detects.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The signatures inside an aws-chunked body: a chain that starts at the request's own (2.4.5).
+"""Chunk signatures of an aws-chunked body: a chain seeded by the request's signature (2.4.5).
 
-It promises that a chunk verifies only in its place: every signature covers the one before it, so
-chunks cannot be dropped, repeated or swapped. It frames nothing; `bodies.aws_chunked` does.
+Every signature covers the previous one, so chunks cannot be dropped, repeated or reordered. `bodies.aws_chunked` parses the
+framing.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Where secrets come from: a port that whoever keeps the users satisfies.
+"""The interface through which signature verification looks up secret keys.
 
-It promises nothing about storage; a source answers from memory, because a signature is verified on
-the event loop. It does not say what the holder of a key may do.
+It does not specify how keys are stored, but lookups must be served from memory, because signatures are verified on the event
+loop. It provides no permissions.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ __all__ = ["CredentialSource"]
 
 
 class CredentialSource(Protocol):
-    """The keys that may sign requests."""
+    """A lookup of secret keys by access key."""
 
     def secret_of(self, access_key: str) -> str | None:
         """Return the secret of an access key in use, or None for an unknown or disabled one."""

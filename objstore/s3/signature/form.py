@@ -1,7 +1,7 @@
-"""The signature of a browser's form: over its policy, in fields (s3 rule 2.6.3).
+"""Authentication of browser form uploads, whose fields carry a signature over the POST policy (s3 rule 2.6.3).
 
-Both versions are taken, because boto3 makes forms of version 2 unless it is told otherwise (s3 rule 2.1.3). What is signed is the
-text of the field `policy` as it was sent; that it can be read, and what it allows, is judged afterwards.
+Both SigV4 and SigV2 are accepted, because boto3 signs forms with SigV2 by default (s3 rule 2.1.3). The signature covers the
+`policy` field exactly as sent. The policy is parsed and evaluated afterwards.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
-"""Signing keys: derived from a secret for one day and region, and kept for the next request.
+"""SigV4 signing keys: derivation from a secret for one day and region, and a cache.
 
-It promises a cache of bounded size whose entries were all earned by a valid signature: the caller
-stores a key after verification, so that requests with made-up regions evict nothing. It does not
-know when a key is disabled; the source of secrets is asked for every request.
+The cache is bounded. The caller stores a key only after verifying a signature with it, so requests with made-up regions evict
+nothing. The cache does not know when an access key is disabled; the credential source is consulted for every request.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
-"""Which way a request proves who sent it: the first step of authentication (s3 rules 2.1).
+"""Selection of a request's authentication mechanism, the first step of authentication (s3 rules 2.1).
 
-It promises that exactly one mechanism is at work: two at once are refused, because a reader that
-picks one may be a different reader than the client's. The fields of a browser upload are looked at
-when the form is read (`authenticate_form`).
+A request that uses two mechanisms is rejected, because the server might choose a different one than the client intended. The
+fields of a browser upload are examined later, when the form is read (`authenticate_form`).
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""What authentication finds out: who signed, how, and what that says about the body.
+"""Authentication results: the signer, the mechanism, and how the payload is signed.
 
-Values only. Key material is inside `Authenticated`, so its text form shows none of it.
+Values only. `Authenticated` holds key material, which its text representation omits.
 """
 
 from __future__ import annotations

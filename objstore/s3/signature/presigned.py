@@ -1,8 +1,8 @@
-"""SigV4 in the query: presigned URLs (s3 rules 2.3).
+"""SigV4 in the query string: presigned URLs (s3 rules 2.3).
 
-It promises the exact error of each fault and that a parameter counts once: a second
-`X-Amz-Signature` in any spelling is refused, not chosen between. Which hoisted parameters may stand
-for headers is answered by `hoisted_headers`; a real header wins, and that is the caller's merge.
+Each fault produces S3's exact error. A parameter may occur only once: a second `X-Amz-Signature`, in any spelling, is rejected.
+`hoisted_headers` returns the query parameters that may stand for headers. The caller merges them, and a real header takes
+precedence.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""The signature of a request that differs from an earlier one in a few fields only.
+"""SigV4 verification for the fast path, where a request differs from an earlier one in only a few fields.
 
-It promises the same verdict as `v4` for the same bytes, or less: a form is made from a request that was verified there, and
-what is compared is the HMAC over the whole canonical request, with the new fields in their places. The keys are asked for
-every time, so that a disabled one ends here, too.
+It never accepts bytes that `v4` would reject. A `SignedForm` is built from a request that `v4` verified, and the comparison uses
+the HMAC over the whole canonical request with the new fields substituted. The secret is looked up for every request, so disabling
+an access key also takes effect here.
 """
 
 from __future__ import annotations

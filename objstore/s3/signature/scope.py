@@ -1,7 +1,7 @@
-"""The credential scope `<access key>/<date>/<region>/s3/aws4_request`, and who is blamed for it.
+"""Parsing of the SigV4 credential scope, `<access key>/<date>/<region>/s3/aws4_request`.
 
-The same faults have one code and one prefix in a header and another in a query (s3 rules 2.2.13 and
-2.3.2); a `Blame` carries the difference.
+The same fault has one error code and message prefix in a header and another in a query (s3 rules 2.2.13 and 2.3.2). `Blame` holds
+that difference.
 """
 
 from __future__ import annotations

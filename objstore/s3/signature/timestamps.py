@@ -1,7 +1,6 @@
-"""The dates of signed requests: ISO 8601 basic, RFC 1123 and RFC 850, to the second.
+"""Timestamps of signed requests: ISO 8601 basic, RFC 1123 and RFC 850, to the second.
 
-It promises exact parsing: a text that is not wholly one of the forms is None, never a guess. It
-does not compare with a clock.
+Parsing is strict: text that does not fully match one of the formats yields None. Nothing here compares with a clock.
 """
 
 from __future__ import annotations

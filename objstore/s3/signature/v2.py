@@ -1,8 +1,8 @@
-"""SigV2 in the query: the presigned URLs that boto3 and the AWS command line make by default (s3 rules 2.1.3, 2.5).
+"""SigV2 in the query string: the presigned URLs that boto3 and the AWS CLI create by default (s3 rules 2.1.3, 2.5).
 
-It promises that what is processed is what was signed: every `x-amz-*` value takes part, in a header or in the query, and a
-query parameter that the scheme leaves unsigned is taken only if it cannot change which operation runs. Without that rule the
-bearer of a link to an object could append `?retention` to it. Version 2 in an Authorization header is not taken.
+The request that is processed is the one that was signed. The signature covers every `x-amz-*` value, in a header or in the query.
+A query parameter that SigV2 leaves unsigned is accepted only if it cannot change the operation; otherwise the holder of a link to
+an object could append `?retention` to it. SigV2 in an Authorization header is not accepted.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """SigV4 in the Authorization header (s3 rules 2.2).
 
-It promises the exact error of each fault, in a fixed order: syntax, payload line, date and skew,
-coverage of the headers, key, signature. It reads no body: whether the body fits its announced
-digest is found out while it streams. It has no clock: `now` is an argument.
+Each fault produces S3's exact error. The checks run in a fixed order: syntax, payload hash, date and skew, signed headers, access
+key, signature. The body is not read here; it is compared with its announced digest while it streams. The time is an argument
+(`now`).
 """
 
 from __future__ import annotations

@@ -1,9 +1,8 @@
-"""The one place where a signature is compared, for headers and for presigned URLs.
+"""SigV4 signature comparison, shared by Authorization headers and presigned URLs.
 
-It promises a comparison in constant time (s3 rule 2.1.5), further tries with the path as sent
-(2.2.3) and with the host as the client may have known it (2.2.6), and an error that shows the client
-what the server computed, but never the signature that would have been right. A signing key enters
-the cache only after it proved itself.
+The comparison takes constant time (s3 rule 2.1.5). After a mismatch it is retried with the path as sent (2.2.3) and with the host
+as the client may have known it (2.2.6). The error shows what the server computed, but never the correct signature. A signing key
+is cached only after it has verified a signature.
 """
 
 from __future__ import annotations
