@@ -33,7 +33,7 @@ def importing(package: str) -> Lock:
 
 
 def preload_lazy_imports() -> None:
-    """Import them; blocks."""
+    """Import all lazily loaded modules. This call blocks."""
     for name in LAZY_IMPORTS:
         with (
             suppress(ImportError),

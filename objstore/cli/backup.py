@@ -1,4 +1,4 @@
-"""The commands `objstore-node backup` and `objstore-node restore`. Only what their help needs is imported here."""
+"""The commands `objstore-node backup` and `objstore-node restore`. At load time it imports only what their help needs."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ class _Line:
         self._is_shown = sys.stderr.isatty()
 
     def show(self, done: int, total: int, copied_bytes: int = 0) -> None:
-        """Draw it anew, if the last time is long enough ago."""
+        """Redraw the progress line, unless it was drawn very recently."""
         now = time.monotonic()
         if self._is_shown and now >= self._next_s:
             self._next_s = now + _LINE_S
@@ -80,7 +80,7 @@ class _Line:
             )
 
     def end(self) -> None:
-        """Take it away."""
+        """Erase the progress line."""
         if self._is_shown:
             click.echo("\r\x1b[2K", nl=False, err=True)
 

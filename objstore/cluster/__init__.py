@@ -1,4 +1,4 @@
-"""What holds machines together: the control store and its views, streams between processes, a guess at who still lives.
+"""Cluster infrastructure: the control store, managed etcd, peer connections, failure detection, and node and ring records.
 
-See `objstore/cluster/DESIGN.md`. Each name is offered by the module that is about it; the port is `control_store`.
+See `objstore/cluster/DESIGN.md`. Nothing is re-exported here. The control store's interface is `objstore.cluster.control.store`.
 """

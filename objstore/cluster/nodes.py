@@ -1,7 +1,6 @@
 """Node records: one control-store item `nodes/<id>` for each node.
 
-Several write it, the node itself and whoever looks after the cluster, so every change is made to what is recorded then, by
-compare-and-set.
+Both the node itself and cluster administration write a record, so every change is a compare-and-set on its current value.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The rings in the control store, and the only way to publish one.
+"""Ring versions in the control store: reading them, and the only way to publish one.
 
-Each version is an item that is made once and never changed. Two who publish at once meet at its number: one wins, the other
-takes over what the winner has published and decides anew whether anything is left to be said.
+Each version is an immutable item. Concurrent publishers conflict on the version number. One wins; the other reads the winner's
+ring and decides again whether a change is still needed.
 """
 
 from __future__ import annotations

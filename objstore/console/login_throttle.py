@@ -21,7 +21,7 @@ class _Failures(NamedTuple):
 
 
 class LoginThrottle:
-    """Counts failures by access key and address."""
+    """Delays for failed logins, counted per access key and client address."""
 
     def __init__(self) -> None:
         self._failures: OrderedDict[tuple[str, str], _Failures] = OrderedDict()

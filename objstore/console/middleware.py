@@ -31,7 +31,6 @@ class ConsoleMiddleware:
         self._app = ExceptionMiddleware(app, EXCEPTION_HANDLERS)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Serve one request."""
         cookies = Response()
 
         async def send_with_headers(message: Message) -> None:

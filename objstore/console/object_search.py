@@ -1,7 +1,7 @@
 """Object search: scans a prefix for the newest or largest objects, or for keys that contain a word.
 
-It reads the catalogue page by page and keeps the best: memory depends on what is shown, not on what is there, and between pages
-everybody else is served. One search a key pair runs at a time; the next one waits.
+It reads the catalog page by page and keeps only the best matches, so memory depends on the result size and not on the bucket
+size. Other requests are served between pages. Each access key runs one search at a time; further ones wait.
 """
 
 from __future__ import annotations
@@ -86,7 +86,7 @@ class Best:
                 heappushpop(self._heap, item)
 
     def rows(self) -> list[ListRow]:
-        """Return them, the best one first."""
+        """Return the matches, best first."""
         return [row for _, _, row in sorted(self._heap, reverse=True)]
 
 

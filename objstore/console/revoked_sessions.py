@@ -25,7 +25,7 @@ _CODEC: Final = RecordCodec(_Ended, version=1)
 
 
 class RevokedSessions:
-    """Reads and writes them."""
+    """The set of revoked session IDs in the control store."""
 
     def __init__(self, control: ControlStore) -> None:
         self._control = control

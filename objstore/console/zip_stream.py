@@ -1,7 +1,8 @@
 """Streaming ZIP64 writer for uncompressed entries of any size and number.
 
-Everything but the checksums is known before the first byte, and so is the length of the whole: browsers show how much is left.
-Each entry has its checksum behind it and in the directory at the end. Always ZIP64, so that there is one form to test.
+Everything except the checksums is known before the first byte, including the total length, so browsers can show progress. Each
+entry's checksum follows its data and is repeated in the central directory. The output is always ZIP64, so that there is only one
+format to test.
 """
 
 from __future__ import annotations

@@ -1,3 +1,3 @@
-"""The use cases: one async function for each operation, joining what exists with where its bytes are. See DESIGN.md."""
+"""The service layer: one async function for each S3 operation, combining catalog metadata with object data. See DESIGN.md."""
 
 __all__: list[str] = []

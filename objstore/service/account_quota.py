@@ -1,9 +1,9 @@
-"""How much all buckets of an account may hold together, whichever of them is written to, and through whichever node.
+"""Account quotas: a limit on the total usage of an account's buckets, enforced on all nodes.
 
-Writes that are under way, in whatever process, count from their first byte with all that they announced, so that many at once
-cannot go beyond. What surely fits goes on, far from the limit without a look (`writes_under_way`). Of what may not, the bucket
-judges at the commit, as it judges its own quota: an object that replaces another one may fit after all. Accounts without a
-quota pay nothing for it.
+A write in flight, in any process, counts with its full announced size from its first byte, so concurrent writes cannot exceed the
+quota together. A write that certainly fits proceeds; far from the limit it needs no usage lookup (`writes_in_flight`). A write
+that may not fit is checked at the commit, like a bucket quota, because an object that replaces another may fit after all.
+Accounts without a quota incur no overhead.
 """
 
 from __future__ import annotations

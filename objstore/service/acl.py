@@ -1,4 +1,4 @@
-"""Access control lists of buckets and objects (s3 rule 4.18)."""
+"""Bucket and object ACL operations (s3 rule 4.18)."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ __all__ = ["AclService"]
 
 
 class AclService:
-    """GetBucketAcl, PutBucketAcl, GetObjectAcl, PutObjectAcl."""
+    """The handlers of GetBucketAcl, PutBucketAcl, GetObjectAcl and PutObjectAcl."""
 
     def __init__(
         self, registry: BucketRegistry, catalog: Catalog, updater: AttributeUpdater

@@ -1,4 +1,4 @@
-"""Buckets: create, look at, list, configure, delete."""
+"""Bucket operations: create, head, list, delete, location, versioning and tags."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Copies: a stored object as the source of a new object or of a part (s3 rules 4.9 and 4.10).
+"""Server-side copies: a stored object as the source of a new object or of a part (s3 rules 4.9 and 4.10).
 
-A copy has bytes of its own. Nothing is shared between objects, so deleting one can never hurt the other.
+A copy gets its own data. Objects share nothing, so deleting one cannot affect another.
 """
 
 from __future__ import annotations

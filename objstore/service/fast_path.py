@@ -76,7 +76,7 @@ _is_plain_version: Final = _allowlist_check(ObjectVersion)
 
 @runtime_checkable
 class ImmediateCatalog(Protocol):
-    """A catalogue whose file is read by this process, on its event loop."""
+    """A catalog that this process can query synchronously on its event loop."""
 
     def find_now(self, bucket: BucketRecord, key: ObjectKey) -> VersionState:
         """Return the current version; errors as `Catalog.find`."""
@@ -90,7 +90,7 @@ class ImmediateCatalog(Protocol):
 
 
 class FastObjectService:
-    """Reads and writes of objects whose bytes are at hand."""
+    """Fast-path reads and writes of objects whose data is available without waiting."""
 
     def __init__(
         self,

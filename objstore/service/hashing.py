@@ -1,8 +1,8 @@
-"""Hashing beside the event loop: pieces of a body are digested in order, in threads, while the next ones arrive.
+"""Body hashing off the event loop: threads digest the pieces in order while the next ones arrive.
 
-Digests of small bodies are computed where they are: a thread hop costs more than hashing 64 KiB. At most one batch is in
-the threads and four are waiting. A body of several batches has its MD5 computed in one thread and its other digests in
-another one, because one after the other they would take longer than the bytes take to arrive.
+Small bodies are hashed inline, because a thread switch costs more than hashing 64 KiB. At most one batch is being hashed and four
+are queued. For a body of several batches, one thread computes MD5 and another the remaining digests, because computing them in
+sequence would be slower than the data arrives.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Who the access keys belong to: root and users of the settings, who are fixed at start, and users that IAM makes.
+"""Identity lookup by access key: root and the users in the settings, which are fixed at startup, and IAM users.
 
-Ids follow from the name alone, so that a user keeps the buckets when the key is changed.
+IDs derive from the name alone, so a user keeps its buckets when its key changes.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class UserEntry:
 
 
 class KeyHolders(Protocol):
-    """Users that can be changed at run time (`objstore.service.iam.directory`)."""
+    """A lookup of secrets and callers for IAM access keys, which can change at run time (`objstore.service.iam.directory`)."""
 
     def secret_of(self, access_key: str) -> str | None:
         """Return the secret of a key that may be used now, or None."""
@@ -51,7 +51,7 @@ class KeyHolders(Protocol):
 
 
 class SessionHolders(Protocol):
-    """Temporary credentials (`objstore.service.iam.sessions`)."""
+    """A lookup of secrets and callers for temporary credentials (`objstore.service.iam.sessions`)."""
 
     def secret_of(self, access_key: str) -> str | None:
         """Return the secret of a temporary key, or None for any other."""

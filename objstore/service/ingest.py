@@ -1,7 +1,7 @@
-"""From an arriving body to a durable one: inline or on the drives, with its digests.
+"""Ingest of request bodies: stores the data inline or on the drives and computes its digests.
 
-The bytes are durable before any command names them. A body that turns out wrong, and a command that is refused, leave
-nothing behind; after an *unknown* outcome the bytes stay, because the commit may have happened.
+Data on the drives is durable before any command refers to it. If the body is invalid or the command is rejected, the data is
+deleted. After an *unknown* outcome it is kept, because the commit may have happened.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Objects: put, get, head, delete, attributes."""
+"""Object operations: put, get, head, delete and attributes."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""What one request may: its target, and whatever else turns out to be concerned while it is served.
+"""Per-request authorization: of the request's target, and of any other resource that it touches while it is served.
 
-Rules answer at once, but for what has to be fetched: the tags of an object or its list of access, or a document that the client
-has not sent. Then the rules are asked again.
+Rules are evaluated synchronously. If one needs the object's tags or ACL, or a request document that has not been read yet, the
+rules are evaluated again once that is available.
 """
 
 from __future__ import annotations

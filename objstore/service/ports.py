@@ -1,6 +1,6 @@
-"""What services need from the outside: a body that arrives, bytes that stay, time and fresh ids.
+"""Interfaces that the services depend on: request bodies, the data store, authorization and ID generation.
 
-Ports are defined here, by their consumer; `objstore.api` and `objstore.replication` satisfy them.
+They are defined here, with their consumer. `objstore.api`, `objstore.replication` and `permits` implement them.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class BodyDigests(msgspec.Struct, frozen=True, gc=False):
 
 
 class BodySource(Protocol):
-    """A body that is pulled once, front to back."""
+    """A request body that is read once, sequentially."""
 
     @property
     def size(self) -> int | None:
@@ -93,7 +93,7 @@ class BodySource(Protocol):
 
 
 class DataSource(Protocol):
-    """The bytes of a body, for those who store them and know nothing of digests."""
+    """The bytes of a body without its digests, as the data store reads them."""
 
     @property
     def size(self) -> int | None:
@@ -106,7 +106,7 @@ class DataSource(Protocol):
 
 
 class DataStore(Protocol):
-    """Bytes on drives (satisfied by `objstore.replication`)."""
+    """Storage of object data on the drives, implemented by `objstore.replication`."""
 
     async def write(
         self, data_id: DataId, part: int, source: DataSource, *, is_reduced: bool = False
@@ -194,9 +194,9 @@ class Ids:
 
 
 class Permission(Protocol):
-    """What the caller of a request may do beyond its target, which was judged before the service was called.
+    """Authorization checks beyond the request's target, which is authorized before the service is called.
 
-    Each raises `AccessDenied`.
+    A failed check raises `AccessDenied`.
     """
 
     async def to_touch(self, key: ObjectKey, version_id: str | None, etag: str | None) -> None:

@@ -1,6 +1,6 @@
-"""How much a bucket may hold: set by root, shown to the owner.
+"""Bucket quotas, which root sets and the bucket's owner can read.
 
-The catalogue judges a write with its commit, exactly. What cannot fit is refused here before its body is read.
+The catalog enforces a quota exactly, at the commit. A write that cannot fit is rejected here, before its body is read.
 """
 
 from __future__ import annotations

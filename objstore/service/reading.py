@@ -1,7 +1,7 @@
-"""From a version to its bytes: which parts a range touches, and the stream over them.
+"""Object data reads: maps a byte range of a version to its parts and streams them.
 
-Parts of a multipart object are located by their runs (`PartsBody`), so that a range in the middle of 10,000 parts looks at
-no more rows than it reads.
+The parts of a multipart object are located by their size runs (`PartsBody`), so a range in the middle of 10,000 parts loads only
+the rows of the parts that it covers.
 """
 
 from __future__ import annotations

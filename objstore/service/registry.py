@@ -1,14 +1,17 @@
-"""The bucket registry: names to records, kept in the control store, cached in each gateway.
+"""The bucket registry: maps names to bucket records in the control store.
 
-Creating and deleting touch two places, the registry and the shards in the catalogue. The order makes a crash harmless:
-    create   open the shards, then publish the name: an open shard without a name is never found
-    delete   mark the name, close every shard (each refuses unless it is empty), drop the shards, remove the name
-A bucket that was marked when the process died is finished or taken back by `recover`, or by the next delete. Dropping decides:
-it refuses a shard that another delete, which found the bucket not empty, has opened again, and what is dropped takes no write
-any more. From there on the name can only go, and only from this bucket: never from a successor of the same name.
-A record is safe to cache where this registry makes all changes: its fields that writes depend on never change for a bucket
-id, and the shards refuse writes for a bucket that is gone. Where other processes change buckets, too, every look-up reads the
-control store: that takes a few microseconds, and nothing has to be told to anybody.
+Creating or deleting a bucket changes both the registry and the bucket partitions in the catalog. The order is crash-safe:
+    create   open the bucket partitions, then publish the name; a bucket partition without a name is unreachable
+    delete   mark the name, close every bucket partition (rejected unless empty), drop them, remove the name
+
+If a process dies while a bucket is marked, `recover`, the bucket recovery job or the next delete completes or rolls back the
+deletion. The drop is the commit point. It is rejected if a concurrent delete found the bucket not empty and reopened the bucket
+partition, and a dropped one accepts no writes. After the drop the name can only be removed, and only from this bucket, never from
+a later bucket of the same name.
+
+Records are cached only if this registry makes all changes. That is safe because the fields that writes depend on never change for
+a bucket ID, and the catalog rejects writes to a deleted bucket. If other processes also change buckets, every lookup reads the
+control store. That takes a few microseconds and needs no cache invalidation.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Tags of objects (s3 rule 4.8)."""
+"""Object tagging operations (s3 rule 4.8)."""
 
 from __future__ import annotations
 

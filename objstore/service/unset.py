@@ -1,7 +1,7 @@
-"""What is not kept: settings that nobody can have made.
+"""Handlers for S3 features that this store does not implement: unset bucket configurations, restores and Object Lock.
 
-Reads and removals answer as S3 does for a bucket that was never configured (s3 rule 6.1). Writes that come here ask for what
-is in force anyway; they succeed and store nothing.
+Get and Delete respond as S3 does for a bucket that was never configured (s3 rule 6.1). A Put that reaches this module requests
+the state already in force, so it succeeds and stores nothing.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Which version a request sees, and which version id it is shown (s3 rule 4.15)."""
+"""Versioning rules: the object version that a request sees, and the version ID in its response (s3 rule 4.15)."""
 
 from __future__ import annotations
 

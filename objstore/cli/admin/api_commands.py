@@ -1,4 +1,4 @@
-"""Commands that show what the admin API shows: where an object lies, how the store is, what fills it, and links to objects."""
+"""Commands built on the admin API: `explain` (object placement), `status`, `search` and `share` (share links)."""
 
 from __future__ import annotations
 

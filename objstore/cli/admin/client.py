@@ -1,6 +1,6 @@
-"""Asks a store as its root: over its server if that runs, else by opening the store for a moment.
+"""The client of the admin commands: sends requests as root to the running server, or else opens the store briefly itself.
 
-Both ways take the same signed form to the same application, so that a command does the same either way.
+Both paths deliver the same signed request to the same application, so a command behaves the same either way.
 """
 
 from __future__ import annotations
@@ -141,7 +141,7 @@ class Ask:
     """Asks a store as its root; every refusal is `Refused`."""
 
     def __init__(self, keys: RootKeys, send: _Send, *, host: str = _HOST) -> None:
-        """Make it; links are made for the `host` that the admin API is asked at."""
+        """Share links are created for `host`, the host that admin API requests name."""
         self._keys = keys
         self._send = send
         self._host = host

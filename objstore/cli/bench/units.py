@@ -1,6 +1,6 @@
-"""Sizes and durations as people write them, and back. Pure.
+"""Parsing and formatting of human-readable sizes and durations. Pure.
 
-A unit with an `i` counts in 1,024s, one without in 1,000s; a bare letter (`64K`) means the 1,024s, as `dd` has it.
+A unit with an `i` is a power of 1,024 and one without is a power of 1,000. A bare letter (`64K`) is a power of 1,024, as in `dd`.
 """
 
 from __future__ import annotations

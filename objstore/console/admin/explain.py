@@ -29,7 +29,7 @@ State: TypeAlias = Literal["good", "missing", "damaged", "away"]
 
 
 class DataRing(ShardLocations, Protocol):
-    """The data ring, as somebody sees it who draws it."""
+    """Shard locations, plus the ring partition of a block, which the console draws."""
 
     def partition(self, block_id: bytes, ring_version: int) -> PartitionId:
         """Return the arc of a ring that a block lies on."""

@@ -1,1 +1,1 @@
-"""The state machine of the catalogue: one command in, one result out. Pure."""
+"""The catalog's state machine: each command produces one result. Pure."""

@@ -1,10 +1,10 @@
-"""The state machine of the catalogue: one command in, one result out. Pure: no clock, no randomness, no SQL.
+"""The entry point of the catalog's state machine: applies one command. Pure: no clock, no randomness, no SQL.
 
-    apply(state, command) -> result      or raises the error leaf that refuses the command
+    apply(state, command) -> result      or raises the error that rejects the command
 
-The same command on the same state gives the same result and the same rows on every replica. A command is judged
-completely before its first write, so that a refusal leaves no trace; nothing needs a savepoint. Deduplication by
-op-id, cursors and transactions are the log driver's.
+The same command on the same state gives the same result and the same rows on every replica. A command is fully validated before
+its first write, so a rejected command changes nothing and needs no savepoint. The log driver handles deduplication by op-id,
+cursors and transactions.
 """
 
 from __future__ import annotations

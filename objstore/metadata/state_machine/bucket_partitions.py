@@ -1,4 +1,4 @@
-"""Commands on the shard of a bucket: the fence of DeleteBucket, and versioning. Pure."""
+"""Commands on a bucket partition: open, close, reopen and drop (the fence of DeleteBucket), and versioning. Pure."""
 
 from __future__ import annotations
 

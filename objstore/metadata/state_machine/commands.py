@@ -1,11 +1,11 @@
-"""Commands of the catalogue's state machine, and what they return. Pure data.
+"""Commands of the catalog's state machine, and their results. Pure data.
 
-A command carries everything that `apply` must not decide by itself: the time, fresh ids, the identity of the writer.
-Every command has an op-id; a command that arrives a second time returns the first result (trap T7).
-All commands of one bucket shard go through one partition log, so their order is the order of commits.
+A command carries every value that `apply` must not choose itself: the time, new IDs and the writer's identity. Every command has
+an op-id, and a duplicate returns the first result (trap T7). All commands of one bucket partition go through one partition log,
+so their order is the commit order.
 
-A *bucket shard* is the part of a bucket that one partition holds. Its record carries what writes are judged by: that the
-bucket exists (it is the fence of DeleteBucket) and its versioning state.
+A *bucket partition* (`Shard` in command names) is the part of a bucket that one partition holds. Its record has the state that
+writes are validated against: whether the bucket exists (the fence of DeleteBucket), and its versioning state.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""What CompleteMultipartUpload checks and computes from rows of parts, without touching data. Pure.
+"""CompleteMultipartUpload validation and checksums, computed from the part rows without reading data. Pure.
 
-Checks, in this order: the list ascends and names parts that are there with their ETags (s3 rule 4.11.4), sizes,
-checksums of parts (3.5.5), checksum type (3.5.6), the checksum of the whole (3.5.7), the size of the whole (3.5.8).
-The work is one pass over the list; combining 10,000 CRCs takes a few milliseconds.
+The checks run in this order: the list ascends and names existing parts with their ETags (s3 rule 4.11.4), part sizes, part
+checksums (3.5.5), checksum type (3.5.6), object checksum (3.5.7), object size (3.5.8). They take one pass over the list;
+combining 10,000 CRCs takes a few milliseconds.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Commands of the background work: moved shards, collected garbage, the fence of the sweep. Pure."""
+"""Commands of background jobs: record moved shards and replaced extents, forget garbage, raise the sweep's fence. Pure."""
 
 from __future__ import annotations
 

@@ -1,13 +1,13 @@
-"""Commands on the versions of a key. Pure.
+"""Commands on object versions. Pure.
 
-Where a version is kept
-    `objects`    the current version of a key, where that is an object
+Versions are stored in two tables, so that a listing of current objects scans nothing else:
+    `objects`    the current version of a key, unless it is a delete marker
     `versions`   all others: noncurrent objects, and delete markers, current or not
 
-so a listing of current objects crosses nothing else. Invariant: a row in `objects` has the largest sequence of its key;
-if there is none, the newest row of `versions` is a delete marker, or the key has no versions.
+Invariant: a row in `objects` has the largest sequence number of its key. If there is no such row, the newest row in `versions` is
+a delete marker, or the key has no versions.
 
-Order of steps of each command: read, judge (conditions, records that must decode), then write.
+Each command reads, then validates (conditions, and that records decode), and only then writes.
 """
 
 from __future__ import annotations

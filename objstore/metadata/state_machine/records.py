@@ -1,8 +1,8 @@
-"""The rows of the catalogue as values, and the codecs of their records. Pure.
+"""Catalog row types and the codecs of their records. Pure.
 
-A row of a version repeats in columns what listings, conditions and counters need; `record` is the whole version in its
-checksummed envelope, without inline bytes. Whoever hands a version out decodes the record, so that a damaged row raises
-`CorruptRecord` and never counts as "absent".
+A version's row repeats in columns the fields that listings, conditions and counters need. `record` is the whole version in its
+checksummed envelope, without inline data. The record is decoded whenever a version is returned, so a damaged row raises
+`CorruptRecord` and is never mistaken for a missing one.
 """
 
 from __future__ import annotations

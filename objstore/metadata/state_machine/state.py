@@ -1,14 +1,13 @@
-"""What `apply` needs of one partition's state: row operations, nothing that decides. Pure; a port.
+"""The storage interface of the state machine: row operations on one partition, without any decisions. Pure.
 
-Two implementations: `objstore.metadata.sqlite.state` (rows in SQLite, within the open transaction) and
-`tests.kit.fakes.memory_state` (dictionaries). Whatever `apply` does through this port must leave both with the same
-rows; a property test holds them to it.
+There are two implementations: `objstore.metadata.sqlite.state` (SQLite rows, within the open transaction) and
+`tests.kit.fakes.memory_state` (dictionaries). A property test checks that `apply` leaves both with the same rows.
 
 Rules of use
-    * `apply` judges a command completely before it writes: a refusal after the first write is a bug, which the log
-      driver answers by taking the command out of its batch.
-    * A `BucketPartition` is changed in place and announced with `save_shard`.
-    * `change_count` grows with every write.
+    * `apply` validates a command fully before it writes. A rejection after the first write is a bug, which the log
+      driver handles by removing the command from its batch.
+    * A `BucketPartition` is modified in place and persisted with `save_shard`.
+    * `change_count` increases with every write.
 """
 
 from __future__ import annotations
@@ -56,7 +55,7 @@ class UsageCounters(Struct):
 
 
 class BucketPartition(Struct):
-    """The part of a bucket that one partition holds. `number` is a short name for it inside one store."""
+    """The part of a bucket that one partition holds. `number` is its short ID within one catalog store."""
 
     number: int
     bucket_id: BucketId
@@ -66,7 +65,7 @@ class BucketPartition(Struct):
 
 
 class CatalogState(Protocol):
-    """The rows of one partition."""
+    """Read and write access to the catalog rows of one partition."""
 
     @property
     def change_count(self) -> int:

@@ -1,11 +1,11 @@
 """Commands on multipart uploads. Pure.
 
-    open --PutPart*--> open --CompleteUpload--> finished (an object; remembered for its retries)
+    open --PutPart*--> open --CompleteUpload--> finished (an object; the result is kept for retries)
                        open --AbortUpload--> gone
 
-Parts are rows of their own and stay after Complete: the object refers to them by upload id and number. Complete moves
-no data and writes one version; parts that the client did not list become garbage. Completing is one command, so that
-two Completes, or Complete and Abort, cannot meet halfway (s3 rule 4.11.9).
+Each part has its own row, which remains after Complete: the object refers to it by upload ID and part number. Complete moves no
+data and writes one version. Parts that the client did not list become garbage. Complete is a single command, so it cannot
+interleave with another Complete or an Abort (s3 rule 4.11.9).
 """
 
 from __future__ import annotations

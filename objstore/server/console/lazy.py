@@ -52,7 +52,6 @@ class LazyConsole:
         return await asyncio.to_thread(self.load) if apps is None else apps
 
     async def __call__(self, scope: Any, receive: Any, send: Any) -> None:
-        """Serve one request."""
         apps = await self.loaded()
         await apps.console(scope, receive, send)
 
@@ -65,7 +64,6 @@ class AdminApiRouter:
         self._console = console
 
     async def __call__(self, scope: Any, receive: Any, send: Any) -> None:
-        """Serve one request."""
         if scope["raw_path"].startswith(API_PATH) and self._console.make is not None:
             await (await self._console.loaded()).api(scope, receive, send)
         else:

@@ -1,1 +1,1 @@
-"""What every process that serves S3 is made of."""
+"""The S3 gateway: the components of every process that serves S3."""

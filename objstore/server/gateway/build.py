@@ -1,7 +1,7 @@
 """Assembly of the S3 gateway, shared by main processes and workers.
 
-The composition root hands in the parts that differ (catalogue, control store, data); what is built of them here is the same
-everywhere, so that a request is answered the same, whoever gets it.
+The composition root supplies the parts that differ: catalog, control store and data store. Everything built on them here is
+identical, so a request gets the same response from every process.
 """
 
 from __future__ import annotations

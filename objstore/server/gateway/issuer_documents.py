@@ -1,6 +1,6 @@
-"""Fetches what issuers of tokens publish: small documents, from the very address that is named.
+"""HTTP client for the small documents that OIDC issuers publish.
 
-No redirection is followed and no proxy asked, so a request goes where an administrator said, or nowhere.
+It follows no redirects and uses no proxy, so a request goes only to an address that an administrator allowed.
 """
 
 from __future__ import annotations

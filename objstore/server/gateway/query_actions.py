@@ -1,4 +1,4 @@
-"""The actions of IAM and STS, wired to what they change and read."""
+"""Construction of the IAM and STS action handlers with their dependencies."""
 
 from __future__ import annotations
 

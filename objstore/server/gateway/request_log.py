@@ -1,4 +1,4 @@
-"""What happens to the news of a request: counted always, told where somebody asked for it."""
+"""Request metrics and logging: counts every request, logs faults and denials, and logs all requests at debug level."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Users, groups, keys and policies that can be changed at run time, as IAM names them."""
+"""IAM and STS: users, groups, roles, access keys and policies that can be changed at run time."""

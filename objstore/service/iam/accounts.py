@@ -1,6 +1,6 @@
-"""Accounts as tenants: root makes them, and each has keys, buckets, users and policies that no other account reaches.
+"""Account (tenant) management. Root creates accounts, each with its own isolated keys, buckets, users and policies.
 
-AWS has another service for that. These actions are sent like those of IAM.
+AWS has a separate service for this. Here the actions are sent like IAM actions.
 """
 
 from __future__ import annotations

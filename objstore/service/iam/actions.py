@@ -1,4 +1,4 @@
-"""The actions of IAM and STS that are built, under their names, and who may use them."""
+"""Dispatch tables of the implemented IAM and STS actions, by action name."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What temporary credentials depend on: an access key or an OIDC provider, roles and managed session policies.
+"""Session anchors: the access key or OIDC provider, roles and managed session policies that temporary credentials depend on.
 
 A session token lists its anchors, and every request checks them. A session passes its anchors on to the sessions that it creates,
 so revoking one of them ends the whole chain. An anchor includes an ID or a fingerprint: a new role, policy or secret under the

@@ -1,4 +1,4 @@
-"""The policies of a user, a group or a role: its own (inline), and managed ones that are attached to it."""
+"""IAM actions on the inline policies and attached managed policies of users, groups and roles."""
 
 from __future__ import annotations
 

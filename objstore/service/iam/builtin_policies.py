@@ -1,4 +1,4 @@
-"""Policies that every account has, under the names that people know from AWS and from MinIO."""
+"""Built-in policies that every account has, under their AWS and MinIO names."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One request to IAM, and what its answers are made of."""
+"""The context of one IAM request, and helpers that build the elements of its response."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Who was refused what of late, and by which statement. Clients only learn that they were refused (s3 rule 7.4.6).
+"""A log of recent access denials and the policy statements behind them. Clients see only the denial (s3 rule 7.4.6).
 
-Refusals of one kind are one entry with a count: a program that tries every second must not drive out the others. Each process
-remembers what it refused itself, until it ends; `gather` brings together what several do.
+Denials of one kind share an entry with a count, so that a client that retries every second does not evict the others. Each
+process keeps its own denials in memory until it exits; `gather` collects those of all processes.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ class Refused(Struct):
 
 
 class DenialLog:
-    """Remembers refusals; those of a thousand kinds."""
+    """The recent denials of one process: up to 1,000 distinct combinations of user, action, bucket and reason."""
 
     def __init__(self, directory: Directory, clock: Clock) -> None:
         self._directory = directory

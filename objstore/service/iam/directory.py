@@ -1,8 +1,8 @@
-"""Who has which access key, and what he may: kept in memory, kept up to date with the control store.
+"""The IAM directory: an in-memory view of access keys and permissions, kept up to date from the control store.
 
-Requests are answered from memory. Every process follows the store, so that a key that is taken away is refused everywhere within
-moments; the process that took it away refuses it at once. Whoever changes users reads and writes the store itself (`load`,
-`save`), never what is remembered here.
+Requests are served from memory. Every process watches the control store, so a revoked key is rejected everywhere within moments,
+and immediately in the process that revoked it. Actions that change IAM records read and write the control store itself (`load`,
+`save`), never this cache.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ _CODECS: Final[Mapping[Kind, RecordCodec[Any]]] = {
 
 
 class LoadedEntity(NamedTuple, Generic[Thing]):
-    """A record with the revision that wrote it."""
+    """An IAM record as read from the control store, with its revision."""
 
     record: Thing
     revision: int

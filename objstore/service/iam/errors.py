@@ -1,4 +1,4 @@
-"""Refusals in the words of IAM and STS (s3 rules 7.2.2 and 7.3.1)."""
+"""IAM and STS error types (s3 rules 7.2.2 and 7.3.1)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Managed policies: a name, and up to five texts of which one is in force."""
+"""IAM actions on managed policies. A policy has up to five versions, one of which is the default."""
 
 from __future__ import annotations
 

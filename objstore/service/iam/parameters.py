@@ -1,4 +1,4 @@
-"""The parameters of a request to IAM or STS: `UserName=ann&Tags.member.1.Key=team`."""
+"""Parameter parsing for IAM and STS requests, such as `UserName=ann&Tags.member.1.Key=team`."""
 
 from __future__ import annotations
 

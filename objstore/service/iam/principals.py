@@ -1,4 +1,4 @@
-"""From the names that a policy gives to users and roles to their ids, and back to the names that they have now."""
+"""Principal IDs: maps the users and roles that a policy names to their IDs, and IDs back to current names."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The actions of IAM on OpenID Connect providers: whose tokens `AssumeRoleWithWebIdentity` takes."""
+"""IAM actions on OIDC providers, the issuers whose tokens `AssumeRoleWithWebIdentity` accepts."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""What the control store keeps of users, groups and policies (`docs/formats/control.md`).
+"""IAM records in the control store: users, groups, roles, policies, accounts, providers and shares (`docs/formats/control.md`).
 
-Each belongs to an account: the holder of the keys that made it, or that holder's own account. The account is named by its
-canonical id, from which its number follows.
+Each record belongs to the account of the caller that created it. An account is identified by its canonical ID, from which its
+account number derives.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Roles: rights that nobody has, and somebody may take for a while."""
+"""IAM actions on roles: sets of permissions that a trusted principal can assume temporarily."""
 
 from __future__ import annotations
 

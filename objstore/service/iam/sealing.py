@@ -1,7 +1,7 @@
-"""Secrets at rest: whoever gets hold of the control store alone cannot sign with what is in it.
+"""Encryption of secrets at rest, so that a copy of the control store alone is not enough to sign requests.
 
-A secret is encrypted with AES-256-GCM and bound to the name that it belongs to: one cannot be put in the place of another.
-The library of ciphers takes a tenth of a second to load: a server pays for it when the first user or session needs it.
+A secret is encrypted with AES-256-GCM and bound to its name, so one cannot be substituted for another. The cipher library takes
+0.1 seconds to import, so it is loaded when the first user or session needs it.
 """
 
 from __future__ import annotations

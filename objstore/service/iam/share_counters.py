@@ -45,7 +45,7 @@ _CODEC: Final = RecordCodec(Fetched, version=1)
 
 
 class ShareCounters:
-    """The counts of one process."""
+    """The share link download counters of one process."""
 
     def __init__(self, control: ControlStore, directory: Directory) -> None:
         self._control = control

@@ -1,6 +1,7 @@
-"""Would it be allowed, and by what? `SimulatePrincipalPolicy` with the rights that are in force.
+"""The policy simulator: `SimulatePrincipalPolicy` reports whether the policies in force allow an action, and which one decides.
 
-AWS lets the caller send the policy of the bucket along. Here the bucket's own is taken: people ask why a request was refused.
+AWS lets the caller supply a bucket policy. Here the bucket's actual policy is used, because users want to know why a request was
+denied.
 """
 
 from __future__ import annotations

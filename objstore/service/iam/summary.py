@@ -1,4 +1,4 @@
-"""How many users, groups, roles and policies an account has, and how many each of them may have."""
+"""The IAM account summary: counts of users, groups, roles and policies, and their limits."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The tags of users, roles, managed policies and providers, changed by themselves."""
+"""IAM actions on the tags of users, roles, managed policies and OIDC providers."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""What IAM has and this store has not: passwords, second factors, certificates, machines.
+"""Stub IAM actions for features that this store lacks: passwords, MFA devices, certificates and instance profiles.
 
-Tools ask for all of it before they remove a user or a role, and go on when there is none.
+Tools query all of them before deleting a user or a role, and continue if there are none.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Users, their keys, and the groups they are in."""
+"""IAM actions on users, access keys and groups."""
 
 from __future__ import annotations
 
