@@ -1,1 +1,1 @@
-"""What only tests use: clients, fakes, twins, machines, simulation."""
+"""Test support code: clients, fakes, reference models, machine fixtures and simulations."""

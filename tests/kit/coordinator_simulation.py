@@ -1,8 +1,8 @@
 """Simulation of the real coordinator on each node of a cluster, in virtual time and under seeded faults.
 
-Nodes die and come back, stand still for a while, stop hearing each other or etcd; calls are late, answers are lost after the
-change was made. What a node reads of the control store is as old as its last contact. Partitions are modelled as far as naming
-concerns them: a leader serves when a majority of its voters promises the epoch.
+Nodes crash and restart, pause, and lose contact with each other or with etcd. Calls are delayed, and responses are lost after the
+change was made. A node's view of the control store is as old as its last contact. Partitions are modeled only as far as leader
+assignment needs: a leader serves once a majority of its voters has promised the epoch.
 
 Checked with each change: only the elected coordinator writes, epochs grow, leaders are voters, and a healthy node keeps its
 partitions and its role. Checked after the faults end: every partition is served by its assigned leader, and stays so.

@@ -1,11 +1,10 @@
-"""The code of coded blocks, stated in full and decoded slowly.
+"""Reference implementation of the erasure code: a complete definition with a slow encoder and decoder.
 
-GF(256) with the polynomial x^8+x^4+x^3+x^2+1 (0x11d). Row i of the generator matrix is the unit row
-for a data shard, and for a parity shard i >= k the Cauchy row 1/(i xor j) for data shard j. Any k
-rows are invertible, so any k shards give back the data.
+GF(256) with the polynomial x^8+x^4+x^3+x^2+1 (0x11d). Row i of the generator matrix is the unit row for a data shard, and for a
+parity shard i >= k the Cauchy row 1/(i xor j) for data shard j. Any k rows are invertible, so any k shards restore the data.
 
-This is the twin that the fast coder is tested against, and the way out if the library should ever
-be gone: whoever has this page and the shard format can read the data.
+The fast coder is tested against this module. It is also the fallback if the coding library becomes unavailable: this file and the
+shard format are enough to read the data.
 """
 
 from __future__ import annotations

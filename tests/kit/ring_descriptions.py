@@ -1,4 +1,4 @@
-"""Draws rings and plans as text, for a terminal, a dry run or a failed test."""
+"""Text rendering of rings and plans, for terminals, dry runs and test failures."""
 
 from __future__ import annotations
 

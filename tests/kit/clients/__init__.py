@@ -1,1 +1,1 @@
-"""Clients that hide nothing."""
+"""Test clients that expose the details of requests and responses."""

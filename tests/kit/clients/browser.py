@@ -1,4 +1,4 @@
-"""A browser in front of the console, as far as its requests go: it keeps cookies, and sends them whoever asks."""
+"""A simulated browser for console requests: it stores cookies and sends them regardless of the requesting origin."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""The data files of a running server: what came since a moment, and whether it goes again.
+"""Tracking of a running server's data files: which were created since a given moment, and whether they are deleted again.
 
-Deletion is work in the background, also of what earlier tests left on the same server: files that were there at the beginning may
-vanish at any time. So only what is new is judged, and it gets a bounded time to go.
+Deletion runs in the background, including for earlier tests on the same server, so files that existed at the start may vanish at
+any time. Only new files are checked, and they get a bounded time to disappear.
 """
 
 from __future__ import annotations

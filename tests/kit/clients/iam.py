@@ -1,4 +1,4 @@
-"""Forms to IAM and STS, signed by botocore, and requests with the temporary credentials that come back.
+"""An IAM and STS client that signs with botocore and sends requests with the temporary credentials it receives.
 
 `web` is a node that is driven as ASGI (`tests/http/conftest.py`).
 """

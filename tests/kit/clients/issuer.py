@@ -1,4 +1,4 @@
-"""An issuer of OpenID Connect on loopback: it publishes keys, signs tokens, and lets people sign in."""
+"""An OIDC issuer on loopback: it publishes keys, signs tokens and handles logins."""
 
 from __future__ import annotations
 

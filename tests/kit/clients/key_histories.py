@@ -1,7 +1,7 @@
-"""Clients that write and read objects while something happens to the server, and remember what they were told.
+"""Clients that write and read objects during server faults and record the responses.
 
-Few small keys, which all clients write and read, have a history each that must be that of one register. Large objects have
-keys of their own, and are compared byte by byte.
+All clients share a few small keys, and the history of each must be linearizable as one register. Large objects have their own
+keys and are compared byte by byte.
 """
 
 from __future__ import annotations

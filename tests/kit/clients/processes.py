@@ -1,4 +1,4 @@
-"""Which process of a server answers: connections that are spread over all of them, and who they are."""
+"""Connections spread over all processes of a server, and discovery of its worker processes."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""A connection with nothing between a test and the bytes: it sends what it is given and reads whole answers.
+"""A raw HTTP connection that sends arbitrary bytes and reads complete responses.
 
-HTTP libraries refuse to send what a hostile client sends: two lengths, half a body, bytes that are no HTTP. `Wire` sends
-it. It reads answers by their own framing, so that a stray body or a missing one shows as a broken next answer.
-`ChunkSigner` writes aws-chunked bodies, right or wrong, from the specification and without code of the server.
+HTTP libraries refuse to send malformed requests, such as two lengths, half a body or bytes that are not HTTP. `Wire` sends them.
+It reads each response by its own framing, so a stray or missing body shows up as a broken next response. `ChunkSigner` writes
+valid and invalid aws-chunked bodies from the specification, without using the server's code.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""Every schedule of a small scope."""
+"""Exhaustive search (model checking) of the partition log over all schedules of a small scope."""

@@ -1,21 +1,21 @@
-"""Replicas with what may still be delivered to them, and which of these messages are worth telling apart.
+"""Replica inboxes for the exhaustive search, and the reductions that drop or merge equivalent messages.
 
-A *site* is a local state and the set of messages that were sent to it. Messages are never taken out by being
-delivered (loss is never, doubling is again), so a set only grows, but for what is dropped or merged here because no
-continuation can tell the difference:
+A *site* is a replica's local state together with the set of messages sent to it. Delivery never removes a message (a lost message
+is one that is never delivered, a duplicate one that is delivered again). The set therefore only grows, except for messages that
+are dropped or merged here because no continuation can tell the difference:
 
-1. *Dead*: answers to a candidate or leader of an epoch that is over, refusals of epochs that are not higher.
-2. *Merged by the target.* Of an append, a commit index does not count where it is known, nor do entries that the log
-   holds already, all of it written by the same leader. Of an answer, an index counts if the leader does not know it to
-   match, a round if it is not acknowledged.
-3. *Merged by the source.* Of an append without news, round and index only decide the answer; they count while its
-   sender leads that epoch and the answer could be news to it.
-4. *Answered at once*: where a delivery changes nothing at the target but sends an answer, the answer is sent right away
-   (`settle`). This only adds to what may be delivered, and whoever has more may do all that whoever has less may do.
-5. *Answered for good*: a request of a lower epoch, once it was refused by the highest epoch of the scope.
+1. *Dead*: responses to a candidate or leader of a past epoch, and rejections whose epoch is not higher.
+2. *Merged by the target.* In an append, the commit index is ignored if the target knows it, and so are entries that its log
+   already holds, all written by the same leader. In a response, the index counts only if the leader does not know it to match,
+   and the round only if it is unacknowledged.
+3. *Merged by the source.* In an append with nothing new, round and index only determine the response. They count while the sender
+   leads that epoch and the response could be new to it.
+4. *Answered at once*: if a delivery changes nothing at the target but sends a response, the response is sent immediately
+   (`_settled`). This only adds deliverable messages, and a state with more messages can do everything that one with fewer can.
+5. *Answered for good*: a request of a lower epoch, once it has been rejected with the highest epoch of the scope.
 
-In an unbounded scope the rules of `exhaustive_unbounded` take the place of 1, 2, 3 and 5, each where the core shows that the
-message does the same.
+In an unbounded scope the rules of `unbounded` replace 1, 2, 3 and 5, each only where the core confirms that the message has the
+same effect.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Copies and fingerprints of a core: what the exhaustive search takes for the state of a replica.
+"""Copies and fingerprints of a consensus core, which define a replica's state for the exhaustive search.
 
-All attributes count, wherever they are kept, and so does every one that the core gains, but for those named here.
+Every attribute counts, wherever it is stored and including any that is added later, except those listed here.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""What must be true of three replicas at once, in every state.
+"""Safety invariants over three replicas, checked in every state of the exhaustive search.
 
-committed      whoever has applied an index has applied the same entry there
-durable        what anybody has applied is durable on a majority
-next leader    whichever majority promises the next epoch, the best log among it holds all that was applied
-log matching   an epoch at an index is the same entry, with the same entries before it
-one leader     an epoch has one leader at most
+committed      all replicas that applied an index applied the same entry there
+durable        every applied entry is durable on a majority
+next leader    in any majority that could promise the next epoch, the best log holds every applied entry
+log matching   the same epoch at the same index means the same entry and the same preceding entries
+one leader     an epoch has at most one leader
 """
 
 from __future__ import annotations

@@ -1,36 +1,41 @@
-"""Every schedule of a small scope: three replicas, a few namings, writes and reads, crashes at most as many as told.
+"""Exhaustive search of a small scope: three replicas and a bounded number of leader assignments, writes, reads and crashes.
 
-**What may happen.** Any event at any time: the naming of a replica, each once; a write or a read asked of whoever
-leads; the delivery of any message that was sent, any number of times or never, in any order, so that loss, doubling and
-reordering need no steps of their own and are not bounded; a crash of anybody, also between the steps of its driver, of
-which the restart follows at once; where the scope has ticks, a timer that is due. Operations are not tied to clients: two
-writes and two reads that anybody may ask at any time contain what two clients with two operations each can do
-in any order of a write and a read.
+**Events.** Any event can happen at any time:
 
-In an *unbounded* scope reads, crashes, timers and late namings are not counted at all, which leaves less to tell apart
-(`exhaustive_unbounded`). So with four writes it holds whatever two clients with two operations each can do.
+- A leader assignment, each at most once.
+- A write or a read sent to any leader.
+- Delivery of any message that was sent, in any order, any number of times or never. Loss, duplication and reordering therefore
+  need no steps of their own and are unbounded.
+- A crash of any replica, also between the steps of its driver, followed immediately by a restart.
+- A timer that is due, if the scope has ticks.
 
-**What is checked**, in every state: `exhaustive_rules`; in every step: what is applied is durable and follows without
-a gap, the membership in force is that of the log, a read is at least as new as what anybody had applied when it was asked
-(more than what was acknowledged), and nothing that the core itself calls impossible.
+Operations are not tied to clients: two writes and two reads at any time cover what two clients can do with one write and one read
+each, in any order.
 
-**Why it ends.** No visited state is left out but for these reasons:
+An *unbounded* scope does not count reads, crashes, timers or late assignments, which leaves fewer states to distinguish
+(`unbounded`). With four writes it covers everything that two clients with two operations each can do.
 
-1. *A step is remembered* (`exhaustive_steps`): a replica is deterministic, so each runs once.
-2. *Messages that nobody can tell apart are one, those without effect are none* (`exhaustive_inbox`, five rules).
-3. *More may happen where more is there.* What is left of the scope (namings, operations, crashes) and the messages that may
-   be delivered only ever permit. Of two states with the same local states, one of which has all messages and all that is
-   left that the other has, the other shows nothing more: whatever follows from it follows from the first, through the same
-   local states, which is all that the checks look at. Only the maximal ones of each triple of local states are kept.
-   So a crash that changes nothing, or an operation without a trace, costs nothing.
-4. *Names carry no meaning.* Writes are told apart by who proposed them and by their place; clients by nothing. Replicas
-   are alike until they are named, so that scopes whose namings differ by a renaming are one: (a,1)(b,2) and (a,1)(a,2)
-   stand for all ways to hand out two epochs.
+**Checks.** In every state: `rules`. In every step: applied entries are durable and have no gaps, the membership in force is that
+of the log, a read is at least as new as anything that any replica had applied when it was requested (which is stronger than
+anything acknowledged), and none of the core's own assertions fails.
 
-No digest stands for a state: states are compared whole.
+**Termination.** States are skipped only for these reasons:
 
-**What is not in it**: snapshots and compaction, a promotion or removal of a member, several proposals in one Ready,
-messages that arrive while a Ready is out. Random schedules have all of these.
+1. *Steps are cached* (`steps`): a replica is deterministic, so each step runs once.
+2. *Equivalent messages are merged, and messages without effect are dropped* (`inbox`, five rules).
+3. *Dominated states are dropped.* The remaining budget (assignments, operations, crashes) and the deliverable messages only
+   enable events. Of two states with the same local states, let the first have all the messages and budget of the second. Then
+   everything reachable from the second is reachable from the first through the same local states, which are all that the checks
+   inspect. Only the maximal states of each triple of local states are kept, so a crash or an operation that changes nothing costs
+   nothing.
+4. *Names are symmetric.* Writes are distinguished by proposer and position, and clients not at all. Replicas are identical until
+   one is assigned as leader, so scopes that differ only by a renaming are the same: (a,1)(b,2) and (a,1)(a,2) represent all ways
+   to assign two epochs.
+
+States are compared in full, never by hash.
+
+**Not covered**: snapshots and compaction, promotion or removal of a member, several proposals in one Ready, and messages that
+arrive while a Ready is outstanding. Random schedules cover all of these.
 """
 
 from __future__ import annotations

@@ -1,15 +1,14 @@
-"""What one replica does on one event, run once by the real core and remembered.
+"""Cached transitions of one replica: the real core runs once for each pair of local state and event.
 
-A replica is deterministic: what it is and what happens to it decide what it becomes and what it sends. So every pair of
-(local state, event) runs the core once, on a copy, through the whole contract of its driver (persist, send, apply,
-advance), and every later occurrence is a look-up. A step has several outcomes where the replica may die in the middle:
-when its append requests have left early and it is not persisted, after a Ready is persisted and sent and before it is
-applied, and between two Readies. Dying before it is sent shows nothing else, because a message that was sent may be lost as
-well; nor does dying before anything is done, because that is a crash instead of the event, or dying after the last step,
-because that is a crash after it.
+A replica is deterministic: its state and an event determine its next state and its messages. Each pair therefore runs once, on a
+copy of the core, through the whole driver contract (persist, send, apply, advance). Later occurrences are lookups.
 
-Local states are told apart by everything that the core holds but `_ALWAYS_SKIPPED`, what only the other roles go by,
-and, where no timer fires, what only decides when and what is sent again. An attribute that the core gains counts.
+A step has several outcomes if the replica can crash partway: after its append requests were sent early but before they are
+persisted, after a Ready is persisted and sent but before it is applied, and between two Readies. Other crash points add nothing.
+A crash before sending equals the loss of the messages. A crash before or after the whole step is a separate crash event.
+
+Local states are distinguished by every attribute of the core, including any that is added later. The exceptions are
+`_ALWAYS_SKIPPED`, attributes that only other roles use and, if no timer fires, those that only control retransmission.
 """
 
 from __future__ import annotations
@@ -128,7 +127,7 @@ class Local:
         """Messages that are the same as others here, by number."""
 
     def permits(self, other: Local) -> bool:
-        """Tell whether the other only has less of a role: see `exhaustive_unbounded`."""
+        """Tell whether the other only has less of a role: see `unbounded`."""
         return (
             self.rest == other.rest
             and (self.of_role == other.of_role or other.of_role is None)
@@ -157,7 +156,7 @@ class Steps:
         """Runs in which a read was answered."""
         self.ticks = ticks
         self.is_unbounded = is_unbounded
-        """Whether only namings, writes and changes are counted: see `exhaustive_unbounded`."""
+        """Whether only namings, writes and changes are counted: see `unbounded`."""
         self._kind = kind
         self._crashes = crashes
         self._marks: dict[Hashable, int] = {}

@@ -1,30 +1,31 @@
-"""What is worth telling apart where only writes, changes of the membership and the epochs that are handed out are counted.
+"""State reductions for unbounded scopes, which count only writes, membership changes and assigned epochs.
 
-With reads, crashes, timers, late namings and repeated messages as many as anybody likes, all may happen that may happen in a
-scope that counts them, and much less has to be told apart. Each of the following takes the place of what shows the same, or
-lets more happen; that is sound, because whatever more can happen is held to the same rules.
+With unlimited reads, crashes, timers, late leader assignments and repeated messages, everything can happen that can happen in a
+scope that counts them, and far fewer states need distinguishing. Each rule below substitutes an equivalent behavior or allows
+more behaviors. That is sound, because the additional behaviors are checked against the same invariants.
 
-1. *Appends.* A leader has always sent, to everybody, each of its entries by itself with nothing committed (an *entry*), and with
-   each commit index that it had, an append without entries behind every entry up to it (a *notice*). Whatever append the
-   core would send does what a `PromiseRequest` (which was sent before and is never spent), entries and a notice do one after
-   the other: a batch is its entries, each of which joins behind the one before, and then the notice at the lower of its
-   commit index and its end. One that does not join only promises.
-2. *Progress is forgotten*: what a leader believes about a follower decides which appends are sent, and they are there. What is
-   known to match decides nothing later, because the leader and one other are a majority of three: an answer commits when
-   it comes or never. So answers count by their index alone, from whomever they come, and those that commit nothing are one.
-3. *Appends are done* where what they bring is held in the leader's epoch or committed: within an epoch nobody takes anything
-   back but where its leader's log differs, and that only grows. Their answer was sent when the entry was appended.
-4. *Stepping down shows nothing.* Whatever may happen to a replica that has lost its role and nothing else, may happen to it
-   while it has its role, with the same outcome: messages of its own epoch are ignored then, those of a higher one end the
-   role anyhow, a naming begins anew. So a crash counts where something besides is lost, refusals of an epoch never, and
-   nor do requests of a lower epoch, of which nothing but a refusal comes.
-5. *Reads.* A read whose index is no lower than what anybody had applied can be answered whenever: it is as if it were, for its
-   round sends nothing that was not sent. One whose index is lower must never be answered: its round is one empty
-   append that everybody answers, and nothing else is told of it, nor of what waits behind it, which asks again when it is over.
-   A leader with such a read may do all that it may do without.
+1. *Appends.* A leader is assumed to have sent every replica each of its entries alone with nothing committed (an *entry*), and,
+   for each commit index that it had, an empty append after every entry up to that index (a *notice*). Any append that the core
+   would send equals a `PromiseRequest` (sent earlier and never consumed), then entries, then a notice. A batch is its entries,
+   each appended after the previous one, followed by the notice at the lower of its commit index and its end. An append that does
+   not match the log only promises.
+2. *Progress is forgotten.* A leader's view of a follower only decides which appends are sent, and all of them already exist. A
+   known match index decides nothing later, because the leader and one follower are a majority of three: a response commits on
+   arrival or never. Responses are therefore distinguished by index alone, whatever their sender, and those that commit nothing
+   are merged.
+3. *Appends are done* once their content is held in the leader's epoch or is committed. Within an epoch a replica truncates only
+   where its leader's log differs, and that log only grows. The response was sent when the entry was appended.
+4. *Stepping down adds nothing.* Whatever can happen to a replica that has lost only its role can happen to it while it has the
+   role, with the same outcome: messages of its own epoch are ignored, those of a higher epoch end the role anyway, and an
+   assignment starts over. A crash therefore counts only if more than the role is lost. Rejections of an epoch never count, nor do
+   requests of a lower epoch, which produce only a rejection.
+5. *Reads.* A read whose index is at least everything applied anywhere can be served at any time. It is treated as served, because
+   its round sends nothing new. A read with a lower index must never be served. Its round is one empty append that every replica
+   responds to. Nothing else is tracked about it or about the reads queued behind it, which are requested again when it ends. A
+   leader with such a read can do everything that it can do without one.
 
-Where a message is merged or dropped, the core is asked as well: the delivery must show the same here (`Sites`), so that a
-rule that is broken is still seen to be. `tests/sim/test_exhaustive.py` compares with searches that count everything.
+Whenever a message is merged or dropped, the core is also run to confirm that the delivery has the same effect (`Sites`), so a
+broken rule is still detected. `tests/sim/test_exhaustive.py` compares the result with searches that count everything.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""The simulation of a replicated partition."""
+"""Deterministic simulation of a replicated partition under seeded faults."""

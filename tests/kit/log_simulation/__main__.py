@@ -1,4 +1,4 @@
-"""`python -m tests.kit.log_simulation`: replay the schedule of a seed, or run many."""
+"""Entry point of `python -m tests.kit.log_simulation`, which replays the schedule of one seed or runs many."""
 
 from tests.kit.log_simulation.command import main
 

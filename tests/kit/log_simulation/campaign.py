@@ -1,4 +1,4 @@
-"""Run schedules: one by its seed, or many and count them; every failure comes with the command that replays it."""
+"""Simulation runs: one schedule by seed, or many with statistics. Every failure includes the command that replays it."""
 
 from __future__ import annotations
 

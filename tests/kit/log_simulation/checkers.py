@@ -1,16 +1,16 @@
-"""The checkers: what must be true after every event, and what must be true in the end.
+"""Invariant checkers of the simulation, which run after every event and at the end of a schedule.
 
-All but the last two are incremental: their cost is that of the event. Each raises `Violation` with its name.
+All but the last two are incremental, with a cost proportional to the event. Each raises `Violation` with its name.
 
-    one leader     an epoch has one leader at most
-    log matching   (epoch, index) names one payload and one predecessor, on every disk and for ever
+    one leader     an epoch has at most one leader
+    log matching   (epoch, index) identifies one payload and one predecessor, on every disk and at all times
     committed      an index has one committed entry, which every later leader holds
-    durable        what is committed is durable on a majority of the voters, dead stores included
+    durable        a committed entry is durable on a majority of the voters, dead stores included
     state hash     equal indexes have equal state
     exactly once   an op-id takes effect once
-    fresh reads    a read sees at least what was acknowledged before it was asked
-    linearizable   the history of each key has an order that explains all answers
-    liveness       after all faults are gone, a write succeeds, all members agree, and nothing is open
+    fresh reads    a read sees at least what was acknowledged before it was requested
+    linearizable   the history of each key has an order that explains all responses
+    liveness       after the faults end, a write succeeds, all members agree, and nothing is pending
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The clients: one operation at a time each, on few keys, with op-ids, time-outs, retries and an end to patience.
+"""Simulated clients: each runs one operation at a time on a few keys, with op-ids, timeouts and limited retries.
 
-What a client does not hear of stays unknown in its history, for ever. A retry carries the same op-id. An answer may
-be lost on its way, and a request may arrive a second time, long after its client has gone on.
+An operation without a response stays unknown in the client's history. A retry carries the same op-id. A response may be lost, and
+a request may arrive again long after its client has moved on.
 """
 
 from __future__ import annotations

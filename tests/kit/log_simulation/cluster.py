@@ -1,11 +1,11 @@
-"""One schedule: a cluster of one partition, its clients, its control store, its operator, and the faults of its seed.
+"""The simulated cluster of one schedule: a partition, its clients, control store and operator, and the faults of its seed.
 
-    faults strike     0 .. window_ms of the plan; clients call their operations meanwhile
-    quiet             everything is healed; the clients finish, the layout becomes what is wanted, one more write
-                      must succeed, and then the event loop must run dry: a settled log has no timer
-    the end           all members agree, and the history of each key is explained by some order
+    faults     0 .. window_ms of the plan; clients run their operations meanwhile
+    quiet      all faults are healed; the clients finish, the layout reaches its target, one more write must succeed,
+               and then the event loop must become empty, because a settled log has no timer
+    end        all members agree, and the history of each key is linearizable
 
-One root seed; each actor has a generator of its own, split off it, so that one actor's draws do not move another's.
+Each actor has its own random generator, derived from the root seed, so one actor's draws do not affect another's.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
 """The command line of the simulation.
 
-python -m tests.kit.log_simulation --seed 42                 one schedule: what it was and how it ended
-python -m tests.kit.log_simulation --seed 42 --trace         and everything that happened in it
-python -m tests.kit.log_simulation --seed 0 --schedules 1000 a thousand, from that seed on
-python -m tests.kit.log_simulation --seed 6000000 --schedules 750000    a campaign; every ten thousand it tells how far it is
-python -m tests.kit.log_simulation --seed 0 --mutant NAME    with one rule switched off
+python -m tests.kit.log_simulation --seed 42                 one schedule: its plan and its result
+python -m tests.kit.log_simulation --seed 42 --trace         the same with a trace of all events
+python -m tests.kit.log_simulation --seed 0 --schedules 1000 1,000 schedules, starting at that seed
+python -m tests.kit.log_simulation --seed 6000000 --schedules 750000    a campaign; reports progress every 10,000
+python -m tests.kit.log_simulation --seed 0 --mutant NAME    with one rule disabled
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""The control store: hands out epochs, names leaders, and is away at times. Nothing that it gets wrong may matter.
+"""The simulated control store: issues epochs, assigns leaders and is sometimes offline. Its mistakes must not affect safety.
 
-It suspects by what it is told of the replicas, which is a hint: it names late, names the wrong one, repeats a naming
-after the named process has died, and names two replicas for one epoch. Only the last is a bug of a real control
-store, and the promises of a majority must hold even then.
+Its failure detection relies on hints about the replicas. It assigns late, assigns the wrong replica, repeats an assignment after
+the assigned process has died, and assigns two replicas to one epoch. Only the last would be a bug in a real control store, and
+the promises of a majority must hold even then.
 """
 
 from __future__ import annotations

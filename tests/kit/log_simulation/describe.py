@@ -1,8 +1,8 @@
-"""Draw logs, majorities, messages and Readies as text, for tests, for traces and for people who look for a reason.
+"""Text rendering of logs, majorities, messages and Readies, for tests, traces and debugging.
 
-entry       epoch/index, then `+` for the no-op of an epoch, `m` for a membership, `=payload` where it is short
-log         what is compacted in brackets, entries in order, `|` behind the last committed one
-majority    one bar per voter, as long as what is known to be durable there; a star where the majority stands
+entry       epoch/index, then `+` for the no-op of an epoch, `m` for a membership, `=payload` if it is short
+log         the compacted part in brackets, then the entries in order, with `|` after the last committed one
+majority    one bar per voter, as long as the log known to be durable there; a star marks the majority's index
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""The disk of one simulated replica: what is durable, what was written and not synced, and what can go wrong.
+"""The disk of one simulated replica: durable state, unsynced writes and disk faults.
 
-A transaction is written, and durable when a later sync is over; syncs make everything durable that was written
-before, in order. A crash loses what was not synced, or keeps the first few transactions of it: the rest of the
-journal is torn, and recovery drops a torn transaction whole, because its checksum does not match. The store is
-lost when a record that was durable is damaged: that is an error when it is opened, never an absence.
+A written transaction becomes durable when a later sync completes. A sync makes all earlier writes durable, in order. A crash
+loses the unsynced transactions or keeps only the first few. The rest of the journal is torn, and recovery drops a torn
+transaction entirely because its checksum does not match. If a durable record is damaged, the store is lost: opening it is an
+error, and the record is never treated as missing.
 """
 
 from __future__ import annotations

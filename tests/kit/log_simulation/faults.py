@@ -1,8 +1,8 @@
-"""Which faults a schedule has, and when they strike. The seed picks both.
+"""Fault plans: the faults of a schedule and their timing, both chosen by the seed.
 
-In the manner of swarm testing, each schedule switches most faults off: a schedule in which everything goes wrong
-rarely gets far enough for anything to be lost. A fault is a row of `INJECTIONS`; those without a row are part of the
-weather (`FaultPlan`), all the time.
+As in swarm testing, each schedule disables most faults, because a schedule in which everything fails rarely gets far enough to
+lose anything. A discrete fault is a row of `INJECTIONS`. Faults without a row are background conditions of the `FaultPlan`,
+active throughout.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Replicas whose stores keep entries for longer than the log does in memory, for followers that were away."""
+"""Simulated replicas whose stores retain entries longer than the in-memory log, for followers that were offline."""
 
 from __future__ import annotations
 

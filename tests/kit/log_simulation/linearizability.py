@@ -1,18 +1,17 @@
-"""Linearizability of one object's history: Wing and Gong's search with Lowe's memory of what was tried.
+"""Linearizability checker for one object's history: Wing and Gong's search with Lowe's memoization.
 
-What it is: given operations with the moments of call and return, and a deterministic specification, find an order in
-which they could have happened one after the other, each somewhere between its call and its return, with the answers
-that were given. No such order means that a client saw something impossible.
+The input is a set of operations with call and return times, and a deterministic specification. The checker looks for a sequential
+order in which each operation takes effect between its call and its return and gives the observed result. If there is none, a
+client saw something impossible.
 
-What it promises: an order that `find_order` returns is one; nothing returned means there is none. An operation whose
-outcome is unknown stays open for ever: it may take effect at any time after its call, or never, with any answer.
+An order that `find_order` returns is valid, and if it returns none, none exists. An operation with an unknown outcome stays open:
+it may take effect at any time after its call, or never, with any result.
 
-What it does not do: several objects at once. Linearizability is local: check each key's history by itself.
+It checks one object at a time. Linearizability is local, so check each key's history separately.
 
-Why it is fast enough: a read that is due and gives the answer that was seen can always go first, so only changes
-branch; and what was tried is remembered by (operations done, state). A few hundred operations
-with ten clients and ten unknown outcomes take a fraction of a second; the worst case stays exponential in the number
-of operations that overlap, so use a new key after some hundreds of operations.
+Two things keep it fast. A pending read that gives the observed result can always go first, so only writes branch. Visited
+(operations done, state) pairs are cached. A few hundred operations with ten clients and ten unknown outcomes take a fraction of a
+second. The worst case is exponential in the number of overlapping operations, so switch to a new key after a few hundred.
 """
 
 from __future__ import annotations

@@ -1,12 +1,11 @@
-"""The event loop of the simulation: events in order of (time, tie-breaker), and nothing else that moves time.
+"""The simulation's event loop: runs events in order of (time, tie-breaker) and is the only thing that advances time.
 
-Events that are due at the same millisecond happen in an order that the seed picks, so that nothing works by luck of
-the queue. A tie-breaker has 53 random bits; should two in one millisecond ever be equal, the schedule ends with a
-`TypeError`, because actions have no order. Time is virtual: a schedule of ten simulated seconds takes as long as its
-events take.
+The seed orders events that are due in the same millisecond, so nothing can depend on queue order by accident. A tie-breaker has
+53 random bits. If two in one millisecond are ever equal, the schedule ends with a `TypeError`, because actions are not
+comparable. Time is virtual: ten simulated seconds take only as long as their events.
 
-The events that wait are a sorted list, the next one last: about a dozen wait at a time, and putting one into its place
-among so few costs less than keeping a heap.
+Pending events are a sorted list with the next one last. About a dozen are pending at a time, and at that size sorted insertion is
+cheaper than a heap.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""The state machine that the simulated log drives: a few keys, conditional writes, op-ids, a rolling hash of state.
+"""The state machine behind the simulated log: a few keys, conditional writes, op-ids and a rolling state hash.
 
-It has the shape of the catalogue's semantics and nothing else of it: a write gives its key a new version (the op-id,
-which is unique), a condition compares the current version, a refusal is an answer, and whoever repeats an op-id gets
-the answer of the first time (trap T7). `specification` is the same for one key, for the linearizability checker.
+It imitates the catalog's semantics without sharing its code. A write gives its key a new version (the unique op-id), a condition
+compares the current version, a rejection is a result, and a repeated op-id returns the first result (trap T7). `specification`
+models one key in the same way, for the linearizability checker.
 """
 
 from __future__ import annotations

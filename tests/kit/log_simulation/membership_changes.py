@@ -1,8 +1,8 @@
-"""The operator: replaces stores that are lost, and changes the layout now and then, one step of one replica at a time.
+"""The simulated operator: replaces lost stores and occasionally changes the layout, one replica and one step at a time.
 
-A lost store is replaced by an empty one under a new id, which is added as a learner and promoted; the old id is
-removed before or after. A store that lives is removed after its successor was promoted, and while all that stay are up:
-removing it earlier would leave a majority that can bear less. What is in the way is left for the next look.
+A lost store is replaced by an empty one with a new ID, which is added as a learner and promoted. The old ID is removed before or
+after that. A live store is removed only after its successor is promoted and while all remaining stores are up, because an earlier
+removal would reduce fault tolerance. A blocked step is retried at the next check.
 """
 
 from __future__ import annotations

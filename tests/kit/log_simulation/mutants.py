@@ -1,9 +1,8 @@
-"""Named mutants: each switches one rule off, and the simulation must find it. A search that cannot fail proves nothing.
+"""Named mutants: each disables one rule, and the simulation must detect it. A search that cannot fail proves nothing.
 
-A mutant is a subclass of one part of the simulated cluster: the core (rules 1 to 7 of `objstore/consensus/DESIGN.md`),
-the driver, the disk or the machine. `budget` is how many schedules, from seed 0 on, may be needed to catch it. Where a
-mutant is too rare for random schedules (budget 0), `directed` names the dialogue under `tests/scripts/consensus` that
-catches it.
+A mutant subclasses one part of the simulated cluster: the core (rules 1 to 7 of `objstore/consensus/DESIGN.md`), the driver, the
+disk or the state machine. `budget` is the number of schedules, starting at seed 0, within which it must be caught. If random
+schedules trigger it too rarely (budget 0), `directed` names the script under `tests/scripts/consensus` that catches it.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The network between replicas: latency, loss, doubling, reordering, links that are cut one way, targets that clog.
+"""The simulated network between replicas: latency, loss, duplication, reordering, one-way cuts and congested targets.
 
-Messages are the values themselves: they are frozen, so nothing is copied or encoded. Order follows from latency
-alone, which differs for every message.
+Messages are immutable and passed by reference, without copying or encoding. Their order results only from latency, which differs
+for every message.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Simulation of quorum read checks by leaders on several nodes (`objstore.metadata.nodes.quorum_read`).
 
-Clients ask whoever believes that it leads, so that those are asked, too, whose time is over.
+Clients send requests to any replica that believes it is the leader, so deposed leaders receive requests too.
 """
 
 from __future__ import annotations

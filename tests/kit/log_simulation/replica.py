@@ -1,7 +1,7 @@
-"""The driver of one simulated replica: the same contract as the real one (persist, send, apply, advance), with faults.
+"""The driver of one simulated replica: the real driver's contract (persist, send, apply, advance), with fault injection.
 
-A process that crashes comes back from its disk. What can go wrong between any two steps of the contract does: a
-Ready is lost before it is persisted, persisted and never sent, sent and never applied, applied and lost again.
+A crashed process restarts from its disk. Crashes occur between any two steps of the contract: a Ready can be lost before it is
+persisted, persisted but not sent, sent but not applied, or applied and then lost.
 """
 
 from __future__ import annotations

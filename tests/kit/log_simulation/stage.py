@@ -1,25 +1,25 @@
-"""Dialogues with the partition log: commands, and below each what the replicas said and hold.
+"""Interpreter for scripted tests of the partition log: commands, each followed by the replicas' messages and state.
 
-A block is a line `> command` and its output up to an empty line; `#` opens a comment. What a dialogue shows is made by
-the cores themselves, so a page of such blocks cannot tell what is not so.
+A block is a line `> command` and its output, up to an empty line; `#` starts a comment. The real cores produce the output, so a
+page made of such blocks cannot diverge from the code.
 
-    found a b c          replicas that are there when the partition is created
-    spare d              an empty store, as a new or wiped drive has it
-    store a 1 1 2 promised=2 commit=1     a founding replica again, with entries of these epochs on its disk
-    lead a 3             the control store names a the leader of epoch 3
+    found a b c          bootstrap the partition with these replicas
+    spare d              an empty store, as on a new or wiped drive
+    store a 1 1 2 promised=2 commit=1     recreate an initial replica, with entries of these epochs on its disk
+    lead a 3             the control store assigns a as the leader of epoch 3
     propose a x y        propose payloads
-    read a r1            ask for a read to be confirmed
-    change a promote d   propose a change of the membership
-    hand_over a b        plan a hand-over
+    read a r1            request confirmation of a read
+    change a promote d   propose a membership change
+    hand_over a b        plan a leadership transfer
     run a                take one Ready through persist, send, apply, advance, and show it
-    persist a            take a Ready and persist it only; `crash a` then loses the rest
-    deliver a b          deliver what is on its way from a to b, and show it; a number delivers only so many
-    drop a b             lose it instead
-    tick 500             let that many milliseconds pass
-    settle               run and deliver everywhere until nothing is open
-    cut a / heal a       lose everything from and to a / no longer
-    crash a              lose all that is not persisted, and start again from the disk
-    show a b             draw logs;   followers a, majority a     draw what a leader believes
+    persist a            take a Ready and only persist it; `crash a` then loses the rest
+    deliver a b          deliver and show the messages in flight from a to b; a number limits how many
+    drop a b             lose them instead
+    tick 500             advance time by that many milliseconds
+    settle               run and deliver everywhere until nothing is pending
+    cut a / heal a       start / stop losing all messages from and to a
+    crash a              lose everything that is not persisted, and restart from the disk
+    show a b             draw logs;   followers a, majority a     draw a leader's view
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
-"""What happened in a schedule, line by line, and a digest of it: same seed, same digest, on every machine.
+"""The event trace of a schedule, and its digest. The same seed gives the same digest on every machine.
 
-Tracing is off unless somebody asks, and then costs nothing but a comparison: whoever has something to tell looks
-for a trace first.
+Tracing is off by default. It then costs one comparison, because callers check for a trace before they build a line.
 """
 
 from __future__ import annotations

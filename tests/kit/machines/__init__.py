@@ -1,1 +1,1 @@
-"""Parts of machines: drives that fail, an etcd."""
+"""Machine-level test fixtures: server processes, failing drives, network links, etcd and clusters."""

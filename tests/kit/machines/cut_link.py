@@ -1,4 +1,4 @@
-"""A link between two nodes that a test can cut: a small TCP proxy that forwards, or holds back, either direction."""
+"""A network link that a test can cut: a small TCP proxy between two nodes that forwards or holds back either direction."""
 
 from __future__ import annotations
 

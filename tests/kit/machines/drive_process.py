@@ -1,6 +1,6 @@
-"""A process that serves one drive to other nodes, to be stopped and killed.
+"""A process that serves one drive to other nodes, for tests to pause and kill.
 
-It says its address on its output, and serves until its input ends.
+It prints its address to stdout and serves until stdin closes.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""An etcd of three members, of which one at a time dies and comes back, and a store under which that happens."""
+"""A three-member etcd cluster in which one member at a time fails, and a store wrapper that injects a fault before a call."""
 
 from __future__ import annotations
 

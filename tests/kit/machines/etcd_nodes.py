@@ -1,4 +1,4 @@
-"""Nodes that each look after an etcd of their own, as machines of a cluster do: started, killed and emptied by the test."""
+"""Nodes that each manage a local etcd member, as in a real cluster. The test starts, kills and wipes them."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""A real etcd server for tests: started on free loopback ports with data in a directory, stopped, killed, paused, restarted.
+"""A real etcd server for tests, on free loopback ports with a data directory. It can be stopped, killed, paused and restarted.
 
-The program is the one that `OBJSTORE_ETCD` names, or one on PATH, or the one in `.tools/` of the checkout, where
-`tools/etcd.py` puts it.
+The binary is the one that `OBJSTORE_ETCD` names, or the one on PATH, or the one that `tools/etcd.py` puts in the checkout's
+`.tools/`.
 """
 
 from __future__ import annotations

@@ -1,12 +1,12 @@
-"""Machines on this one: a network namespace each, on a bridge, with links that are cut, slowed and mended.
+"""Simulated hosts: one network namespace each, on a bridge, with links that can be cut, slowed and restored.
 
     with Hosts(3) as hosts:
         process = hosts.run(0, ["objstore-node", "serve", ...])   # a `subprocess.Popen`, on 198.18.N.1
         hosts.cut(0, 1)                                            # what 0 sends to 1 is lost; 1 still reaches 0
         hosts.mend()
 
-This machine is on the bridge, too, so that clients reach all of them. Addresses are those that the internet keeps for tests of
-networks (RFC 2544). All is gone after the block.
+The real host is also on the bridge, so clients can reach all of them. Addresses come from the range reserved for network tests
+(RFC 2544). Leaving the block removes everything.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The log of a server as a pipe: whoever reads it can stop reading, or end."""
+"""A server whose log goes to a pipe, with a reader that can stall or exit."""
 
 from __future__ import annotations
 

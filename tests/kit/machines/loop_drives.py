@@ -1,11 +1,11 @@
-"""Directories that fail as drives do: each is an ext4 filesystem of its own, in a file, behind a loop device.
+"""Loop-device drives for fault injection: each directory is its own file-backed ext4 filesystem.
 
     with LoopDrives(base, count=6) as drives:
-        drives.freeze(0)        # every write and every fsync hangs in the kernel, for good
+        drives.freeze(0)        # every write and every fsync hangs in the kernel until the thaw
         drives.thaw(0)
 
-Nothing here is simulated: the kernel gives the errors. It takes root, loop devices and the tools of ext4; `why_not` says
-what is missing. Leaving the block thaws, unmounts and detaches everything, whatever the test did.
+The errors come from the kernel; none is simulated. This needs root, loop devices and the ext4 tools; `why_not` reports what is
+missing. Leaving the block thaws, unmounts and detaches everything, whatever the test did.
 """
 
 from __future__ import annotations

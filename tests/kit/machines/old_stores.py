@@ -1,4 +1,4 @@
-"""Stores of the first released formats, as `tests/samples/write_stores.py` has written them."""
+"""Sample stores in the first released formats, as written by `tests/samples/write_stores.py`."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""Random histories of an operator's machine: clients write, and drives, copies, rights and logs go as they go in real life.
+"""Random operational histories: client writes interleaved with realistic changes to drives, copies, permissions and logs.
 
-A history is a list of steps, each a word and a number that all its choices follow from; any part of one is one, too. After each
-step everything that was acknowledged must read right, or the start must have been refused with a sentence that names what is
-wrong. The model is dumb: for each key the bodies that reading may find, for each place what was done to it.
+A history is a list of steps, each a name and a seed that determines all its choices. Any subset of the steps is also a valid
+history. After each step, all acknowledged data must read back correctly, or the start must have failed with a message that names
+the problem. The reference model is simple: the bodies that a read may return for each key, and what was done to each location.
 """
 
 from __future__ import annotations

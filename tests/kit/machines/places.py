@@ -1,12 +1,12 @@
-"""Places for the directories of a store, and what people and kernels do to them.
+"""Locations for a store's data directories, with the faults that operators and kernels cause on them.
 
-    with folders(base, count=3) as places:            # on any machine: a directory that is not mounted is an empty one
+    with folders(base, count=3) as places:            # on any machine: an unmounted directory is an empty one
         places.unmount(0)
-    with filesystems(base, count=3) as places:        # as root: each place is a mount of an ext4 filesystem of its own
+    with filesystems(base, count=3) as places:        # as root: each location is a mount of its own ext4 filesystem
         places.fill(0)
 
-The filesystems are made once. `reset` empties them all, and takes every mount away, so that a thousand tests can have new drives
-for a millisecond each.
+The filesystems are created once. `reset` empties them and removes every mount, so each test gets fresh drives in about a
+millisecond.
 """
 
 from __future__ import annotations

@@ -1,14 +1,14 @@
-"""What drives may hold after a power failure: a model of directories that a recorded process changed.
+"""Power failure model: the states that directories can be left in, computed from a recording of a process's changes.
 
-    disk = Disk(base)                       # as it was before the recording
+    disk = Disk(base)                       # the state before the recording
     for event in read_events(record):
         disk.apply(event)
         image = disk.draw_image(rng)        # one of the states that a failure at this moment could leave
-        image.write(target)                 # unless one with the same `digest` was looked at before
+        image.write(target)                 # unless one with the same `digest` was already checked
 
-A sync of a file promises the bytes that it had when the sync began, and a sync of a directory the names in it. Of everything
-else each page of 4 KiB, each change of a length and each name may have reached the drive or not, whatever came later. Only what
-one call does to names is one change, and changes of one name keep their order. Real filesystems promise more.
+A file sync guarantees the bytes that the file had when the sync began, and a directory sync guarantees its entries. Any other 4
+KiB page, length change or directory entry may or may not have reached the drive, regardless of later writes. The entry changes of
+one system call are atomic, and changes to one name keep their order. Real filesystems guarantee more.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""Looks into many stores, one after the other, in one process: a server for each would take most of the time for its start.
+"""Inspection of many stores in sequence by one process, which avoids the startup time of a server for each.
 
     with StoreLook(tuned=SMALL) as look:
         seen = look.into(Question(directories, ["/bucket", "/bucket/key"]))
 
-The product opens each store as a server does and answers signed requests; only sockets are left out. What it changes stays there.
-The process is one of its own, because a store that cannot be trusted ends it.
+The product code opens each store as a server does and serves signed requests, only without sockets. Its changes to the store
+persist. It runs in a separate process, because a store that cannot be trusted terminates the process.
 """
 
 from __future__ import annotations

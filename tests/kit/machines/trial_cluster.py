@@ -1,7 +1,7 @@
-"""A cluster to try out: three machines on this one, each with its server and its etcd. `make cluster` starts it.
+"""A local demo cluster of three nodes, each with its own server and etcd. `make cluster` starts it.
 
-As root each has a network namespace (`tests.kit.machines.hosts`), so that links can be cut as well; else it has an address of
-the loopback. Every server is the program that users start, with the options that the manual names.
+As root, each node gets a network namespace (`tests.kit.machines.hosts`), so that links can be cut. Otherwise it gets a loopback
+address. Every server is the program that users run, with the documented options.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A worker of a `WarmServer`: a fresh process as always, with the constants that its owner was given."""
+"""Entry point for the workers of a `WarmServer`: a fresh process with the same constant overrides as its main process."""
 
 from __future__ import annotations
 

@@ -1,24 +1,24 @@
-"""Servers that start in a tenth of the time: forked from a process that has imported everything, and done nothing else.
+"""Fork server for test servers: they start in a tenth of the time by forking from a process that has already done the imports.
 
-    with WarmServer([directory], buckets=["bucket"]) as server:   # takes all that S3Server takes, and does all that it does
+    with WarmServer([directory], buckets=["bucket"]) as server:   # same arguments and behavior as S3Server
         ...
         server.kill()                                         # a real SIGKILL of a real process
         server.start()
 
-`python -m objstore.cli.main serve` spends half a second on imports. Here the first server of a test run starts a *mould*, a
-process with a single thread and no open files, and each server is a fork of that: its own process and session, with the command
-line, environment and log that it would have had. Its code is the product's own, from the entry point on. What a test cannot show
-with it is the start of the interpreter itself: signals during imports, options of Python, `--help`.
+`python -m objstore.cli.main serve` spends half a second on imports. The first server of a test run therefore starts a fork server
+(`Mould`), which has a single thread and no open files. Each server is a fork of it, with its own process, session, command line,
+environment and log, and runs the product's code from the entry point on. It cannot test interpreter startup: signals during
+imports, Python options, `--help`.
 
-`tuned` changes constants of the product for one server, by module and name: what is a matter of size or time there need not take
-as long here. `QUICK` does that for tests of what a store is, and not of how large it is.
+`tuned` overrides product constants for one server, by module and name, so that tests can use smaller sizes and shorter waits.
+`QUICK` is a preset for tests that check behavior rather than scale.
 
     WarmServer([directory], tuned=QUICK | {"objstore.drives.monitor.RETRY_TIMEOUT_S": 1.0})
 
-Tests that run as root may have a server run as somebody else: `user=65534`. `preload` names a library that is loaded before the C
-library: such servers have a mould of their own.
+Tests that run as root can run a server as another user: `user=65534`. `preload` names a library to load before the C library;
+such servers use a separate fork server.
 
-The mould ends with the tests, and takes along what they left running.
+The fork server exits with the test run and kills any servers that are still running.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""A dumb twin of S3, and who plays requests on it and on real servers."""
+"""A reference model of S3, and the drivers that run the same requests against it and against real servers."""

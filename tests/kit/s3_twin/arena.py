@@ -1,4 +1,4 @@
-"""Where state machines are played: servers, a quick place for their data, and how many examples (needs Hypothesis)."""
+"""The environment of state machine tests: servers, a fast data directory and the number of examples (needs Hypothesis)."""
 
 from __future__ import annotations
 

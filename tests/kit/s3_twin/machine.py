@@ -1,11 +1,11 @@
-"""A state machine that plays random requests on servers and on the twin, and compares every answer (needs Hypothesis).
+"""A state machine that sends random requests to servers and the reference model and compares all responses (needs Hypothesis).
 
-One machine is one example: a fresh bucket on every server. With several servers the same requests go to all of them, so
-what differs between them - drives, limits, processes, transport - must not show. After every step a listing, each time
-another, equals the keys that are readable; at the end everything that is left is read once more.
+One machine is one example, with a fresh bucket on every server. All servers get the same requests, so their differences (drives,
+limits, processes, transport) must not be visible. After every step a listing, of a different kind each time, must equal the
+readable keys. At the end all remaining objects are read once more.
 
-What was played is counted in the arena, as words: the rule `r:copy`, the answer `copy 412 PreconditionFailed`, the situation
-`listing v2 pages grouped`. A test that needs something to have been played asks there.
+The arena counts coverage by label: the rule `r:copy`, the response `copy 412 PreconditionFailed`, the situation `listing v2 pages
+grouped`. A test that requires a case to be covered checks these counts.
 """
 
 from __future__ import annotations

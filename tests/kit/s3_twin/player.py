@@ -1,8 +1,8 @@
-"""Asks a real server what `tests.kit.s3_twin.twin` answers from memory: the same methods, the same words for the answers.
+"""A client for real servers, with the same methods and response format as the reference model `tests.kit.s3_twin.twin`.
 
-Real ids of versions and uploads never leave this module: they get the twin's names in the order in which they first show. So two
-servers, or a server and the twin, can be compared word for word. What every listing must echo is checked on the way, because the
-twin has no use for it.
+Real version and upload IDs never leave this module: they are mapped to the model's names in order of first appearance. Two
+servers, or a server and the model, can therefore be compared exactly. The parameters that a listing must echo are checked here,
+because the model omits them.
 """
 
 from __future__ import annotations

@@ -1,11 +1,11 @@
-"""A dumb twin of one S3 bucket: what the store must answer, in dictionaries and lists, without any cleverness.
+"""Reference model of one S3 bucket: the expected responses, computed as simply as possible from dictionaries and lists.
 
-Every method is one request and returns its visible answer as a dictionary; `tests.kit.s3_twin.player` asks a real server the
-same question in the same words. Ids that a server makes up are named in the order of their creation: versions `v1`, `v2`, ...,
-uploads `u1`, `u2`, ... A name that was never given, `v0` or `u0`, stands for an id that does not exist.
+Every method is one request and returns the visible response as a dictionary. `tests.kit.s3_twin.player` offers the same methods
+for a real server. Server-generated IDs are named in order of creation: versions `v1`, `v2`, ..., uploads `u1`, `u2`, ... The
+unused names `v0` and `u0` stand for IDs that do not exist.
 
-The twin knows nothing of time, owners, checksums and access, and has no limits. It promises to be read in a quarter of an hour;
-numbers in brackets are the rules of S3 that a line stands for.
+The model has no time, owners, checksums, access control or limits, and should stay readable in 15 minutes. Numbers in brackets
+are the S3 rules that a line implements.
 """
 
 from __future__ import annotations
