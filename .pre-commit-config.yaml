@@ -1,4 +1,4 @@
-# Optional: `pre-commit install`. Only local hooks on the locked tools, so that a commit is checked by what CI runs.
+# Optional: `pre-commit install`. The hooks use the locked tools in .venv, the same versions as CI.
 repos:
   - repo: local
     hooks:
@@ -19,7 +19,7 @@ repos:
         types: [python]
         pass_filenames: false
       - id: tidy
-        name: house style
+        name: project conventions
         entry: .venv/bin/python -m pytest -q tests/tidy
         language: system
         pass_filenames: false

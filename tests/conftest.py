@@ -1,4 +1,4 @@
-"""What several kinds of tests need: a server over http and one over https, a shell for clients of other people, a real etcd."""
+"""Shared fixtures: HTTP and HTTPS servers, etcd, loop drives, and a shell for third-party clients."""
 
 from __future__ import annotations
 
@@ -22,7 +22,9 @@ from tests.kit.machines.etcd_members import EtcdMembers
 from tests.kit.machines.etcd_process import EtcdProcess, find_etcd
 from tests.kit.machines.loop_drives import LoopDrives
 from tests.kit.s3_twin.arena import quick_directory
-from tests.needs import CLIENTS_CACHE, CLIENTS_FOLDERS, closing_lines, require
+from tests.needs import CLIENTS_CACHE, CLIENTS_FOLDERS, require
+
+pytest_plugins = ["tests.tiers"]
 
 os.environ["AWS_EC2_METADATA_DISABLED"] = (
     "true"  # a client without keys would ask the machine's network for some
@@ -32,6 +34,12 @@ settings.register_profile(
     "unhurried", settings(), deadline=None, suppress_health_check=[HealthCheck.too_slow]
 )
 settings.load_profile("unhurried")
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _untraced_subprocesses():
+    """Limit coverage measurement to the pytest processes. Tracing would change the timing of the servers that tests start."""
+    os.environ.pop("COVERAGE_PROCESS_START", None)
 
 
 @pytest.fixture(scope="session")
@@ -69,16 +77,6 @@ def etcd_settings(etcd, request):
     from objstore.cluster.etcd.members import EtcdSettings
 
     return EtcdSettings(endpoints=(etcd.url,), key_prefix=f"{request.node.nodeid}/")
-
-
-def pytest_terminal_summary(terminalreporter):
-    """Say at the end what was not tested, and what to do about it."""
-    skipped = terminalreporter.stats.get("skipped", [])
-    lines = closing_lines(report.longrepr[2] for report in skipped)
-    if lines:
-        terminalreporter.section("this machine lacks what some tests need", red=True, bold=True)
-        for line in lines:
-            terminalreporter.line(line)
 
 
 @pytest.fixture

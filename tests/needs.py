@@ -1,9 +1,9 @@
-"""What tests want from the machine: one table for the start of `make test`, for skips and for the end.
+"""Test prerequisites that a machine may lack, and the reports about them.
 
-    python3 -m tests.needs      tells what `make test` takes, and what it will not test on this machine
+    python3 -m tests.needs [test] [test-system]     prints each tier's duration and what it will skip on this machine
 
-A test asks with `require`, by name: where a thing is missing it is skipped, and the end of the report says so once more. Nothing
-else in tests/ skips. Runs before there is an environment, so it needs Python alone.
+A test calls `require` with the name of a prerequisite and is skipped if it is missing. Nothing else in tests/ may skip.
+This module runs before the environment exists, so it uses only the standard library.
 """
 
 from __future__ import annotations
@@ -18,54 +18,65 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
+FAST, SYSTEM = "test", "test-system"
+"""The tiers, named by their make targets. tests/tiers.py assigns tests to them."""
+MINUTES = {FAST: 5, SYSTEM: 14}
+"""The duration of each tier on two idle cores."""
+INSTALLED_MB = {FAST: 400, SYSTEM: 1010}
+"""The size of the environments and tools that each tier needs in the checkout."""
+current_tier = SYSTEM
+"""The tier of the running test."""
+
 ROOT = Path(__file__).resolve().parents[1]
 CLIENTS_BIN = ROOT / ".venv-clients" / "bin"
 CLIENTS_CACHE = (
     Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "objstore-clients"
 )
 CLIENTS_FOLDERS = (CLIENTS_BIN, CLIENTS_CACHE / "bin", CLIENTS_CACHE / "s5cmd")
-"""Where clients of other people are, before PATH."""
+"""Directories with third-party clients, searched before PATH."""
 
 BROWSERS = ("chromium", "chromium-browser", "google-chrome")
 BROWSER_ENVIRONMENT = ROOT / ".venv-clients-browser"
 PLAYWRIGHT = BROWSER_ENVIRONMENT.joinpath(
     *("lib", "python{}.{}".format(*sys.version_info), "site-packages")
 )
-"""Packages that tests load beside their own."""
+"""The site-packages directory from which the console tests import Playwright."""
 TMPFS = Path("/dev/shm")
 RUBY_SDK = Path("/usr/lib/ruby/vendor_ruby/aws-sdk-s3.rb")
 MOUNTING = ("unshare", "--mount", *(() if os.geteuid() == 0 else ("--map-root-user",)))
-"""Runs a command that may mount what it alone sees."""
+"""The prefix that runs a command in a private mount namespace."""
 
 
 @dataclass(frozen=True)
 class Need:
-    """A thing that some machines lack."""
+    """A prerequisite that some machines lack."""
 
     untested: str
-    """What is not tested without it."""
+    """The subject of the tests that need it."""
     why_not: Callable[[], str]
-    """Says what is missing; empty where all is there."""
+    """Returns the missing part, or an empty string."""
     remedy: str
     fetched_with: str = ""
-    """The program with which `make test` gets it by itself."""
+    """The program that `make test-system` uses to fetch it."""
     must_in_ci: bool = False
     """Whether its absence is an error in CI."""
+    tiers: tuple[str, ...] = (SYSTEM,)
+    """The tiers whose tests may require it."""
 
 
 def programs(*names: str) -> Callable[[], str]:
-    """Look for programs where the tests of clients look for them."""
+    """Return a check that the programs are on the PATH of the client tests."""
 
     def why_not() -> str:
         path = os.pathsep.join([*map(str, CLIENTS_FOLDERS), os.environ.get("PATH", "")])
         missing = [name for name in names if shutil.which(name, path=path) is None]
-        return f"no {' and no '.join(missing)}" if missing else ""
+        return f"{' and '.join(missing)} not found" if missing else ""
 
     return why_not
 
 
 def built(language: str, *names: str) -> Callable[[], str]:
-    """Look for the clients in a language, and for the programs that run them."""
+    """Return a check that the test clients for a language are built and their runtimes are installed."""
 
     def why_not() -> str:
         is_built = (CLIENTS_CACHE / language / "built").is_file()
@@ -75,17 +86,21 @@ def built(language: str, *names: str) -> Callable[[], str]:
 
 
 def _why_no_browser() -> str:
-    return "" if any(map(shutil.which, BROWSERS)) else f"no {BROWSERS[0]}"
+    return "" if any(map(shutil.which, BROWSERS)) else f"{BROWSERS[0]} not found"
 
 
 def _why_no_playwright() -> str:
-    return "" if (PLAYWRIGHT / "playwright").is_dir() else "no Playwright for this Python"
+    return (
+        ""
+        if (PLAYWRIGHT / "playwright").is_dir()
+        else "Playwright is not installed for this Python"
+    )
 
 
 def _why_no_etcd() -> str:
     from tests.kit.machines.etcd_process import find_etcd
 
-    return "" if find_etcd() else "no etcd of 3.5.6 or later"
+    return "" if find_etcd() else "etcd 3.5.6 or later not found"
 
 
 def _why_no_release() -> str:
@@ -98,7 +113,7 @@ def _why_no_release() -> str:
 
 def _why_no_tmpfs() -> str:
     is_usable = os.access(TMPFS, os.W_OK) and shutil.disk_usage(TMPFS).free > 1 << 30
-    return "" if is_usable else f"no {TMPFS} with 1 GiB free"
+    return "" if is_usable else f"{TMPFS} is missing or has less than 1 GiB free"
 
 
 def _why_no_drives() -> str:
@@ -132,53 +147,50 @@ def _why_no_mounting() -> str:
     if missing := programs("unshare")():
         return missing
     tried = subprocess.run([*MOUNTING, "true"], capture_output=True, check=False)
-    return "no right to mount anything" if tried.returncode else ""
+    return "no permission to create a mount namespace" if tried.returncode else ""
 
 
-MINUTES = 13
-"""What `make test` takes on two cores that nobody else uses, measured as CI runs it."""
-DOWNLOADED_MB, LEFT_MB = 280, 1010
-"""Packages that the first `make test` fetches, and the environments made of them. Files in uv's cache are the same by links."""
 SKIPPED = "not tested: "
-GET = "`make client-programs`"
+GET = "run `make client-programs`"
 NEEDS = {
     "clients": Need(
-        "clients that are Python packages",
+        "the AWS CLI, s3cmd and other Python clients",
         programs("aws", "s3cmd"),
         "run `make clients`",
         fetched_with="make",
         must_in_ci=True,
     ),
     "etcd": Need(
-        "the control store of a cluster",
+        "clusters and their control store",
         _why_no_etcd,
-        "put etcd on PATH, or run `make etcd` where there is apt-get",
+        "put etcd on PATH, or run `make etcd` (needs apt-get)",
         fetched_with="apt-get",
         must_in_ci=True,
     ),
     "release": Need(
-        "a rolling upgrade from the previous release",
+        "upgrades from the previous release",
         _why_no_release,
         "use a full clone, or run `git fetch --unshallow`",
     ),
     "drives": Need(
-        "faults of real filesystems",
+        "filesystem faults",
         _why_no_drives,
-        "run the tests as root where loop devices can be mounted",
+        "run the tests as root on a machine with loop devices",
         must_in_ci=True,
     ),
     "machines": Need(
-        "cuts between machines",
+        "network partitions",
         _why_no_machines,
-        "run the tests as root where network namespaces can be made",
+        "run the tests as root on a machine with network namespaces",
     ),
     "tmpfs": Need(
-        "the ephemeral storage warning",
+        "metrics, warnings, jobs and recovery on each backend",
         _why_no_tmpfs,
         "give the container more shared memory (--shm-size)",
+        tiers=(FAST, SYSTEM),
     ),
-    "cc": Need("single calls that fail", programs("cc"), "install a C compiler"),
-    "browser": Need("pages of a real browser", _why_no_browser, f"{GET} as root"),
+    "cc": Need("failing system calls and power loss", programs("cc"), "install a C compiler"),
+    "browser": Need("browser uploads and the web console", _why_no_browser, f"{GET} as root"),
     "playwright": Need(
         "the web console in a browser",
         _why_no_playwright,
@@ -195,47 +207,49 @@ NEEDS = {
     "docker-registry": Need(
         "the Docker registry as a client", programs("docker-registry", "curl"), f"{GET} as root"
     ),
-    "s5cmd": Need("s5cmd as a client", programs("s5cmd"), f"{GET} where there is Go"),
-    "go": Need("the SDK for Go", built("go"), f"{GET} where there is Go"),
+    "s5cmd": Need("s5cmd as a client", programs("s5cmd"), f"{GET} (needs Go)"),
+    "go": Need("the SDK for Go", built("go"), f"{GET} (needs Go)"),
     "java": Need(
         "the SDK for Java",
         built("java", "java", "keytool"),
-        f"{GET} where there are Maven and a JDK",
+        f"{GET} (needs Maven and a JDK)",
     ),
     "javascript": Need(
-        "the SDKs for JavaScript, and types in the web console",
+        "the SDKs for JavaScript, and the web console's types and vendored libraries",
         built("javascript", "node"),
-        f"{GET} where there is npm",
+        f"{GET} (needs npm)",
     ),
     "ruby": Need("the SDK for Ruby", _why_no_ruby, f"{GET} as root"),
     "mounting": Need(
-        "SDKs with nothing but an endpoint",
+        "SDKs configured with only an endpoint URL",
         _why_no_mounting,
-        "run the tests as root: names below localhost need a hosts file of their own",
+        "run the tests as root (subdomains of localhost need a private hosts file)",
     ),
     "more-clients": Need(
         "polars, Delta Lake, Iceberg, zarr, DuckDB, duplicity, aioboto3 and boto3 1.36",
         _why_no_more_clients,
-        "`make clients-all`",
+        "run `make clients-all`",
     ),
     "litestream": Need(
-        "Litestream as a client", programs("litestream"), "`make clients-all` where there is Go"
+        "Litestream as a client", programs("litestream"), "run `make clients-all` (needs Go)"
     ),
 }
 
 
 @cache
 def why_not(name: str) -> str:
-    """Return what is missing of a need, what that means and what to do; empty where all is there."""
+    """Return what goes untested, the cause and the remedy, or an empty string if the prerequisite is met."""
     need = NEEDS[name]
     cause = need.why_not()
     return f"{need.untested}: {cause}; {need.remedy}" if cause else ""
 
 
 def require(name: str) -> None:
-    """Go on where a need is met. Else the test is skipped, or fails where CI must have it."""
+    """Skip the test if a prerequisite is missing. Fail instead if this is CI and CI must have it."""
     import pytest
 
+    if current_tier not in NEEDS[name].tiers:
+        pytest.fail(f"`make {current_tier}` must not need {name}: add @pytest.mark.system")
     if not (cause := why_not(name)):
         return
     if NEEDS[name].must_in_ci and os.environ.get("CI"):
@@ -244,23 +258,28 @@ def require(name: str) -> None:
 
 
 def closing_lines(reasons: Iterable[str]) -> list[str]:
-    """Return a line for each need that was not met, with the number of tests that did not run."""
+    """Return one line per missing prerequisite, with the number of skipped tests."""
     causes = Counter(reason.partition(SKIPPED)[2] for reason in reasons if SKIPPED in reason)
     return [f"{cause} ({count} tests)" for cause, count in sorted(causes.items())]
 
 
-def main() -> int:
-    """Tell what a run takes, and what it will leave out on this machine; what it fetches by itself does not count."""
+def announce(tier: str) -> None:
+    """Print the tier's duration and what it will skip. Prerequisites that make fetches count as present."""
     print(
-        f"test: takes {MINUTES} minutes on two cores; the first time it downloads {DOWNLOADED_MB} MB and leaves {LEFT_MB} MB here"
+        f"make {tier}: about {MINUTES[tier]} minutes on two cores; needs {INSTALLED_MB[tier]} MB of packages in this directory"
     )
-    names = [name for name, need in NEEDS.items() if not shutil.which(need.fetched_with or "-")]
-    missing = [cause for name in names if (cause := why_not(name))]
+    missing = [
+        cause
+        for name, need in NEEDS.items()
+        if tier in need.tiers
+        and not shutil.which(need.fetched_with or "-")
+        and (cause := why_not(name))
+    ]
     if missing:
-        print("test: this machine lacks what some tests need. Not tested will be:")
-        print("".join(f"    {cause}\n" for cause in missing), end="", flush=True)
-    return 0
+        print(f"make {tier}: this machine lacks some prerequisites. These will not be tested:")
+        print("".join(f"    {cause}\n" for cause in missing), end="")
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    for chosen in sys.argv[1:] or MINUTES:
+        announce(chosen)

@@ -2,7 +2,7 @@
 """Runs the two commands of the README on fresh machines: Debian with the packages that the README names, and nothing else.
 
     python3 tools/fresh_machines.py                                     `make run` on every release, as an ordinary user
-    python3 tools/fresh_machines.py --release 13 --user root run test   also `make test`, which takes long
+    python3 tools/fresh_machines.py --release 13 --user root run test   also `make test`
 
 A machine is a folder that mmdebstrap fills. bubblewrap starts commands in it with processes, mounts and a loopback of their own:
 port 9000 is free, and all of that is gone when the command is, however it ends. The package index and the network of this machine
@@ -57,7 +57,7 @@ APT_SETTINGS = ("Acquire::http", "Acquire::https", "Acquire::Check-Valid-Until")
 """Settings of this machine's apt that a machine needs to reach the same sources."""
 COMMANDS = {
     "run": (["make", "setup"], ["python3", "tools/first_steps.py"]),
-    "test": (["make", "setup", "clients", "etcd"], ["make", "test"]),
+    "test": (["make", "setup"], ["make", "test"]),
 }
 """For each command of the README: what fetches all that it needs, and what runs it."""
 

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-pytestmark = [pytest.mark.client, pytest.mark.transports("https")]
+pytestmark = pytest.mark.transports("https")
 
 
 @pytest.fixture

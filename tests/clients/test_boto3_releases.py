@@ -15,7 +15,7 @@ import pytest
 
 from tests.needs import require
 
-pytestmark = [pytest.mark.client, pytest.mark.transports("http", "https")]
+pytestmark = pytest.mark.transports("http", "https")
 
 ROOT = Path(__file__).resolve().parents[2]
 HOMES = {

@@ -13,12 +13,9 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import boto3
-import pytest
 from botocore.config import Config
 
 from tests.needs import BROWSERS, require
-
-pytestmark = pytest.mark.client
 
 PAGE = (Path(__file__).parent / "browser" / "page.html").read_bytes()
 SIZE = 300_000

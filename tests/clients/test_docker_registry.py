@@ -14,7 +14,7 @@ import pytest
 from objstore.testing.ports import free_port
 from tests.needs import require
 
-pytestmark = [pytest.mark.client, pytest.mark.transports("https")]
+pytestmark = pytest.mark.transports("https")
 
 MIB = 1024 * 1024
 CONFIGURATION = """\

@@ -8,7 +8,7 @@ import pytest
 
 from tests.needs import require
 
-pytestmark = [pytest.mark.client, pytest.mark.transports("https")]
+pytestmark = pytest.mark.transports("https")
 
 ROOT = Path(__file__).resolve().parents[2]
 PROGRAM = ROOT / ".venv-more-clients-duplicity" / "bin" / "duplicity"

@@ -10,7 +10,7 @@ import pytest
 
 from tests.needs import require
 
-pytestmark = [pytest.mark.client, pytest.mark.transports("https")]
+pytestmark = pytest.mark.transports("https")
 
 ROWS = 2000
 DEADLINE_S = 600

@@ -13,7 +13,7 @@ import pytest
 
 from tests.needs import require
 
-pytestmark = [pytest.mark.client, pytest.mark.transports("https")]
+pytestmark = pytest.mark.transports("https")
 
 ROOT = Path(__file__).resolve().parents[2]
 

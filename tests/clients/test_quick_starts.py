@@ -17,8 +17,6 @@ import pytest
 
 from tests.needs import MOUNTING, require
 
-pytestmark = pytest.mark.client
-
 HERE = Path(__file__).parent
 JAVASCRIPT = HERE / "javascript" / "quick_start.mjs"
 PROGRAMS = {

@@ -8,7 +8,7 @@ import pytest
 
 from tests.needs import require
 
-pytestmark = [pytest.mark.client, pytest.mark.transports("https")]
+pytestmark = pytest.mark.transports("https")
 
 MIB = 1024 * 1024
 MANY = 1_200

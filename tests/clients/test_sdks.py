@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = [pytest.mark.client, pytest.mark.transports("http", "https")]
+pytestmark = pytest.mark.transports("http", "https")
 
 HERE = Path(__file__).parent
 

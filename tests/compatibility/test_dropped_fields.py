@@ -9,8 +9,9 @@ from botocore.exceptions import ClientError
 
 from tests.kit.machines.mixed_cluster import MixedCluster, http_get
 
+pytestmark = pytest.mark.system
 
-@pytest.mark.slow
+
 def test_rewritten_user_keeps_sessions_and_links_as_they_were(release, tmp_path):
     """The release drops `AccessKey.deactivations`. That must neither revive old credentials nor end later ones."""
     with MixedCluster(tmp_path, nodes=1) as server:

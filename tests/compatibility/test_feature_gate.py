@@ -11,6 +11,8 @@ from botocore.exceptions import ClientError
 from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster, wait_until
 from tests.needs import require
 
+pytestmark = pytest.mark.system
+
 BUCKET = "gated"
 OBJECT = {"Bucket": BUCKET, "Key": "key"}
 WORKERS = ("--workers", "2")
@@ -42,7 +44,6 @@ def assert_refused(cluster, node, code, text, options=()):
     cluster.processes.pop(node)
 
 
-@pytest.mark.slow
 def test_cluster_rejects_a_feature_until_all_nodes_are_upgraded(release, tmp_path):
     require("etcd")
     new = with_feature(tmp_path / "new", 2)
@@ -91,7 +92,6 @@ def test_cluster_rejects_a_feature_until_all_nodes_are_upgraded(release, tmp_pat
         wait_until(lambda: cluster.cluster_command(0, "check").returncode == 0, "equal replicas")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("drives", "options"), [(1, ()), (1, WORKERS), (3, ()), (3, WORKERS)])
 def test_standalone_store_can_be_rolled_back_until_it_uses_a_feature(
     release, tmp_path, drives, options
@@ -114,7 +114,6 @@ def test_standalone_store_can_be_rolled_back_until_it_uses_a_feature(
         assert s3.get_object_tagging(**OBJECT)["TagSet"][0]["Value"] == "raised"
 
 
-@pytest.mark.slow
 def test_current_code_refuses_a_store_of_a_later_level(tmp_path):
     """An offline command could miss data that only a later format refers to."""
     later = with_feature(tmp_path / "later", 99)

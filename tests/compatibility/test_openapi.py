@@ -8,6 +8,8 @@ import pytest
 
 from tests.compatibility.released import differences, load_sample
 
+pytestmark = pytest.mark.system
+
 RELEASED = load_sample("openapi.json")
 PROSE = ("description", "summary")
 

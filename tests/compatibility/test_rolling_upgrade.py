@@ -189,7 +189,7 @@ def check_commands(cluster, node, code):
     assert [one for one in report["drives"] if one["problem"] or one["damaged"]] == []
 
 
-@pytest.mark.slow
+@pytest.mark.system(long=True)
 def test_rolling_upgrade_serves_requests_and_keeps_all_data(release, tmp_path):
     """Every mix of versions serves S3, IAM, admin views and cluster commands, and no acknowledged write is lost."""
     require("etcd")

@@ -27,6 +27,7 @@ from tests.samples.write_full_stores import (
     unpack,
 )
 from tests.samples.write_stores import LARGE, PART, go_on_with_upload
+from tests.tiers import system_rows
 
 PREFIXES = {"public", "inline", "group", "managed", "role", "private"}
 READABLE = {
@@ -96,8 +97,7 @@ def write_more(cluster, expected):
     return key["AccessKeyId"], key["SecretAccessKey"]
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("name", DEPLOYMENTS)
+@pytest.mark.parametrize("name", system_rows(DEPLOYMENTS, "cluster"))
 def test_released_store_is_complete_and_writable(name, tmp_path):
     """All data, configurations, credentials and links are intact, also after more writes and a restart."""
     if name == "cluster":

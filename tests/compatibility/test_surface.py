@@ -16,6 +16,7 @@ from tests.compatibility.released import differences, load_sample
 from tests.kit.machines.mixed_cluster import CURRENT, wait_until
 from tests.needs import require
 from tests.samples import write_surface as surface
+from tests.tiers import system_rows
 
 RELEASED = load_sample("surface.json")
 RETIRED_LOG_EVENTS = {"job_handed_out"}
@@ -84,7 +85,7 @@ def test_released_entry_points_run(launch):
     assert output.startswith("objstore")
 
 
-@pytest.fixture(scope="module", params=surface.DEPLOYMENTS)
+@pytest.fixture(scope="module", params=system_rows(surface.DEPLOYMENTS, "cluster"))
 def deployment(request, tmp_path_factory):
     """The name of a deployment, and its servers running the current code."""
     if request.param == "cluster":

@@ -22,6 +22,7 @@ from objstore.rpc.shared_page import PageReader, SharedPage
 from tests.kit.fakes.followed import following
 from tests.kit.fakes.framed_pair import beside
 from tests.kit.machines.etcd_members import Shaken
+from tests.tiers import system_rows
 
 
 @asynccontextmanager
@@ -105,7 +106,9 @@ OPENERS = {
 }
 
 
-@pytest.fixture(params=sorted(OPENERS))
+@pytest.fixture(
+    params=system_rows(sorted(OPENERS), "asked in a cluster", "etcd", "following", "shaken")
+)
 def opened(request, tmp_path):
     """Give a way to open the same store, as often as wanted."""
     wanted = {

@@ -311,7 +311,6 @@ def test_what_is_known_keeps_working_while_the_server_is_stopped(server):
 # --- several members
 
 
-@pytest.mark.slow
 def test_a_lost_member_is_passed_over_and_a_lost_majority_is_told(etcd_program, tmp_path):
     """Reads, writes and watches go to another member; a member without a majority must not keep a watch quiet."""
 

@@ -45,7 +45,7 @@ ANSWER_S = 30
 """Longer than that nobody waits for a no."""
 SMALL, LARGE = b"small", b"large" * 60_000
 
-pytestmark = pytest.mark.timeout(7200 if IS_LONG else 600)
+pytestmark = [pytest.mark.system(long=True), pytest.mark.timeout(7200 if IS_LONG else 600)]
 
 
 class Calls:

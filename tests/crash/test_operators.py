@@ -32,7 +32,7 @@ DIRECTORIES = (1, 1, 2, 2, 3, 3, 4, 6)
 USER = 65_534
 """Who runs the server where these tests run as root: root would not notice what belongs to others."""
 
-pytestmark = pytest.mark.timeout(600 + 20 * HISTORIES)
+pytestmark = [pytest.mark.system(long=True), pytest.mark.timeout(600 + 20 * HISTORIES)]
 
 
 def directories_of(seed):

@@ -321,6 +321,7 @@ def tell(what):
     print(what, flush=True)  # noqa: T201 - see above
 
 
+@pytest.mark.system(long=True)
 @pytest.mark.parametrize("count", [1, 3] if IMAGES < SEED_IMAGES else [1, 2, 3, 4])
 def test_a_power_failure_takes_nothing_that_was_acknowledged(library, count):
     """A drive that lies in no way, but was not asked to sync, costs users their objects."""

@@ -18,6 +18,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster, http_get, wait_until
 from tests.needs import TMPFS, require
+from tests.tiers import system_rows
 
 PARTITIONS = 256
 BACKENDS = {"single": (1, 1), "multidrive": (1, 3), "cluster": (3, 1)}
@@ -59,7 +60,7 @@ BucketRegistry._finish_removal, gc.TrashPurger.work = crash, fail
 """Runs in every server process. DeleteBucket kills its process after it marks the bucket, and one job fails on request."""
 
 
-@pytest.fixture(params=BACKENDS)
+@pytest.fixture(params=system_rows(BACKENDS, "cluster"))
 def backend(request):
     require("tmpfs")
     if request.param == "cluster":
@@ -74,7 +75,6 @@ def code(tmp_path):
     return tmp_path
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("workers", [1, 2])
 def test_backend(backend, workers, code):
     """The checks share one deployment, because its start takes most of the time."""

@@ -24,6 +24,8 @@ from tests.kit.machines.loop_drives import LoopDrives
 from tests.needs import require
 from tests.samples.write_stores import LARGE, contents_of, fill
 
+pytestmark = pytest.mark.system
+
 BUCKET = "data"
 COMMANDS = {"backup": backup, "restore": restore}
 

@@ -22,6 +22,8 @@ from objstore.integrity.backup.restore import restore_backup
 from objstore.integrity.store_check import check_store
 from objstore.testing import S3Server
 
+pytestmark = pytest.mark.system
+
 LAYOUTS = [(1, 1), (3, 2), (1, 2), (3, 1), (5, 1)]
 """Numbers of directories and of workers."""
 BACKUPS = int(os.environ.get("OBJSTORE_BACKUPS", "2"))

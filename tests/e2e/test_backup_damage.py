@@ -26,6 +26,8 @@ from objstore.integrity.store_reader import read_layout
 from objstore.metadata.sqlite.row_scan import DamagedRow, scan_partition
 from objstore.testing import S3Server
 
+pytestmark = pytest.mark.system
+
 SMALL = b"small-object" + os.urandom(1_000)
 LARGE = os.urandom(200_000)
 

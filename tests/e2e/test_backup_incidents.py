@@ -20,6 +20,8 @@ from objstore.storage.layout import read_identity
 from objstore.storage.posix_drive import DriveSettings, PosixDrive
 from objstore.testing import S3Server
 
+pytestmark = pytest.mark.system
+
 BODY = os.urandom(200_000)
 
 

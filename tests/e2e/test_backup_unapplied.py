@@ -17,6 +17,8 @@ from objstore.integrity.store_check import check_store
 from objstore.testing import S3Server
 from tests.kit.catalogues.unapplied_writes import left_unapplied
 
+pytestmark = pytest.mark.system
+
 OLD, NEW = os.urandom(200_000), os.urandom(200_000)
 
 

@@ -16,6 +16,8 @@ from objstore.testing.raw_client import RawCall, RawClient
 from tests.kit.clients.data_files import NewFiles
 from tests.kit.clients.wire import Wire, check_refusal, rendered
 
+pytestmark = pytest.mark.system
+
 MIB = 1024 * 1024
 CONFIG = "head_timeout_s = 3\nstall_timeout_s = 3\nidle_timeout_s = 3\n"
 

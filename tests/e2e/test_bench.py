@@ -13,6 +13,8 @@ from botocore.config import Config
 from objstore.cli.bench.cases import CASES
 from objstore.testing import S3Server
 
+pytestmark = pytest.mark.system
+
 
 def bench(server: S3Server, *arguments: str, **environ: str) -> subprocess.CompletedProcess[str]:
     """Run the command against a server, its keys in the environment unless others are given."""

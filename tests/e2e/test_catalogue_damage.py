@@ -14,6 +14,8 @@ from objstore.testing import S3Server, ServerFailed
 from tests.kit.catalogues.replica_directories import roles_of
 from tests.pauses import Stopwatch
 
+pytestmark = pytest.mark.system
+
 BUCKET = "damage"
 KEYS = [f"key-{number:03d}" for number in range(60)]
 BODY = b"body of " * 40

@@ -12,7 +12,8 @@ import pytest
 from boto3.s3.transfer import TransferConfig
 from botocore.config import Config
 
-pytestmark = [pytest.mark.client, pytest.mark.slow]
+pytestmark = pytest.mark.system
+
 
 MIB = 1024 * 1024
 LARGE_MIB = int(os.environ.get("OBJSTORE_LARGE_MIB", "64"))

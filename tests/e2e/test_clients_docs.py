@@ -10,7 +10,8 @@ import pytest
 
 from tests.needs import NEEDS, require
 
-pytestmark = pytest.mark.client
+pytestmark = pytest.mark.system
+
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = (ROOT / "docs" / "clients.md").read_text(encoding="utf-8")

@@ -9,7 +9,7 @@ import uuid
 
 import pytest
 
-pytestmark = [pytest.mark.client, pytest.mark.transports("http", "https")]
+pytestmark = [pytest.mark.system, pytest.mark.transports("http", "https")]
 
 
 @pytest.mark.parametrize("name", ["s3fs", "pyarrow"])

@@ -14,7 +14,7 @@ from minio.deleteobjects import DeleteObject
 from minio.error import S3Error
 from minio.versioningconfig import VersioningConfig
 
-pytestmark = [pytest.mark.client, pytest.mark.transports("http", "https")]
+pytestmark = pytest.mark.transports("http", "https")
 
 MIB = 1024 * 1024
 

@@ -7,7 +7,7 @@ import pytest
 import urllib3
 from botocore.config import Config
 
-pytestmark = [pytest.mark.client, pytest.mark.transports("http", "https")]
+pytestmark = pytest.mark.transports("http", "https")
 
 EXPECTED = {None: "Signature=", "s3v4": "X-Amz-Signature="}
 

@@ -7,7 +7,7 @@ import uuid
 
 import pytest
 
-pytestmark = [pytest.mark.client, pytest.mark.slow, pytest.mark.transports("https")]
+pytestmark = [pytest.mark.system, pytest.mark.transports("https")]
 
 MIB = 1024 * 1024
 

@@ -47,6 +47,8 @@ from tests.kit.machines.warm_server import PARTITIONS, QUICK, WarmServer
 from tests.kit.s3_twin.arena import Arena, play_examples
 from tests.kit.s3_twin.machine import S3Machine
 
+pytestmark = pytest.mark.system
+
 ROUNDS = int(os.environ.get("OBJSTORE_CLUSTER_ROUNDS", "1"))
 HOSTS = ("127.0.0.1", "127.0.0.2", "127.0.0.3", "127.0.0.4")
 DEADLINE_S = 300.0

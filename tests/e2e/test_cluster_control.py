@@ -13,6 +13,8 @@ from objstore.testing.server import ServerFailed
 from tests.kit.fakes.peer_nodes import silent_address
 from tests.kit.machines.warm_server import WarmServer
 
+pytestmark = pytest.mark.system
+
 
 @pytest.fixture
 def server(tmp_path, monkeypatch):

@@ -61,7 +61,7 @@ threading.Thread(target=follow, daemon=True).start()
 """
 """What nodes run before the product: a clock that a file puts wrong, and another version that can speak a higher level."""
 
-pytestmark = pytest.mark.timeout(900 + 2 * SECONDS)
+pytestmark = [pytest.mark.system(long=True), pytest.mark.timeout(900 + 2 * SECONDS)]
 
 
 @pytest.fixture

@@ -18,6 +18,8 @@ from tests.kit.fakes.peer_nodes import silent_address
 from tests.kit.machines.warm_server import QUICK, WarmServer
 from tests.samples.write_stores import LARGE, contents_of, fill, go_on_with_upload
 
+pytestmark = pytest.mark.system
+
 HOSTS = ("127.0.0.1", "127.0.0.2", "127.0.0.3")
 DEADLINE_S = 300.0
 TUNED = QUICK | {

@@ -33,6 +33,8 @@ from tests.kit.machines.cut_link import Cut, open_link
 from tests.kit.machines.etcd_process import EtcdProcess
 from tests.kit.machines.warm_server import QUICK, WarmServer
 
+pytestmark = pytest.mark.system
+
 ROUNDS = int(os.environ.get("OBJSTORE_CLUSTER_ROUNDS", "0"))
 LIMITS = DetectorSettings() if ROUNDS else DetectorSettings(suspect_ms=700, down_ms=1_000)
 SECRET = new_secret(bytes(range(32)))

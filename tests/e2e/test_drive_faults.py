@@ -28,6 +28,8 @@ from tests.kit.catalogues.replica_directories import roles_of
 from tests.kit.machines.loop_drives import LoopDrives
 from tests.pauses import kept_waiting_s
 
+pytestmark = pytest.mark.system
+
 BUCKET = "faults"
 COUNT = 6
 PAUSE_S = 2.0

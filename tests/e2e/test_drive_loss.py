@@ -16,6 +16,8 @@ from objstore.integrity.store_check import check_store
 from objstore.testing import S3Server
 from tests.kit.machines.warm_server import WarmServer
 
+pytestmark = pytest.mark.system
+
 MIB = 1024 * 1024
 REDUCED = "REDUCED_REDUNDANCY"
 SOON = {

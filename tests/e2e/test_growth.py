@@ -10,6 +10,8 @@ import pytest
 from objstore.testing.raw_client import RawCall, RawClient
 from tests.kit.machines.warm_server import QUICK, WarmServer
 
+pytestmark = pytest.mark.system
+
 SOON = QUICK | {
     "objstore.jobs.gc._IDLE_S": 0.1,
     "objstore.jobs.repair._IDLE_S": 0.1,

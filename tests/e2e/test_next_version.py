@@ -14,6 +14,8 @@ from objstore.model.startup import StartupError
 from objstore.testing import S3Server
 from objstore.testing.server import ServerFailed
 
+pytestmark = pytest.mark.system
+
 NEXT_VERSION = """
 from msgspec.structs import replace
 from objstore.cluster.control import sqlite_store as sqlite_control_store

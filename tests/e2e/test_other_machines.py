@@ -15,6 +15,8 @@ from objstore.testing.raw_client import RawCall, RawClient
 from tests.kit.clients.wire import Wire, rendered
 from tests.needs import require
 
+pytestmark = pytest.mark.system
+
 MIB = 1024 * 1024
 
 

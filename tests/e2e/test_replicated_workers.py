@@ -18,6 +18,8 @@ from botocore.exceptions import BotoCoreError, ClientError
 from objstore.testing import S3Server
 from tests.kit.clients.processes import scatter, workers_of
 
+pytestmark = pytest.mark.system
+
 BUCKET = "load"
 PROCESSES = 3
 WORKERS = ["--workers", str(PROCESSES)]

@@ -103,6 +103,7 @@ def test_everything_that_was_told_is_there_after_a_restart():
         assert client.get_bucket_tagging(Bucket="keep")["TagSet"] == [{"Key": "k", "Value": "v"}]
 
 
+@pytest.mark.system
 def test_memory_does_not_grow_with_the_size_of_objects():
     """A body passes through in blocks: 512 MiB up and down cost a bounded amount, whatever the size."""
     with S3Server(buckets=["big"]) as server:

@@ -15,6 +15,8 @@ from objstore.testing import S3Server
 from tests.kit.machines.loop_drives import LoopDrives
 from tests.needs import require
 
+pytestmark = pytest.mark.system
+
 BUCKET = "room"
 AGAIN_S = 30.0
 SMALL = b"s" * 30_000

@@ -15,6 +15,8 @@ from objstore.integrity.store_check import check_store
 from objstore.testing import S3Server
 from objstore.testing.server import ServerFailed
 
+pytestmark = pytest.mark.system
+
 
 def new_user(server, name):
     """Create a user; return a function that tells whether a server accepts the user's access key."""

@@ -21,6 +21,8 @@ from objstore.testing import S3Server
 from tests.kit.machines.old_stores import contents_then, unpack_store
 from tests.samples.write_stores import LARGE, contents_of, go_on_with_upload
 
+pytestmark = pytest.mark.system
+
 NEEDED = {1: 1, 3: 2, 4: 3, 6: 5}
 """So many of the directories are enough, whichever they are."""
 

@@ -14,6 +14,8 @@ from botocore.config import Config
 from objstore.testing import S3Server
 from objstore.testing.raw_client import RawCall, RawClient
 
+pytestmark = pytest.mark.system
+
 MIB = 1024 * 1024
 DEADLINE_S = 600.0
 AGE_S = 2

@@ -12,6 +12,8 @@ import pytest
 
 from objstore.testing.ports import free_port
 
+pytestmark = pytest.mark.system
+
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = (ROOT / "docs" / "testing.md").read_text(encoding="utf-8")
 EXAMPLES = dict(re.findall(r"^```(?:python|ini) (\w+)\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE))

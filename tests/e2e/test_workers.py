@@ -34,6 +34,8 @@ from objstore.testing.raw_client import RawCall
 from tests.kit.clients.certificates import make_certificates
 from tests.kit.clients.processes import scatter, workers_of
 
+pytestmark = pytest.mark.system
+
 PROCESSES = 3
 PAIRS = 120
 LARGE = 70_000

@@ -61,6 +61,7 @@ def test_the_corpus_ends_in_values_or_refusals(functions, name):
         functions[name](path.read_bytes())
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("name", PARSERS)
 def test_length_costs_no_more_than_its_share(functions, name):
     """A quarter of a megabyte of one byte, or of one short piece, amid a good input: a square of it would stop the server."""
@@ -89,6 +90,7 @@ def test_length_costs_no_more_than_its_share(functions, name):
             assert time.process_time() - started < PUMPED_SECONDS_MAX, (fill, cut)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("name", PARSERS)
 def test_a_short_search_finds_nothing(name, tmp_path):
     """New code is met by inputs that nobody thought of before it is merged."""

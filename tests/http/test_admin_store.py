@@ -4,12 +4,7 @@ from __future__ import annotations
 
 import os
 
-from objstore.console.admin.explain import Explainer
-from objstore.console.admin.store import StoreView
 from tests.kit.clients.browser import Browser
-
-KINDS = (Explainer, StoreView)
-"""What is asked here."""
 
 
 def test_an_object_is_followed_to_its_shards(run):

@@ -10,13 +10,10 @@ from urllib.parse import urlencode
 
 import pytest
 
-from objstore.service.iam.lookup import resolve_entity
 from objstore.service.iam.resources import RESOLVERS
 from tests.kit.clients.actor import S3, Actor, allow, deny, policy
 from tests.kit.clients.browser import ANN, Browser
 
-WHAT = resolve_entity
-"""What is tested here."""
 TENANT = tuple(ANN.values())
 ELSEWHERE = policy(allow("*", [f"{S3}other", f"{S3}other/*"]))
 SIZE = 4321

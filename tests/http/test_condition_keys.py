@@ -10,14 +10,11 @@ import pytest
 
 from objstore.policy.condition_keys import GLOBAL_KEYS
 from objstore.service.acl import AclService
-from objstore.service.iam.documents import identity_policy_text
 from objstore.testing.raw_client import RawCall
 from tests.kit.clients.actor import S3, Actor, allow, deny, policy
 from tests.kit.clients.browser import ANN, PAGE, Browser
 from tests.kit.clients.iam import HOST
 
-WHAT = identity_policy_text
-"""What is tested here."""
 BOX = [f"{S3}box", f"{S3}box/*"]
 TAGGING = b"<Tagging><TagSet><Tag><Key>class</Key><Value>%b</Value></Tag></TagSet></Tagging>"
 

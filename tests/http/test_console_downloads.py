@@ -8,14 +8,11 @@ from urllib.parse import quote, urlencode
 
 import pytest
 
-from objstore.console.preview import ViewRoute, shown_type
-from objstore.console.zip_route import ZipRoute
+from objstore.console.preview import shown_type
 from objstore.model.errors import InvalidAccessKeyId
 from tests.kit.clients.browser import ANN, Browser
 from tests.kit.clients.iam import Iam
 
-ROUTES = (ViewRoute, ZipRoute)
-"""What is asked here."""
 FORM = (("content-type", "application/x-www-form-urlencoded"), ("origin", "null"))
 """As browsers send it from a page with `Referrer-Policy: no-referrer`."""
 

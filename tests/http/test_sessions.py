@@ -12,13 +12,9 @@ import pytest
 
 from objstore.config.settings import Secret
 from objstore.server.node import open_node
-from objstore.service.iam.anchors import is_intact
 from objstore.service.iam.sealing import Sealer
-from objstore.service.iam.trust import trusts_caller
 from tests.kit.clients.actor import S3, Actor, allow, deny, open_link, policy
 
-WHAT = (is_intact, trusts_caller)
-"""What is tested here."""
 READ_A = policy(allow("s3:GetObject", f"{S3}box/a/*"))
 
 

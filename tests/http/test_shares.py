@@ -5,12 +5,9 @@ from __future__ import annotations
 import json
 from urllib.parse import parse_qsl, urlsplit
 
-from objstore.console.admin.shares import ShareViews
 from objstore.testing.raw_client import RawCall
 from tests.kit.clients.browser import Browser
 
-WHAT = ShareViews
-"""What is asked here."""
 HALF_HOUR_MS = 1_800_000
 
 

@@ -8,6 +8,8 @@ import pytest
 from objstore.jobs.gc import GarbageCollector, TrashPurger
 from objstore.jobs.job import JobState
 
+pytestmark = pytest.mark.system
+
 BIG = bytes(range(256)) * 600
 
 

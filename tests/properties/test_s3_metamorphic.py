@@ -11,6 +11,8 @@ from tests.kit.clients.certificates import make_certificates
 from tests.kit.s3_twin.arena import Arena, play_examples, quick_directory
 from tests.kit.s3_twin.machine import S3Machine
 
+pytestmark = pytest.mark.system(long=True)
+
 EXAMPLES = 8
 STEPS = 40
 COMMAND = ".venv/bin/python -m pytest -q tests/properties/test_s3_metamorphic.py"
@@ -47,7 +49,6 @@ def arena(tmp_path_factory):
         yield running
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(0)
 def test_every_store_gives_the_same_answers(arena):
     """Drives, limits, processes and transport are the operator's choice: a program that works with one store works with all."""

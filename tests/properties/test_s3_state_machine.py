@@ -59,7 +59,7 @@ listing uploads encoded; listing uploads raw; listing uploads pages; listing upl
 """What must have been played; in an ordinary run the examples are always the same, and as many as reach all of this."""
 
 
-@pytest.mark.slow
+@pytest.mark.system(long=True)
 @pytest.mark.timeout(0)
 def test_every_answer_is_that_of_the_twin(arena):
     """Whatever is asked in whatever order: no lost write, no wrong version, no key too many or too few in a listing.

@@ -17,6 +17,8 @@ from objstore.metadata.coordinator import election as office
 from tests.kit.coordinator_simulation import StewardWorld, Violation
 from tests.kit.fakes.virtual_time import run_in_virtual_time
 
+pytestmark = pytest.mark.system
+
 SEEDS = int(os.environ.get("OBJSTORE_STEWARDS", "20"))
 
 

@@ -29,6 +29,8 @@ from tests.kit.log_search.unbounded import appends_of, forget, plainest
 from tests.kit.log_simulation.checkers import Violation
 from tests.kit.log_simulation.mutants import MUTANTS
 
+pytestmark = pytest.mark.system
+
 ONE = ((0, 1),)
 TWO = ((0, 1), (1, 2))
 SAME = ((0, 1), (0, 2))

@@ -17,6 +17,7 @@ def known_seeds():
     return {name: int(seed) for name, seed in (x.split() for x in lines if not x.startswith("#"))}
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("mutant", CHANCE, ids=lambda mutant: mutant.name)
 def test_random_schedules_find_the_rule_that_is_off(mutant):
     """A search that cannot fail proves nothing: each of these is found within its budget of schedules."""

@@ -18,6 +18,7 @@ FIRST_SEED = int(os.environ.get("OBJSTORE_SIM_SEED", "0"))
 BLOCKS = 4
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("block", range(BLOCKS))
 def test_random_schedules_keep_every_promise(block):
     """Rules 1 to 7: no mixture of faults may lose, fork, repeat or hide what was acknowledged, or stop it for ever."""

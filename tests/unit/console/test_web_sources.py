@@ -7,6 +7,8 @@ import re
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from objstore.s3.errors import ERROR_CODES
 from tests.needs import CLIENTS_CACHE, require
 from tools.pages.preloads import page_with_preloads, preloaded
@@ -87,6 +89,7 @@ def test_the_first_page_asks_for_its_modules_at_once():
     assert "vendor/preact/src/index.js" in preloaded()
 
 
+@pytest.mark.system
 def test_types_fit():
     """A wrong property or a text that does not exist is found before a browser runs it."""
     require("javascript")

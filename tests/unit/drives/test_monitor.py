@@ -198,6 +198,7 @@ async def until(condition, *, within_s=600):
             await asyncio.sleep(0.01)
 
 
+@pytest.mark.system
 def test_an_error_of_one_filesystem_leaves_the_node_at_work(tmp_path, monkeypatch):
     """Its drive is out of service as long as that lasts, and then renewed: what it confirmed last may be missing."""
     failed = tmp_path / "d1"
@@ -232,6 +233,7 @@ def test_an_error_of_one_filesystem_leaves_the_node_at_work(tmp_path, monkeypatc
     asyncio.run(scenario())
 
 
+@pytest.mark.system
 def test_an_idle_filesystem_is_seen_to_fail_and_used_again(tmp_path, monkeypatch):
     """Nobody writes, and nobody mounts anything again: two of three that failed for a while are back by themselves."""
     failed, sound = [], drive_watch.replace_file
@@ -306,6 +308,7 @@ def test_a_drive_that_is_nearly_full_is_looked_at_often(tmp_path, monkeypatch):
     asyncio.run(scenario())
 
 
+@pytest.mark.system
 def test_a_return_that_fails_half_way_is_tried_again(tmp_path, monkeypatch):
     """The control store may have no room, or no majority, for a moment."""
 
@@ -333,6 +336,7 @@ def test_a_return_that_fails_half_way_is_tried_again(tmp_path, monkeypatch):
     asyncio.run(scenario())
 
 
+@pytest.mark.system
 def test_a_doubted_catalogue_is_kept_while_other_drives_need_it(tmp_path):
     """Another one may fail between the decision to renew it and the renewal."""
 
@@ -377,6 +381,7 @@ def test_a_newer_catalogue_is_not_doubted(tmp_path):
     asyncio.run(scenario())
 
 
+@pytest.mark.system
 def test_a_directory_that_is_still_being_emptied_is_left_alone(tmp_path, monkeypatch):
     """What is written into it meanwhile would be removed, too, or only half of it."""
     left, out_of_service = [], []

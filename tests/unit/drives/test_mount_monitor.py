@@ -8,6 +8,8 @@ from objstore.drives.mount_monitor import MountMonitor
 from tests.kit.machines.loop_drives import LoopDrives
 from tests.needs import require
 
+pytestmark = pytest.mark.system
+
 
 @pytest.fixture
 def drive(tmp_path):

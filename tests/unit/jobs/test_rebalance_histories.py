@@ -29,6 +29,8 @@ from objstore.replication.read_times import ReadTimes
 from objstore.s3.storage_class import REDUCED
 from tests.unit.service.conftest import PowerCut, Powered
 
+pytestmark = pytest.mark.system
+
 SEEDS = int(os.environ.get("OBJSTORE_MOVES", "20"))
 NODES = 6
 STEPS = 12

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
@@ -24,6 +25,8 @@ from objstore.s3.inputs import (
     NewObject,
     UploadPartInput,
 )
+
+pytestmark = pytest.mark.system
 
 DAY_MS = 86_400_000
 KEYS = (b"a", b"b")

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import json
 
+import pytest
+
 from tests.needs import CLIENTS_CACHE, ROOT, require
 
 LOCK = ROOT / "tests" / "clients" / "javascript" / "package-lock.json"
 
 
+@pytest.mark.system
 def test_the_vendored_sources_are_the_published_ones():
     """An edit among a thousand lines of others would be found by nobody; npm has checked the hash of what it installed."""
     require("javascript")

@@ -399,6 +399,7 @@ def test_everything_is_there_after_a_restart(tmp_path):
     run(tmp_path, second)
 
 
+@pytest.mark.system
 def test_a_new_store_copies_and_replaces_a_lost_one(tmp_path):
     """More rows than the log keeps: a snapshot in slices, equal by digest, then a voter, then the old one is removed."""
 
@@ -421,6 +422,7 @@ def test_a_new_store_copies_and_replaces_a_lost_one(tmp_path):
     run(tmp_path, scenario)
 
 
+@pytest.mark.system
 def test_leaders_move_back_to_a_store_that_returned(tmp_path):
     """Each drive commits its share again; writers see a short wait and nothing else, whatever moves under them."""
 
@@ -547,6 +549,7 @@ def test_a_store_that_returned_learns_what_is_committed_though_nobody_writes(tmp
     run(tmp_path, scenario)
 
 
+@pytest.mark.system
 def test_a_damaged_row_is_not_copied_into_a_new_store(tmp_path):
     """The copy checks every row; its source hands over, and the next leader has the row as it was written."""
 

@@ -1,0 +1,72 @@
+"""The two test tiers, as a pytest plugin.
+
+`make test-system` runs the tests with the marker `system`, and `make test` runs all others. Every test under
+`SYSTEM_DIRECTORIES` gets the marker. Mark any other test that takes more than about 5 seconds, or that needs etcd, root or a
+program outside `.venv`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from pathlib import Path
+
+import pytest
+
+from tests import needs
+
+SYSTEM_DIRECTORIES = [Path(__file__).parent / name for name in ("clients", "console", "crash")]
+
+
+def system_rows(rows: Iterable[str], *system: str) -> list[object]:
+    """Return `rows` as test parameters, with the named rows in the system tier."""
+    return [pytest.param(row, marks=pytest.mark.system) if row in system else row for row in rows]
+
+
+def pytest_itemcollected(item):
+    if any(directory in item.path.parents for directory in SYSTEM_DIRECTORIES):
+        item.add_marker("system")
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(config, items):
+    if worker := getattr(config, "workerinput", None):
+        items[:] = long_tests_first(items, worker["workercount"])
+
+
+def long_tests_first(items, workers):
+    """Order the tests so that every worker starts with its share of those marked `system(long=True)`.
+
+    `--dist worksteal` gives each worker one contiguous slice, and idle workers steal from the end of a slice.
+    """
+    long, rest = [], []
+    for item in items:
+        is_long = any(marker.kwargs.get("long") for marker in item.iter_markers("system"))
+        (long if is_long else rest).append(item)
+    ordered = []
+    for worker in range(workers):
+        end = len(ordered) + (len(items) - len(ordered)) // (workers - worker)
+        ordered += long[worker::workers]
+        count = max(0, end - len(ordered))
+        ordered += rest[:count]
+        del rest[:count]
+    return ordered
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item):
+    needs.current_tier = needs.SYSTEM if item.get_closest_marker("system") else needs.FAST
+
+
+def pytest_terminal_summary(terminalreporter):
+    """Report what each tier did not test on this machine, and the remedy."""
+    skipped = terminalreporter.stats.get("skipped", [])
+    for tier in needs.MINUTES:
+        lines = needs.closing_lines(
+            report.longrepr[2]
+            for report in skipped
+            if ("system" in report.keywords) == (tier == needs.SYSTEM)
+        )
+        if lines:
+            terminalreporter.section(f"not tested by `make {tier}`", red=True, bold=True)
+            for line in lines:
+                terminalreporter.line(line)
