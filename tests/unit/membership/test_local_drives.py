@@ -9,7 +9,6 @@ from types import SimpleNamespace
 
 import msgspec
 import pytest
-from objstore.server.offer import register_drives
 
 from objstore.clock import SystemClock
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME, SqliteControlStore
@@ -29,6 +28,7 @@ from objstore.membership.local_drives import (
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.names import NodeId
 from objstore.model.startup import StartupError
+from objstore.server.backends.cluster import _serve_drives
 from objstore.storage.system import SYSTEM
 from tests.unit.membership.conftest import add_node
 
@@ -197,7 +197,7 @@ def test_drives_are_told_to_nodes_of_the_same_store_alone(settings) -> None:
     async def scenario(start):
         async with start.opened() as sites:
             peers = SimpleNamespace(methods={}, bulk_methods={})
-            register_drives(peers, sites)
+            _serve_drives(peers, sites)
             for store, count in ((STORE, 2), ("6" * 32, 0)):
                 answer = await peers.methods[SITES](store.encode())
                 assert len(msgspec.msgpack.decode(answer)) == count
