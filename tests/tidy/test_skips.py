@@ -1,13 +1,15 @@
-"""What a machine lacks is told in one way, before the tests and after them."""
+"""Skips and tiers: every missing prerequisite is reported, and the fast tier needs nothing extra."""
 
 from __future__ import annotations
 
 import ast
 import re
+from types import SimpleNamespace
 
 import pytest
 
-from tests.needs import NEEDS, Need, closing_lines, require
+from tests.needs import FAST, NEEDS, Need, closing_lines, require
+from tests.tiers import long_tests_first
 
 SKIPPING = {"skip", "skipif", "importorskip", "SkipTest"}
 
@@ -34,7 +36,7 @@ def test_every_need_is_one_of_a_test(sources) -> None:
 def test_the_end_of_a_report_counts_what_was_left_out(monkeypatch) -> None:
     """One line for each thing that is missing, however many tests wanted it; in CI some may not be missing."""
     name = "clock"
-    absent = Need("clocks", lambda: "no clock", "buy one", must_in_ci=True)
+    absent = Need("clocks", lambda: "no clock", "buy one", must_in_ci=True, tiers=(FAST,))
     monkeypatch.setitem(NEEDS, name, absent)
     monkeypatch.delenv("CI", raising=False)
     with pytest.raises(pytest.skip.Exception) as skipped:
@@ -45,3 +47,24 @@ def test_the_end_of_a_report_counts_what_was_left_out(monkeypatch) -> None:
     monkeypatch.setenv("CI", "true")
     with pytest.raises(pytest.fail.Exception, match="no clock"):
         require(name)
+
+
+def test_a_fast_test_may_not_require_what_only_the_system_tier_fetches() -> None:
+    """It would pass in CI, which has etcd, and be skipped on a fresh clone."""
+    with pytest.raises(pytest.fail.Exception, match="pytest.mark.system"):
+        require("etcd")
+
+
+@pytest.mark.parametrize(
+    ("names", "workers", "expected"),
+    [("abcdefXYZW", 3, "XWaYbcZdef"), ("XYZW", 3, "XWYZ"), ("aX", 3, "Xa"), ("abc", 2, "abc")],
+)
+def test_each_worker_starts_with_long_tests_and_none_is_lost(names, workers, expected) -> None:
+    """Capital letters are long tests."""
+
+    def item(name):
+        marker = pytest.mark.system(long=name.isupper())
+        return SimpleNamespace(name=name, iter_markers=lambda _: [marker])
+
+    ordered = long_tests_first([item(name) for name in names], workers)
+    assert "".join(test.name for test in ordered) == expected
