@@ -38,7 +38,7 @@ cluster: setup etcd ## Start a three-node trial cluster on this machine (as root
 test: announce-test setup gates ## Run the static checks and the fast tests (COVERAGE=1 also enforces the coverage threshold)
 	$(if $(COVERAGE),$(BIN)/coverage erase)
 	$(if $(COVERAGE),COVERAGE_PROCESS_START=pyproject.toml) $(PYTEST) -m "not system"
-	$(if $(COVERAGE),$(BIN)/coverage combine --quiet && $(BIN)/coverage report --format=total)
+	$(if $(COVERAGE),$(BIN)/coverage combine --quiet && printf 'Line coverage in percent: ' && $(BIN)/coverage report --format=total)
 	@echo 'make test: passed. Cluster, fault, client and browser tests were not run: use `make test-system`.'
 
 test-system: announce-test-system setup clients etcd ## Run the long tests: clusters, faults, third-party clients, the web console

@@ -20,7 +20,7 @@ from pathlib import Path
 
 FAST, SYSTEM = "test", "test-system"
 """The tiers, named by their make targets. tests/tiers.py assigns tests to them."""
-MINUTES = {FAST: 5, SYSTEM: 14}
+MINUTES = {FAST: 5, SYSTEM: 15}
 """The duration of each tier on two idle cores."""
 INSTALLED_MB = {FAST: 400, SYSTEM: 1010}
 """The size of the environments and tools that each tier needs in the checkout."""
@@ -111,9 +111,14 @@ def _why_no_release() -> str:
     return "the Git history lacks commit fadf873" if found.returncode else ""
 
 
-def _why_no_tmpfs() -> str:
-    is_usable = os.access(TMPFS, os.W_OK) and shutil.disk_usage(TMPFS).free > 1 << 30
-    return "" if is_usable else f"{TMPFS} is missing or has less than 1 GiB free"
+def tmpfs(free_mib: int) -> Callable[[], str]:
+    """Return a check that the shared memory filesystem has this much free space."""
+
+    def why_not() -> str:
+        is_usable = os.access(TMPFS, os.W_OK) and shutil.disk_usage(TMPFS).free > free_mib << 20
+        return "" if is_usable else f"{TMPFS} is missing or has less than {free_mib} MiB free"
+
+    return why_not
 
 
 def _why_no_drives() -> str:
@@ -184,10 +189,15 @@ NEEDS = {
         "run the tests as root on a machine with network namespaces",
     ),
     "tmpfs": Need(
-        "metrics, warnings, jobs and recovery on each backend",
-        _why_no_tmpfs,
+        "metrics, warnings, jobs and recovery on standalone backends",
+        tmpfs(24),
         "give the container more shared memory (--shm-size)",
         tiers=(FAST, SYSTEM),
+    ),
+    "large-tmpfs": Need(
+        "metrics, warnings, jobs and recovery in a cluster",
+        tmpfs(1024),
+        "give the container more shared memory (--shm-size)",
     ),
     "cc": Need("failing system calls and power loss", programs("cc"), "install a C compiler"),
     "browser": Need("browser uploads and the web console", _why_no_browser, f"{GET} as root"),

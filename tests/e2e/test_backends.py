@@ -64,6 +64,7 @@ BucketRegistry._finish_removal, gc.TrashPurger.work = crash, fail
 def backend(request):
     require("tmpfs")
     if request.param == "cluster":
+        require("large-tmpfs")
         require("etcd")
     return request.param
 
