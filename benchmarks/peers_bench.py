@@ -1,4 +1,4 @@
-"""What a call to another process costs, as CPU time of both sides together: Unix sockets, talk and bulk connections.
+"""What a call to another process costs, as CPU time of both sides together: Unix sockets, RPC and bulk connections.
 
     .venv/bin/python -m benchmarks.peers_bench
 
@@ -19,6 +19,7 @@ from objstore.cluster.peers.bulk_pool import BulkPool
 from objstore.cluster.peers.dial import dial
 from tests.kit.fakes.framed_pair import beside
 from tests.kit.fakes.peer_nodes import node, open_door
+from tests.kit.fakes.router_client import raw_router
 
 CALLS = 20_000
 BODY = bytes(200)
@@ -45,21 +46,21 @@ async def measure(name: str, call: Callable[[], Awaitable[object]], calls: int) 
 
 async def main() -> None:
     with tempfile.TemporaryDirectory() as directory:
-        async with beside(Path(directory), {"echo": echo}) as unix:
+        async with beside(Path(directory), raw_router({"echo": echo}, {})) as unix:
             await measure("Unix socket", lambda: unix.call("echo", BODY, deadline_s=60), CALLS)
 
     async def echo_bulk(body: bytes, _payload: memoryview) -> tuple[bytes, tuple[()]]:
         return body, ()
 
-    async with open_door(node("b"), {"echo": echo}, {"echo": echo_bulk}) as (address, _):
-        async with dial(address, node("a")) as answered:
-            talk = answered.connection
-            await measure("talk", lambda: talk.call("echo", BODY, deadline_s=60), CALLS)
+    async with open_door(node("b"), {"echo": echo}, {"echo-bulk": echo_bulk}) as (address, _):
+        async with dial(address, node("a")) as dialed:
+            connection = dialed.connection
+            await measure("RPC", lambda: connection.call("echo", BODY, deadline_s=60), CALLS)
         pool = BulkPool(address, node("a"))
-        await measure("bulk", lambda: pool.exchange("echo", BODY, deadline_s=60), CALLS // 10)
+        await measure("bulk", lambda: pool.exchange("echo-bulk", BODY, deadline_s=60), CALLS // 10)
         begun = process_time()
         for _ in range(BLOCKS):
-            await pool.exchange("echo", b"", [BLOCK], deadline_s=60)
+            await pool.exchange("echo-bulk", b"", [BLOCK], deadline_s=60)
         spent = process_time() - begun
         print(
             f"bulk, 4 MiB blocks          {spent / (BLOCKS * len(BLOCK) / (1 << 30)):8.2f} s a GiB"

@@ -10,7 +10,6 @@ node starts during a raise, either the raise fails and counts that node, or the 
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
 from typing import Final
 
 import msgspec
@@ -22,6 +21,8 @@ from objstore.model.errors import UpgradeIncomplete
 from objstore.model.features import BASE_LEVEL, SUPPORTED_LEVEL, Feature, required_feature
 from objstore.model.names import NodeId
 from objstore.model.startup import StartupError
+from objstore.rpc.method import Method
+from objstore.rpc.router import Router
 
 __all__ = [
     "FEATURE_LEVEL",
@@ -31,12 +32,10 @@ __all__ = [
     "OutdatedNode",
     "check_level",
     "join_level",
-    "level_methods",
+    "register_feature_level",
 ]
 
 LEVEL_KEY: Final = "level"
-FEATURE_LEVEL: Final = "cluster.feature_level"
-"""RPC without arguments that returns `LevelStatus`."""
 
 _log = structlog.get_logger("objstore.cluster")
 
@@ -57,6 +56,9 @@ class LevelStatus(msgspec.Struct, frozen=True):
     level: int
     supported: int
     outdated: tuple[OutdatedNode, ...]
+
+
+FEATURE_LEVEL: Final = Method[None, LevelStatus]("cluster.feature_level", 10.0)
 
 
 def check_level(item: Item | None) -> None:
@@ -153,13 +155,8 @@ class FeatureGate:
         )
 
 
-def level_methods(control: ControlStore) -> Mapping[str, Callable[[bytes], Awaitable[bytes]]]:
-    """Return the RPC handler of `FEATURE_LEVEL` under its method name."""
-
-    async def handle(_body: bytes) -> bytes:
-        return msgspec.msgpack.encode(await FeatureGate(control).status())
-
-    return {FEATURE_LEVEL: handle}
+def register_feature_level(router: Router, control: ControlStore) -> None:
+    router.register(FEATURE_LEVEL, lambda _: FeatureGate(control).status())
 
 
 def _level_in(item: Item | None) -> int:

@@ -1,7 +1,7 @@
-"""The drives of all nodes, as one of them has them: its own at hand, those of others over the network.
+"""The drives of a cluster as one node uses them: local ones directly, remote ones over RPC.
 
-Each node says which drives it has in service. Those of one that cannot be reached, or is taken for down, refuse at once, so that
-nobody waits for them: a write turns to spares, a read to other copies.
+Each node publishes the drives that it has in service. Those of an unreachable node fail at once, so writes use handoff drives and
+reads use other shards without waiting.
 """
 
 from __future__ import annotations
@@ -14,19 +14,22 @@ from typing import Final, Protocol
 import msgspec
 
 from objstore.cluster.failure_detector import Health
-from objstore.drives.published import PublishedDirectory
+from objstore.drives.directories import DataDirectories
+from objstore.drives.published import PublishedDirectory, published_directories
 from objstore.model.errors import ObjstoreError
 from objstore.model.names import DriveId, NodeId
-from objstore.replication.drive_calls import BulkPeer
+from objstore.replication.drive_service import DriveService
 from objstore.replication.remote_drive import RemoteDrive
+from objstore.rpc.client import RemoteNode
+from objstore.rpc.method import TEXT, Method
+from objstore.rpc.router import Router
 from objstore.storage.drive import Drive
 from objstore.storage.offline_drive import OfflineDrive
 
-__all__ = ["SITES", "ClusterDrives", "DrivePeer"]
+__all__ = ["DIRECTORIES", "ClusterDrives", "register_drives"]
 
-SITES: Final = "store.sites"
-"""Which drives of a store are in service? Id of the store -> as `objstore.drives.published` encodes them."""
-_CALL_S: Final = 5.0
+DIRECTORIES: Final = Method[str, list[PublishedDirectory]]("store.sites", 5.0, request=TEXT)
+"""Returns a node's drives in the store with this ID."""
 _LOOK_S: Final = 1.0
 """How often nodes are asked for their drives."""
 _AWAY_S: Final = 0.2
@@ -38,24 +41,14 @@ _HEALTH_S: Final = 0.1
 _DISTANCES: Final = {Health.ALIVE: 1, Health.SUSPECT: 2, Health.DOWN: 3, Health.OUT: 4}
 
 
-class DrivePeer(BulkPeer, Protocol):
-    """Another node: `objstore.cluster.peers.peer.Peer`."""
+def register_drives(router: Router, directories: DataDirectories) -> None:
+    """Serve the local drives to other nodes."""
 
-    address: str
+    async def list_directories(store: str) -> list[PublishedDirectory]:
+        return published_directories(directories) if store == directories.cluster_id else []
 
-    @property
-    def node_id(self) -> NodeId:
-        """Its name."""
-        ...
-
-    @property
-    def is_connected(self) -> bool:
-        """Whether it can be asked."""
-        ...
-
-    async def call(self, method: str, body: bytes = b"", *, deadline_s: float) -> bytes:
-        """Ask for something small."""
-        ...
+    router.register(DIRECTORIES, list_directories)
+    DriveService(directories.drives).register(router)
 
 
 class _Verdicts(Protocol):
@@ -68,31 +61,31 @@ class ClusterDrives(Mapping[DriveId, Drive]):
     def __init__(
         self,
         store: str,
-        peers: Sequence[DrivePeer],
+        peers: Sequence[RemoteNode],
         verdicts: _Verdicts,
-        own: Mapping[DriveId, Drive],
+        local: Mapping[DriveId, Drive],
     ) -> None:
-        """Make it for the drives of one store; `own` may change at any time."""
-        self._own = own
+        """Make it for the drives of one store; `local` may change at any time."""
+        self._local = local
         self._nodes = [_Node(store, peer, verdicts) for peer in peers]
-        self._far: dict[DriveId, tuple[Drive, _Node]] = {}
+        self._remote: dict[DriveId, tuple[Drive, _Node]] = {}
 
     def __getitem__(self, slot: DriveId) -> Drive:
-        drive = self._own.get(slot)
-        return self._far[slot][0] if drive is None else drive
+        drive = self._local.get(slot)
+        return self._remote[slot][0] if drive is None else drive
 
     def __iter__(self) -> Iterator[DriveId]:
-        yield from self._own
-        yield from [slot for slot in self._far if slot not in self._own]
+        yield from self._local
+        yield from [slot for slot in self._remote if slot not in self._local]
 
     def __len__(self) -> int:
         return sum(1 for _ in self)
 
     def distance(self, slot: DriveId) -> int:
         """Return how far away a drive is: 0 for one of this node, most for those that are not expected to answer."""
-        if slot in self._own:
+        if slot in self._local:
             return 0
-        known = self._far.get(slot)
+        known = self._remote.get(slot)
         return _DISTANCES[Health.OUT if known is None else known[1].health]
 
     def others(self) -> list[PublishedDirectory]:
@@ -101,12 +94,12 @@ class ClusterDrives(Mapping[DriveId, Drive]):
 
     def remote_in_service(self) -> set[DriveId]:
         """Return the IDs of the other nodes' drives that can be reached."""
-        drives = (drive for drive, _ in self._far.values())
+        drives = (drive for drive, _ in self._remote.values())
         return {drive.drive_id for drive in drives if isinstance(drive, RemoteDrive)}
 
     async def look(self) -> None:
         """Ask all nodes once; who does not answer is asked again by `follow`."""
-        await asyncio.gather(*(self._ask(node) for node in self._nodes))
+        await asyncio.gather(*(self._refresh(node) for node in self._nodes))
 
     async def follow(self) -> None:
         """Follow all nodes until cancelled."""
@@ -123,27 +116,27 @@ class ClusterDrives(Mapping[DriveId, Drive]):
                     self._gather()
                     break
             if node.is_there:
-                await self._ask(node)
+                await self._refresh(node)
 
-    async def _ask(self, node: _Node) -> None:
+    async def _refresh(self, node: _Node) -> None:
         with suppress(ObjstoreError):
             if await node.look():
                 self._gather()
 
     def _gather(self) -> None:
         """Put the drives of all nodes together. One that has moved is where it is in service."""
-        far: dict[DriveId, tuple[Drive, _Node]] = {}
+        remote: dict[DriveId, tuple[Drive, _Node]] = {}
         for node in self._nodes:
             for slot, drive in node.drives().items():
-                if slot not in far or not isinstance(drive, OfflineDrive):
-                    far[slot] = drive, node
-        self._far = far
+                if slot not in remote or not isinstance(drive, OfflineDrive):
+                    remote[slot] = drive, node
+        self._remote = remote
 
 
 class _Node:
     """Another node and what it says of its drives."""
 
-    def __init__(self, store: str, peer: DrivePeer, verdicts: _Verdicts) -> None:
+    def __init__(self, store: str, peer: RemoteNode, verdicts: _Verdicts) -> None:
         self._store = store
         self._peer = peer
         self._verdicts = verdicts
@@ -173,8 +166,7 @@ class _Node:
 
     async def look(self) -> bool:
         """Ask which drives it has; tell whether anything is new. A drive has another id in each life."""
-        answer = await self._peer.call(SITES, self._store.encode(), deadline_s=_CALL_S)
-        sites = msgspec.msgpack.decode(answer, type=list[PublishedDirectory])
+        sites = await DIRECTORIES.call(self._peer, self._store)
         if sites == self._sites:
             return False
         known = {site.slot: site for site in self._sites}

@@ -1,4 +1,4 @@
-"""Which drives a node has in service, as it tells its workers and other nodes."""
+"""The drives that a node has in service, as it publishes them to its workers and peers."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from objstore.model.names import DriveId
 from objstore.storage.drive import Drive
 from objstore.storage.posix_drive import PosixDrive
 
-__all__ = ["OFFLINE", "PublishedDirectory", "encode_directories"]
+__all__ = ["OFFLINE", "PublishedDirectory", "published_directories"]
 
 OFFLINE: Final = "offline"
 
 
 class PublishedDirectory(msgspec.Struct, frozen=True, array_like=True):
-    """A slot of the data rings and the drive in it, as the owner has them."""
+    """A slot of the data rings and the drive in it, as the main process has them."""
 
     slot: DriveId
     drive_id: DriveId
@@ -26,9 +26,8 @@ class PublishedDirectory(msgspec.Struct, frozen=True, array_like=True):
     """Why it is offline; empty for a drive in service."""
 
 
-def encode_directories(sites: DataDirectories) -> bytes:
-    """Return the news as they are at the moment."""
-    return msgspec.msgpack.encode([_shared(sites.drives[site.slot], site) for site in sites.sites])
+def published_directories(directories: DataDirectories) -> list[PublishedDirectory]:
+    return [_shared(directories.drives[site.slot], site) for site in directories.sites]
 
 
 def _shared(drive: Drive, site: DataDirectory) -> PublishedDirectory:

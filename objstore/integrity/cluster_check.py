@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Mapping
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -29,20 +28,15 @@ from objstore.model.errors import DriveUnavailable, ObjstoreError, ShardMissing
 from objstore.model.names import BucketId, DriveId, PartitionId
 from objstore.model.objects import Extent
 from objstore.replication.data_rings import DataRings
+from objstore.rpc.method import Method
+from objstore.rpc.router import Router
 from objstore.storage import ShardId
 
 __all__ = ["SLICE", "CheckRequest", "ClusterCheck", "SeenSlice"]
 
-SLICE: Final = "cluster.check"
-"""Looks at a slice of the catalogue, and at all that it names: `CheckRequest` -> `SeenSlice`."""
-_REPLICA: Final = "cluster.check_replica"
-"""Reads what a node has of a partition: its number -> readings by drive."""
-_READ_S: Final = 600.0
-"""What the rows of a partition may take."""
 _REFERENCES: Final = 8
 """In a slice: few, so that people see it go on."""
 
-_READINGS: Final = msgspec.msgpack.Decoder(dict[DriveId, ReplicaReading])
 
 BucketNames = Callable[[], Awaitable[Mapping[BucketId, str]]]
 
@@ -71,6 +65,12 @@ class SeenSlice(msgspec.Struct, kw_only=True):
     finding: str = ""
 
 
+SLICE: Final = Method[CheckRequest, SeenSlice]("cluster.check", 3_600.0)
+"""Verifies a slice of the catalog and its shards. It can include the largest objects."""
+_REPLICA: Final = Method[PartitionId, dict[DriveId, ReplicaReading]]("cluster.check_replica", 600.0)
+"""Reads a node's replicas of a partition."""
+
+
 class ClusterCheck:
     """A node's part."""
 
@@ -90,11 +90,10 @@ class ClusterCheck:
         self._sites = sites
         self._peers = peers
         self._bucket_names = bucket_names
-        self.methods = {SLICE: self._answer, _REPLICA: self._answer_replica}
 
-    async def _answer(self, body: bytes) -> bytes:
-        look = msgspec.msgpack.decode(body, type=CheckRequest)
-        return msgspec.msgpack.encode(await self.look(look))
+    def register(self, router: Router) -> None:
+        router.register(SLICE, self.look)
+        router.register(_REPLICA, self._read_replicas)
 
     async def look(self, look: CheckRequest) -> SeenSlice:
         """Look at a slice. Raises what the catalogue raises."""
@@ -147,10 +146,10 @@ class ClusterCheck:
 
     def _places(self) -> Mapping[DriveId, str]:
         """Return what people call drives, by the names of their slots and their own."""
-        own = next(view.address for view in self._peers.views() if view.state == "self")
+        address = next(view.address for view in self._peers.views() if view.state == "self")
         sites = [
             *((site.slot, site.drive_id, site.directory) for site in self._drives.others()),
-            *((site.slot, site.drive_id, f"{own} {site.path}") for site in self._sites.sites),
+            *((site.slot, site.drive_id, f"{address} {site.path}") for site in self._sites.sites),
         ]
         return {name: place for slot, drive, place in sites for name in (slot, drive)}
 
@@ -161,13 +160,14 @@ class ClusterCheck:
         ring = self._partitions.ring
         if ring is None:
             return "", ""
-        body = msgspec.msgpack.encode(partition)
-        own = _READINGS.decode(await self._answer_replica(body))
-        far = await asyncio.gather(
-            *(self._far_readings(peer.call, body) for peer in self._peers.others)
-        )
+        local = await self._read_replicas(partition)
+        remote, _ = await _REPLICA.broadcast(
+            self._peers.others, partition
+        )  # Others count as missing.
         readings = {
-            drive: {partition: reading} for told in (own, *far) for drive, reading in told.items()
+            drive: {partition: reading}
+            for told in (local, *remote.values())
+            for drive, reading in told.items()
         }
         homes = {partition: frozenset(ring.homes(partition))}
         for _, agreement, text in judge(homes, readings):
@@ -179,23 +179,13 @@ class ClusterCheck:
             text = text.replace(drive, place)
         return text
 
-    @staticmethod
-    async def _far_readings(
-        call: Callable[..., Awaitable[bytes]], body: bytes
-    ) -> Mapping[DriveId, ReplicaReading]:
-        with suppress(ObjstoreError, OSError, TimeoutError):  # its replicas are missing then
-            return _READINGS.decode(await call(_REPLICA, body, deadline_s=_READ_S))
-        return {}
-
-    async def _answer_replica(self, body: bytes) -> bytes:
-        partition = msgspec.msgpack.decode(body, type=PartitionId)
+    async def _read_replicas(self, partition: PartitionId) -> dict[DriveId, ReplicaReading]:
         files = {
             site.drive_id: site.directory / CATALOG_FILE_NAME
             for site in self._sites.sites
             if site.drive is not None
         }
-        readings = await asyncio.to_thread(lambda: dict(_read(files, partition)))
-        return msgspec.msgpack.encode(readings)
+        return await asyncio.to_thread(lambda: dict(_read(files, partition)))
 
 
 def _read(

@@ -2,21 +2,19 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping, Sequence
-from typing import Final, NamedTuple, Protocol
+from typing import Final, NamedTuple
 
 import msgspec
 
 from objstore.jobs.job import COUNTED_MAX, JobStatus, Scope
 from objstore.jobs.runner import JobRunner
-from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Instant
+from objstore.rpc.client import RemoteNode
+from objstore.rpc.method import Method
+from objstore.rpc.router import Router
 
 __all__ = ["ClusterActivity", "JobActivity"]
-
-_FIGURES: Final = "jobs.figures"
-_ANSWER_S: Final = 2.0
 
 
 class JobFigures(msgspec.Struct, frozen=True, kw_only=True):
@@ -67,45 +65,32 @@ class ClusterActivity(NamedTuple):
     """The addresses of the nodes that did not respond."""
 
 
-class _Peer(Protocol):
-    @property
-    def address(self) -> str: ...
-
-    async def call(self, method: str, body: bytes = b"", *, deadline_s: float) -> bytes: ...
+_FIGURES: Final = Method[None, JobFigures]("jobs.figures", 2.0)
 
 
 class JobActivity:
     """Collects job status from this node and its peers."""
 
-    def __init__(self, runner: JobRunner, peers: Sequence[_Peer]) -> None:
+    def __init__(self, runner: JobRunner, peers: Sequence[RemoteNode]) -> None:
         self._runner = runner
         self._peers = peers
-        self.methods = {_FIGURES: self._respond}
+
+    def register(self, router: Router) -> None:
+        router.register(_FIGURES, self._respond)
 
     async def collect(self) -> ClusterActivity:
         jobs = await self._runner.statuses()
-        responses = await asyncio.gather(*map(_ask, self._peers))
+        responses, errors = await _FIGURES.broadcast(self._peers, None)
         shared = {
             job.title or job.name for job in self._runner.jobs if job.scope is Scope.COORDINATOR
         }
-        for figures in filter(None, responses):
+        for figures in responses.values():
             for name, status in figures.statuses().items():
                 jobs[name] = _combine(jobs.get(name, JobStatus()), status, is_shared=name in shared)
-        answered = zip(self._peers, responses, strict=True)
-        return ClusterActivity(
-            jobs, [peer.address for peer, figures in answered if figures is None]
-        )
+        return ClusterActivity(jobs, [peer.address for peer in errors])
 
-    async def _respond(self, _body: bytes) -> bytes:
-        return msgspec.msgpack.encode(JobFigures.of(await self._runner.statuses()))
-
-
-async def _ask(peer: _Peer) -> JobFigures | None:
-    try:
-        answer = await peer.call(_FIGURES, deadline_s=_ANSWER_S)
-    except ObjstoreError:
-        return None
-    return msgspec.msgpack.decode(answer, type=JobFigures)
+    async def _respond(self, _request: None) -> JobFigures:
+        return JobFigures.of(await self._runner.statuses())
 
 
 def _combine(one: JobStatus, other: JobStatus, *, is_shared: bool) -> JobStatus:

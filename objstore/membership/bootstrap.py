@@ -1,4 +1,4 @@
-"""How a cluster begins: the first node of the list founds it, with nothing or with the store that it has had alone.
+"""Cluster bootstrap: the first listed node creates the cluster, empty or from its standalone store.
 
     what that store has said so far                 into etcd, which is brought to just that
     a note in the store, that it is a part of this  from now on nobody opens it alone
@@ -24,7 +24,6 @@ from objstore.cluster.control.retrying_store import RetryingControlStore
 from objstore.cluster.control.store import CLUSTER_KEY, ControlStore
 from objstore.cluster.etcd.initial_members import NodeAddress, first_members
 from objstore.cluster.etcd.store import EtcdControlStore
-from objstore.cluster.peers.peer import Peer
 from objstore.cluster.peers.peers import Peers
 from objstore.cluster.peers.secret import ClusterSecret
 from objstore.config.addresses import parse_address
@@ -37,6 +36,7 @@ from objstore.membership.root_keys import seal_keys_of
 from objstore.membership.standalone_migration import StandaloneStore
 from objstore.model.errors import Unavailable
 from objstore.model.startup import StartupError
+from objstore.rpc.method import TEXT, Method
 
 __all__ = [
     "KNOWN",
@@ -48,10 +48,9 @@ __all__ = [
     "require_no_other",
 ]
 
-KNOWN: Final = "cluster.known"
-"""Asks a node which cluster it knows: its id, or nothing."""
+KNOWN: Final = Method[None, str]("cluster.known", 2.0, response=TEXT)
+"""Returns the ID of the cluster that a node knows, or an empty string."""
 _AT_ONCE: Final = 64
-_ANSWER_S: Final = 2.0
 _LOOK_S: Final = 0.1
 _RETRY_TIMEOUT_S: Final = 10.0
 """So long all nodes may take to start at the same time, before somebody is told what is missing."""
@@ -61,26 +60,26 @@ _log = structlog.get_logger("objstore.cluster")
 
 def require_first(cluster: ClusterSettings, before: StandaloneStore) -> None:
     """Refuse a store on any other node than the first one. Raises `StartupError`."""
-    first, own = listed_nodes(cluster)[0], own_node(cluster)
-    if own != first:
+    first, local = listed_nodes(cluster)[0], own_node(cluster)
+    if local != first:
         raise StartupError(
             f"{before.directories[0]} has a store of its own, and a cluster goes on with that of its first node, {first}",
-            next_step=f"to go on with this one, put {own} first in --join on all nodes; else name empty directories here: "
+            next_step=f"to go on with this one, put {local} first in --join on all nodes; else name empty directories here: "
             "two stores do not become one",
         )
 
 
-async def require_no_other(cluster: ClusterSettings, peers: Peers, own: str) -> None:
-    """Wait until it is known whether the nodes have a cluster, before anything is changed here; `own` is the id of the store.
+async def require_no_other(cluster: ClusterSettings, peers: Peers, local: str) -> None:
+    """Wait until it is known whether the nodes have a cluster, before anything is changed here; `local` is the id of the store.
 
     Raises `StartupError` where they have another one.
     """
     found = await (
         _known_to_nodes(cluster, peers) if cluster.control == OWN_ETCD else _in_etcd(cluster)
     )
-    if found not in {"", own}:
+    if found not in {"", local}:
         raise StartupError(
-            f"these directories have a store of their own, {own}, and the nodes of the list serve {found} already",
+            f"these directories have a store of their own, {local}, and the nodes of the list serve {found} already",
             next_step="name empty directories here, start this store alone beside them, and copy its objects with any S3 client",
         )
 
@@ -88,21 +87,14 @@ async def require_no_other(cluster: ClusterSettings, peers: Peers, own: str) -> 
 async def _known_to_nodes(cluster: ClusterSettings, peers: Peers) -> str:
     """Ask those without whom no etcd is founded; the first one that knows a cluster is enough."""
     nodes = [NodeAddress(*parse_address(text)) for text in listed_nodes(cluster)]
-    asked = peers.others[: max(1, len(first_members(nodes)) - 1)]
+    founders = peers.others[: max(1, len(first_members(nodes)) - 1)]
     while True:
-        answers = await asyncio.gather(*map(_known_to, asked))
-        if found := next(filter(None, answers), ""):
+        responses, errors = await KNOWN.broadcast(founders, None)
+        if found := next(filter(None, responses.values()), ""):
             return found
-        if None not in answers:
+        if not errors:
             return ""
         await asyncio.sleep(_LOOK_S)
-
-
-async def _known_to(peer: Peer) -> str | None:
-    try:
-        return (await peer.call(KNOWN, deadline_s=_ANSWER_S)).decode()
-    except Unavailable:
-        return None
 
 
 async def _in_etcd(cluster: ClusterSettings) -> str:
@@ -132,10 +124,10 @@ async def begin_cluster(
     Raises `StartupError`.
     """
 
-    async def tell(_body: bytes) -> bytes:
-        return control.cluster.encode()
+    async def known_cluster(_request: None) -> str:
+        return control.cluster
 
-    peers.methods[KNOWN] = tell
+    peers.router.register(KNOWN, known_cluster)
     while not control.cluster:
         if founder is not None and control.loaded.is_set() and await _is_first(cluster, peers):
             with suppress(Unavailable):  # etcd is about to get a cluster back that it had lost
@@ -167,7 +159,7 @@ async def _is_first(cluster: ClusterSettings, peers: Peers) -> bool:
     place = listed_nodes(cluster).index(own_node(cluster))
     if any(peer.node_id != name_without_disks(peer.address) for peer in peers.others[:place]):
         return False
-    return not any(await asyncio.gather(*map(_known_to, peers.others)))
+    return not any((await KNOWN.broadcast(peers.others, None)).responses.values())
 
 
 async def bootstrap_cluster(control: ControlStore, founder: Bootstrapper) -> None:

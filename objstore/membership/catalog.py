@@ -1,4 +1,4 @@
-"""The catalogue of a cluster on the drives of one node: a store on each, and what this node does where it is the steward."""
+"""The catalog of a cluster node: opens a store on each local drive, and publishes the metadata ring as the coordinator."""
 
 from __future__ import annotations
 
@@ -48,12 +48,11 @@ async def open_catalog(
         lambda name: peers.watch.health(name) >= Health.DOWN,
         kept_bytes=VERSION_CACHE_BYTES,
     )
-    stack.callback(node.local.close)
+    stack.push_async_callback(node.close)
     replicas = LocalReplicas(node, patient, sites)
     stack.push_async_callback(replicas.close)
     stores = await replicas.open()
-    peers.methods |= node.methods
-    peers.bulk_methods |= node.bulk_methods
+    node.register(peers.router)
     await stack.enter_async_context(background(lambda: node.run([publisher(len(peers.others))])))
     readiness.step = "waiting for the other nodes, which have a part of the catalogue"
     await node.map.loaded()

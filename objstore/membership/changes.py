@@ -1,7 +1,7 @@
-"""Which nodes hold data, and how fast it moves there: what somebody may ask of any node, and what comes of it.
+"""Change requests: which nodes hold data, and the throttle of the rebalancer.
 
-A change is written down in the records of the nodes, and the next ring follows from those. So it makes no difference which node
-is asked, and a change that is looked at (`is_trial`) is worked out by the same code as one that is made.
+A change is stored in the node records, and the next ring is computed from them. So any node can serve a request, and a dry run
+(`is_trial`) uses the same code as a real change.
 """
 
 from __future__ import annotations
@@ -15,7 +15,6 @@ import msgspec
 
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_records import nodes_of, slot_of
-from objstore.cluster.feature_level import level_methods
 from objstore.cluster.nodes import DRAINED, REMOVED, STORAGE, NodeRecord, list_nodes, record_node
 from objstore.cluster.peers.peer import NodeView
 from objstore.cluster.ring_builder import PlacementError
@@ -34,11 +33,11 @@ from objstore.placement import Ring, plan
 from objstore.replication.data_rings import open_rings, wanted_ring
 from objstore.replication.durability import describe
 from objstore.replication.scheme import scheme_for, scheme_of_class
+from objstore.rpc.method import Method
+from objstore.rpc.router import Router
 
 __all__ = ["CHANGE", "ChangeRequest", "HoldingNode", "Outlook", "RingChanges"]
 
-CHANGE: Final = "cluster.change"
-"""Asks any node for a change: `ChangeRequest` -> `Outlook`."""
 _BYTES_A_SECOND: Final = 50_000_000
 """What a move copies when it may take all of the time: reading, sending and syncing on common machines."""
 
@@ -94,8 +93,11 @@ class Outlook(msgspec.Struct, frozen=True, kw_only=True):
     """So many nodes can be lost at present, and all data is still there."""
 
 
+CHANGE: Final = Method[ChangeRequest, Outlook]("cluster.change", 10.0)
+
+
 class RingChanges:
-    """Carries out wishes at one node."""
+    """Applies change requests."""
 
     def __init__(
         self,
@@ -116,22 +118,18 @@ class RingChanges:
         self._stored_bytes = stored_bytes
         self._forget_etcd = forget_etcd
         self._is_reduced = is_reduced
-        self.methods = {CHANGE: self._answer, **level_methods(control)}
-        """For the talk connections of other nodes, and of people."""
 
-    async def _answer(self, body: bytes) -> bytes:
-        return msgspec.msgpack.encode(
-            await self.carry_out(msgspec.msgpack.decode(body, type=ChangeRequest))
-        )
+    def register(self, router: Router) -> None:
+        router.register(CHANGE, self.carry_out)
 
-    async def carry_out(self, wish: ChangeRequest) -> Outlook:
+    async def carry_out(self, request: ChangeRequest) -> Outlook:
         """Do it, or say what it would be. Raises `InvalidArgument` for what cannot be done."""
         records = tuple((await list_nodes(self._control)).values())
-        drained = _named(wish.drain, records)
-        if wish.is_gone:
+        drained = _named(request.drain, records)
+        if request.is_gone:
             self._refuse_alive(drained)
-        out = REMOVED if wish.is_gone else DRAINED
-        change = partial(_changed, added=_named(wish.add, records), drained=drained, out=out)
+        out = REMOVED if request.is_gone else DRAINED
+        change = partial(_changed, added=_named(request.add, records), drained=drained, out=out)
         holding = [record for record in records if STORAGE in record.roles]
         if all(change(record).out for record in holding):
             raise InvalidArgument("no node would be left that holds data")
@@ -144,15 +142,15 @@ class RingChanges:
         moves_bytes = (
             0 if after is before else self._moved_bytes(before, after, await self._stored_bytes())
         )
-        version = before.version if wish.is_trial else after.version
+        version = before.version if request.is_trial else after.version
         etcd: tuple[str, ...] = ()
-        if wish.is_gone and not wish.is_trial and self._forget_etcd is not None:
+        if request.is_gone and not request.is_trial and self._forget_etcd is not None:
             for record in records:
                 if record.node_id in drained:
                     etcd = await self._forget_etcd(record.address)
-        if not wish.is_trial:
-            if wish.pace >= 0:
-                await set_throttle(self._control, min(wish.pace, 100))
+        if not request.is_trial:
+            if request.pace >= 0:
+                await set_throttle(self._control, min(request.pace, 100))
             for record in records:
                 await record_node(self._control, record.node_id, change)
             await open_rings(self._control, ())

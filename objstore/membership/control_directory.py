@@ -1,4 +1,4 @@
-"""What a node has of the control store, and its drive: the file that follows etcd, and the data of an etcd of its own.
+"""The control directory of a node: the etcd mirror file and the data of its etcd member.
 
 Both are in the first directory. While its drive is away the file goes on in a temporary folder, so that the node serves what it
 has on other drives and on other nodes; its etcd ends, and the others do without it. Both come back with the drive.
@@ -59,7 +59,7 @@ class Resident:
     def begin(self) -> None:
         """Begin, unless it runs, or the block has ended."""
         if self._task is None and not self._is_over:
-            self._task = asyncio.get_running_loop().create_task(self._work())
+            self._task = _start(self._work())
 
     async def end(self) -> None:
         """End it, and return when it has ended."""
@@ -118,7 +118,7 @@ class ControlDirectory:
     def leave(self) -> None:
         """Begin to do without the first directory; tried again with the next call where that fails."""
         if self._temporary is None and (self._leaving is None or self._leaving.done()):
-            self._leaving = asyncio.get_running_loop().create_task(self._leave())
+            self._leaving = _start(self._leave())
 
     def was_full(self, name: str) -> bool:
         """See `ControlOnDrives`: the drive is in service, and the file had to leave it."""
@@ -194,3 +194,15 @@ class ControlDirectory:
         temporary, self._temporary = self._temporary, None
         if temporary is not None:
             temporary.close()
+
+
+def _start(work: Coroutine[None, None, None]) -> asyncio.Task[None]:
+    """Start a task whose failure is logged. The node keeps serving with the last state of the mirror."""
+
+    def log_failure(task: asyncio.Task[None]) -> None:
+        if not task.cancelled() and (error := task.exception()) is not None:
+            _log.error("control_task_failed", exc_info=error)
+
+    task = asyncio.get_running_loop().create_task(work)
+    task.add_done_callback(log_failure)
+    return task

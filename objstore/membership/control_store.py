@@ -1,4 +1,4 @@
-"""What all nodes agree on, as one of them has it: the etcd of this machine or one that is named, and a file that follows it."""
+"""The control store of a cluster node: a managed or external etcd, and the local file that mirrors it."""
 
 from __future__ import annotations
 
@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 import aiofiles.os
-import msgspec
 import structlog
 
 from objstore.cluster.control.cluster_id import RECOVERIES_KEY
@@ -47,12 +46,13 @@ from objstore.membership.removal import EtcdMembership, RemovedNodes, node_addre
 from objstore.model.errors import ControlStoreUnfit, OtherCluster, Unavailable
 from objstore.model.instant import Clock
 from objstore.model.startup import StartupError
+from objstore.rpc.method import Method
 
 __all__ = ["ClusterControl", "needed_program", "open_cluster_control"]
 
-PART: Final = "etcd.part"
-"""Asks a node for its part in etcd."""
-_ANSWER_S: Final = 2.0
+PART: Final = Method[None, Part]("etcd.part", 2.0)
+"""Returns the state of a node's etcd member."""
+_CHECK_S: Final = 2.0
 
 _log = structlog.get_logger("objstore.cluster")
 
@@ -125,7 +125,7 @@ async def open_cluster_control(
         node.home = ControlDirectory(control, folder, following, member)
         await stack.enter_async_context(node.home)
         recovery = Recovery(node.home, source, peers.others, clock, node.seat(program))
-        peers.methods |= recovery.methods
+        recovery.register(peers.router)
         await node.check_cluster(control)
         membership = None if named else EtcdMembership(node.etcd())
         yield ClusterControl(node.home, node.removal, membership, node.missing)
@@ -141,7 +141,7 @@ class _Node:
             raise StartupError("cluster_secret_file is missing")
         self._secrets = read_secret_file(cluster.cluster_secret_file)
         self._nodes = [node_address(text) for text in listed_nodes(cluster)]
-        self._own = node_address(own_node(cluster))
+        self._local = node_address(own_node(cluster))
         self._is_foreign = cluster.control != OWN_ETCD
         self._peers = {node_address(peer.address): peer for peer in peers.others}
         self._folder = folder
@@ -153,7 +153,7 @@ class _Node:
         self.removal: RemovedNodes | None = None
         self._failure: Exception | None = None
         self._has_failed = asyncio.Event()
-        peers.methods[PART] = self._answer
+        peers.router.register(PART, self._respond)
 
     def note_failure(self, error: Exception) -> None:
         """Take note that the control store is followed no longer; where its drive has failed it goes on elsewhere."""
@@ -167,13 +167,13 @@ class _Node:
         """Refuse a start with the etcd of another cluster. One that does not answer soon is not waited for."""
         if not control.cluster:
             return
-        waiting = [
-            asyncio.get_running_loop().create_task(event.wait())
-            for event in (control.loaded, self._has_failed)
-        ]
-        await asyncio.wait(waiting, timeout=_ANSWER_S, return_when=asyncio.FIRST_COMPLETED)
-        for task in waiting:
-            task.cancel()
+        async with asyncio.TaskGroup() as group:
+            waiting = [
+                group.create_task(event.wait()) for event in (control.loaded, self._has_failed)
+            ]
+            await asyncio.wait(waiting, timeout=_CHECK_S, return_when=asyncio.FIRST_COMPLETED)
+            for task in waiting:
+                task.cancel()
         if isinstance(self._failure, OtherCluster):
             raise StartupError(
                 str(self._failure), next_step="name the etcd of its own cluster with --control"
@@ -188,30 +188,29 @@ class _Node:
 
     def seat(self, program: EtcdProgram | None) -> Seat:
         """Return what a recovery has to know of this node."""
-        files = None if program is None else MemberFiles(self._folder / "etcd", self._own)
-        return Seat(str(self._own), files, len(first_members(self._nodes)))
+        files = None if program is None else MemberFiles(self._folder / "etcd", self._local)
+        return Seat(str(self._local), files, len(first_members(self._nodes)))
 
     async def run_member(self, program: EtcdProgram) -> None:
         """Run the member of this node until cancelled."""
-        files = files_for(self._secrets, [self._own.host, "127.0.0.1"])
+        files = files_for(self._secrets, [self._local.host, "127.0.0.1"])
         self._member = LocalMember(
             self._folder / "etcd",
             self._nodes,
-            self._own,
+            self._local,
             program=program,
             proof=MemberProof(*files, self._calling),
             knowledge=self,
         )
-        await self._member.run(self._ask)
+        await self._member.run(self._remote_part)
 
-    async def _ask(self, node: NodeAddress) -> Part:
-        answer = await self._peers[node].call(PART, deadline_s=_ANSWER_S)
-        return msgspec.msgpack.decode(answer, type=Part)
+    async def _remote_part(self, node: NodeAddress) -> Part:
+        return await PART.call(self._peers[node], None)
 
-    async def _answer(self, _body: bytes) -> bytes:
+    async def _respond(self, _request: None) -> Part:
         if self.control is None:
             raise Unavailable("this node does not know yet what it knows")
-        return msgspec.msgpack.encode(await self._part())
+        return await self._part()
 
     async def _part(self) -> Part:
         standing = MemberState.MEMBER if self.has_cluster() else MemberState.BLANK
@@ -234,7 +233,7 @@ class _Node:
 
     async def _part_of(self, node: NodeAddress) -> Part | None:
         try:
-            return await (self._part() if node == self._own else self._ask(node))
+            return await (self._part() if node == self._local else self._remote_part(node))
         except Unavailable:
             return None
 

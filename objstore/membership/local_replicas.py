@@ -1,4 +1,4 @@
-"""The catalogue's part on the drives of a node of a cluster, as `drive_watch` looks after it."""
+"""The catalog replicas on the drives of a cluster node, as the drive monitor manages them."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ STORES: Final = "metadata/stores/"
 
 
 class LocalReplicas(ReplicaStores):
-    """Who holds what is the steward's to say: he hears of new drives from their records."""
+    """The coordinator places replicas. It learns of new drives from their records."""
 
     def __init__(self, node: CatalogNode, control: ControlStore, sites: DataDirectories) -> None:
         """Make it; nothing is open."""
@@ -51,6 +51,6 @@ class LocalReplicas(ReplicaStores):
 
     async def can_do_without(self, drive: DriveId, *, retry_timeout_s: float) -> bool:
         """Tell whether the others hold all that is committed; waits so long for that."""
-        return await self.node.holdings.can_do_without(
+        return await self.node.replication_status.can_do_without(
             ReplicaId(drive), retry_timeout_s=retry_timeout_s
         )

@@ -1,14 +1,12 @@
-"""Gives up on nodes that do not come back: their data is made anew on the others.
+"""The mark-out job: marks a node out after 15 minutes offline, so that its data is rebuilt on the others.
 
-A reboot is no reason to move anything, so it takes a quarter of an hour, and most of the other nodes have to say the same.
-Where too few nodes would be left for as many copies there is nothing to gain, and everything stays as it is. A node that
-returns after that is one like all others again: its shards are verified, and used where they are right.
+The delay allows for a reboot, and at least half of the other nodes must agree. A node stays in if too few would remain for the
+ring's width. A node that returns is marked in again, and its shards are verified and reused.
 """
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 import msgspec
@@ -19,18 +17,17 @@ from objstore.cluster.nodes import ABSENT, NodeRecord, list_nodes, record_node
 from objstore.cluster.peers.peer import NodeView
 from objstore.cluster.peers.peers import VIEWS
 from objstore.cluster.rings import DATA_RINGS, read_rings
-from objstore.drives.cluster_drives import DrivePeer
 from objstore.jobs.job import Job, JobState, Scope
-from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Clock
 from objstore.placement import count_domains
 from objstore.replication.data_rings import open_rings
+from objstore.rpc.client import RemoteNode
 
 __all__ = ["MarkOutJob"]
 
 ABSENT_S: Final = 15 * 60.0
 _LOOK_S: Final = 5.0
-_ANSWER_S: Final = 5.0
+_TIMEOUT_S: Final = 5.0
 _AWAY: Final = frozenset({"down", "out", "unreached"})
 
 _log = structlog.get_logger("objstore.cluster")
@@ -45,7 +42,7 @@ class MarkOutJob(Job):
     def __init__(
         self,
         control: ControlStore,
-        peers: Sequence[DrivePeer],
+        peers: Sequence[RemoteNode],
         views: Callable[[], Sequence[NodeView]],
         clock: Clock,
     ) -> None:
@@ -89,15 +86,9 @@ class MarkOutJob(Job):
         if len(left) == len(newest.members) or count_domains(left) < newest.width:
             return False
         others = [peer for peer in self._peers if peer.address != record.address]
-        answers = await asyncio.gather(*(_misses(peer.call, record.address) for peer in others))
-        return 2 * sum(answers) >= len(others)
-
-
-async def _misses(ask: Callable[..., Awaitable[bytes]], address: str) -> bool:
-    """Tell whether another node takes one for gone; silence is no answer."""
-    try:
-        answer = await ask(VIEWS, deadline_s=_ANSWER_S)
-    except ObjstoreError:
-        return False
-    views = msgspec.msgpack.decode(answer, type=list[NodeView])
-    return any(view.address == address and view.state in _AWAY for view in views)
+        results = await VIEWS.broadcast(others, None, timeout_s=_TIMEOUT_S)
+        agreeing = sum(
+            any(view.address == record.address and view.state in _AWAY for view in views)
+            for views in results.responses.values()
+        )
+        return 2 * agreeing >= len(others)

@@ -1,4 +1,4 @@
-"""Begins the control store of a cluster anew, with what the nodes know: whatever was acknowledged is in the copy of a node.
+"""Control-store recovery: rebuilds etcd from the newest mirror, because every acknowledged change is in the mirror of some node.
 
     all nodes of the list tell how far their copies are      one that is silent has to be given up by name
     the newest copy is read                                  it has all that the others have: there is one order of changes
@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple, Protocol
 
@@ -35,6 +35,9 @@ from objstore.membership.control_backup import (
 from objstore.membership.control_directory import ControlDirectory
 from objstore.model.errors import InvalidArgument, ObjstoreError, Unavailable
 from objstore.model.instant import Clock
+from objstore.rpc.client import Client, RemoteNode
+from objstore.rpc.method import Method
+from objstore.rpc.router import Router
 
 __all__ = [
     "EXPORT",
@@ -49,19 +52,8 @@ __all__ = [
     "judge",
 ]
 
-EXPORT: Final = "control.export"
-"""A piece of what a node knows, or etcd: `RecoveryRequest` -> `Piece`."""
-STANDING: Final = "control.standing"
-"""How far is the copy of a node? -> `RecoveryState`."""
-BEGIN_ANEW: Final = "control.begin_anew"
-"""Sets aside what is left of an etcd, and forgets which one it was; waits for `JOIN` with another one."""
-JOIN: Final = "control.join"
-"""Lets the etcd of a node join the new one."""
-RECOVER: Final = "control.recover"
-"""Addresses of nodes that are lost for good -> `Recovered`."""
 _PIECE_BYTES: Final = 512 * 1024
 _EXPORTS_MAX: Final = 4
-_ANSWER_S: Final = 10.0
 _FOUNDING_S: Final = 120.0
 _LOOK_S: Final = 0.2
 _AT_ONCE: Final = 64
@@ -112,55 +104,55 @@ class Recovered(msgspec.Struct, frozen=True, kw_only=True):
     """The copy was made from a backup of this time, in ms; what came later is not known. 0 for none."""
 
 
-class _Asker(Protocol):
-    async def __call__(self, method: str, body: bytes = b"", *, deadline_s: float) -> bytes: ...
+EXPORT: Final = Method[RecoveryRequest, Piece]("control.export", 10.0)
+"""Returns a piece of a backup of etcd, or of the node's mirror."""
+STANDING: Final = Method[None, RecoveryState]("control.standing", 10.0)
+BEGIN_ANEW: Final = Method[None, None]("control.begin_anew", 10.0)
+"""Sets the data of the node's etcd member aside. The member then waits for `JOIN`."""
+JOIN: Final = Method[None, None]("control.join", 10.0)
+"""Lets the node's etcd member join the new etcd cluster."""
+RECOVER: Final = Method[list[str], Recovered]("control.recover", 900.0)
+"""Runs the recovery. The request lists the nodes that are permanently lost."""
 
 
-class _Peer(Protocol):
-    @property
-    def address(self) -> str: ...
-    async def call(self, method: str, body: bytes = b"", *, deadline_s: float) -> bytes: ...
-
-
-async def fetch_saved(ask: _Asker, *, is_own: bool) -> tuple[bytes, bool]:
+async def fetch_saved(node: Client, *, is_own: bool) -> tuple[bytes, bool]:
     """Return what a node knows, or etcd, as the bytes of a file, and whether it is what that node knows."""
-    data, asked = bytearray(), RecoveryRequest(is_own=is_own)
+    data, request = bytearray(), RecoveryRequest(is_own=is_own)
     while True:
-        answer = await ask(EXPORT, msgspec.msgpack.encode(asked), deadline_s=_ANSWER_S)
-        piece = msgspec.msgpack.decode(answer, type=Piece)
+        piece = await EXPORT.call(node, request)
         data += piece.data
         if len(data) >= piece.size_bytes:
             return bytes(data), piece.is_own
-        asked = RecoveryRequest(piece.token, len(data))
+        request = RecoveryRequest(piece.token, len(data))
 
 
 def judge(
-    told: Sequence[RecoveryState],
+    states: Sequence[RecoveryState],
     silent: Collection[str],
     lost: Collection[str],
     *,
     members_count: int,
 ) -> RecoveryState:
     """Return whose copy to begin with; raise `InvalidArgument` where something is known, or can be, that would be lost. Pure."""
-    known = {*silent, *(each.address for each in told)}
+    known = {*silent, *(each.address for each in states)}
     if strange := sorted(name for name in lost if not any(_is_named(each, name) for each in known)):
         raise InvalidArgument(
             f"{_listed(strange)} is no node of the list: {', '.join(sorted(known))}"
         )
-    if wrong := [each.address for each in told if any(_is_named(each.address, n) for n in lost)]:
+    if wrong := [each.address for each in states if any(_is_named(each.address, n) for n in lost)]:
         raise InvalidArgument(f"{_listed(wrong)} answers: take it out of --without")
     if missing := sorted(s for s in silent if not any(_is_named(s, name) for name in lost)):
         raise InvalidArgument(
             f"no answer from {_listed(missing)}, who may know changes that no other node has heard of: start what there is; "
             f"what is lost for good is named so: {' '.join(f'--without {each}' for each in missing)}"
         )
-    whole = [each.address for each in told if each.has_etcd]
+    whole = [each.address for each in states if each.has_etcd]
     if 2 * len(whole) > members_count:
         raise InvalidArgument(
             f"the etcd of {_listed(whole)} has its data, and that is a majority: look into the logs why it does not serve; "
             "where it is damaged, end these nodes, remove cluster/etcd from their first directories, and start them"
         )
-    clusters = sorted({each.cluster for each in told if each.cluster})
+    clusters = sorted({each.cluster for each in states if each.cluster})
     if not clusters:
         raise InvalidArgument(
             "no node knows a cluster: end them, `objstore-node cluster restore FILE DIR` on one, and start them again"
@@ -169,7 +161,7 @@ def judge(
         raise InvalidArgument(
             f"the nodes know several clusters, {_listed(clusters)}: each has a list of its own"
         )
-    return max(told, key=lambda each: (bool(each.cluster), each.revision))
+    return max(states, key=lambda each: (bool(each.cluster), each.revision))
 
 
 def _is_named(address: str, name: str) -> bool:
@@ -214,7 +206,7 @@ class Recovery:
         self,
         home: ControlDirectory,
         source: EtcdControlStore,
-        peers: Sequence[_Peer],
+        peers: Sequence[RemoteNode],
         clock: Clock,
         seat: Seat,
     ) -> None:
@@ -223,34 +215,33 @@ class Recovery:
         self._source = source
         self._peers = peers
         self._clock = clock
-        self._own = seat.address
-        self._own_etcd = seat.etcd
+        self._address = seat.address
+        self._local_etcd = seat.etcd
         self._members_count = seat.members_count
         self._exports: dict[str, tuple[bytes, bool]] = {}
         self._recovering = asyncio.Lock()
-        self.methods: Mapping[str, Callable[[bytes], Awaitable[bytes]]] = {
-            EXPORT: self._export,
-            STANDING: self._tell,
-            BEGIN_ANEW: self._begin_anew,
-            JOIN: self._join,
-            RECOVER: self._recover,
-        }
 
-    # --- what others ask for
+    def register(self, router: Router) -> None:
+        router.register(EXPORT, self._export)
+        router.register(STANDING, lambda _: self._standing())
+        router.register(BEGIN_ANEW, self._begin_anew)
+        router.register(JOIN, self._join)
+        router.register(RECOVER, self._recover)
 
-    async def _export(self, body: bytes) -> bytes:
-        asked = msgspec.msgpack.decode(body, type=RecoveryRequest)
-        token = asked.token
+    # --- RPC handlers
+
+    async def _export(self, request: RecoveryRequest) -> Piece:
+        token = request.token
         if token not in self._exports:
             if token:
                 raise Unavailable("the node has forgotten what it was telling: ask again")
             token = os.urandom(8).hex()
-            self._exports[token] = await self._read(is_own=asked.is_own)
+            self._exports[token] = await self._read(is_own=request.is_own)
             if len(self._exports) > _EXPORTS_MAX:
                 del self._exports[next(iter(self._exports))]
         data, is_own = self._exports[token]
-        part = data[asked.offset : asked.offset + _PIECE_BYTES]
-        return msgspec.msgpack.encode(Piece(token, len(data), part, is_own))
+        part = data[request.offset : request.offset + _PIECE_BYTES]
+        return Piece(token, len(data), part, is_own)
 
     async def _read(self, *, is_own: bool) -> tuple[bytes, bool]:
         control = self._home.control
@@ -265,61 +256,57 @@ class Recovery:
             raise InvalidArgument("this node knows no cluster yet")
         return encode_saved(control.cluster, revision, self._clock.now(), items), is_own
 
-    async def _tell(self, _body: bytes = b"") -> bytes:
-        return msgspec.msgpack.encode(await self._standing())
-
     async def _standing(self) -> RecoveryState:
         control = self._home.control
-        has_etcd = self._own_etcd is not None and await asyncio.to_thread(self._own_etcd.can_serve)
+        has_etcd = self._local_etcd is not None and await asyncio.to_thread(
+            self._local_etcd.can_serve
+        )
         return RecoveryState(
-            address=self._own,
+            address=self._address,
             cluster=control.cluster,
             revision=await control.revision(),
             has_etcd=has_etcd,
         )
 
-    async def _begin_anew(self, _body: bytes) -> bytes:
-        prepare = _nothing if self._own_etcd is None else self._own_etcd.set_aside
+    async def _begin_anew(self, _request: None) -> None:
+        prepare = _nothing if self._local_etcd is None else self._local_etcd.set_aside
         await self._home.begin_anew(prepare, wait_s=_FOUNDING_S)
         self._source.forget_servers()
-        return b""
 
-    async def _join(self, _body: bytes) -> bytes:
+    async def _join(self, _request: None) -> None:
         self._home.join()
-        return b""
 
     # --- the node that is asked to do it
 
-    async def _recover(self, body: bytes) -> bytes:
-        lost = msgspec.msgpack.decode(body, type=list[str])
+    async def _recover(self, lost: list[str]) -> Recovered:
         if self._recovering.locked():
             raise InvalidArgument("it is under way")
         async with self._recovering:
             try:
-                return msgspec.msgpack.encode(await self.recover(lost))
+                return await self.recover(lost)
             except TimeoutError as error:
                 raise Unavailable("the new etcd has no majority yet: try again") from error
 
     async def recover(self, lost: Collection[str]) -> Recovered:
         """Do all of it. Raises `InvalidArgument`, and `Unavailable` where it has to be tried again."""
         has_begun = await self._has_begun()
-        told, silent = await self._ask_all()
+        states, silent = await self._collect_states()
         if has_begun:  # what members have is of the new one
-            told = [msgspec.structs.replace(each, has_etcd=False) for each in told]
-        newest = judge(told, silent, lost, members_count=self._members_count)
+            states = [msgspec.structs.replace(each, has_etcd=False) for each in states]
+        newest = judge(states, silent, lost, members_count=self._members_count)
         saved = await self._fetch(newest.address)
         _log.warning("control_store_begins_anew", source=newest.address, items=len(saved.items))
         content = recovered_content(saved.content)
         if not has_begun:
             for peer in self._peers:
                 if peer.address not in silent:
-                    await peer.call(BEGIN_ANEW, deadline_s=_ANSWER_S)
+                    await BEGIN_ANEW.call(peer, None)
             await self._found(int(content[RECOVERIES_KEY]))
         await self._fill(saved.cluster, content)
         for peer in self._peers:
             with suppress(ObjstoreError):  # then it joins a little later
-                await peer.call(JOIN, deadline_s=_ANSWER_S)
-        blank = [each.address for each in told if not each.cluster]
+                await JOIN.call(peer, None)
+        blank = [each.address for each in states if not each.cluster]
         return Recovered(
             source=newest.address,
             items=len(content),
@@ -345,29 +332,22 @@ class Recovery:
             )
         return True
 
-    async def _ask_all(self) -> tuple[list[RecoveryState], set[str]]:
-        """Return what nodes tell, and who does not answer."""
-        told, silent = [await self._standing()], set()
-        for peer in self._peers:
-            try:
-                answer = await peer.call(STANDING, deadline_s=_ANSWER_S)
-            except ObjstoreError:
-                silent.add(peer.address)
-            else:
-                told.append(msgspec.msgpack.decode(answer, type=RecoveryState))
-        return told, silent
+    async def _collect_states(self) -> tuple[list[RecoveryState], set[str]]:
+        """Return the states of the nodes that respond, and the addresses of the others."""
+        responses, errors = await STANDING.broadcast(self._peers, None)
+        return [await self._standing(), *responses.values()], {peer.address for peer in errors}
 
     async def _fetch(self, address: str) -> SavedControl:
-        if address == self._own:
+        if address == self._address:
             return decode_saved((await self._read(is_own=True))[0])
         peer = next(peer for peer in self._peers if peer.address == address)
-        return decode_saved((await fetch_saved(peer.call, is_own=True))[0])
+        return decode_saved((await fetch_saved(peer, is_own=True))[0])
 
     async def _found(self, recoveries: int) -> None:
         """Begin an etcd on this node, and return when it serves."""
-        if self._own_etcd is not None:
-            own_etcd = self._own_etcd
-            await self._home.begin_anew(lambda: own_etcd.found_alone(recoveries))
+        if self._local_etcd is not None:
+            local_etcd = self._local_etcd
+            await self._home.begin_anew(lambda: local_etcd.found_alone(recoveries))
         self._source.forget_servers()
         async with asyncio.timeout(_FOUNDING_S):
             while not await self._serves():  # noqa: ASYNC110 - nobody tells

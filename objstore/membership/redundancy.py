@@ -1,4 +1,4 @@
-"""What a store of several machines survives at the moment, and how far it is with that: any node answers for all."""
+"""Cluster redundancy: whether the store currently survives the loss of any one node."""
 
 from __future__ import annotations
 
@@ -17,15 +17,12 @@ from objstore.model.errors import ObjstoreError
 from objstore.model.names import DriveId
 from objstore.placement.ring import Ring
 from objstore.replication.scheme import scheme_for, scheme_of_class, scheme_of_small
+from objstore.rpc.method import Codec, Method
+from objstore.rpc.router import Router
 from objstore.storage.drive import Drive
 from objstore.storage.offline_drive import OfflineDrive
 
 __all__ = ["SAFETY", "Redundancy", "RedundancyHandler", "line_of", "surviving_data"]
-
-SAFETY: Final = "cluster.safety"
-"""-> `Redundancy`"""
-_SURVIVING: Final = "catalogue.surviving"
-"""How many of the partitions that a node leads survive the loss of any one? -> a number in decimal; asked by older nodes"""
 
 
 class Redundancy(msgspec.Struct, frozen=True, kw_only=True):
@@ -46,17 +43,24 @@ class Redundancy(msgspec.Struct, frozen=True, kw_only=True):
         return self.catalogue == self.data == 1 and self.is_writable and not self.etcd_missing
 
 
+_DECIMAL: Final = Codec[int](lambda number: b"%d" % number, int)
+
+SAFETY: Final = Method[None, Redundancy]("cluster.safety", 10.0)
+_SURVIVING: Final = Method[None, int]("catalogue.surviving", 10.0, response=_DECIMAL)
+"""Returns how many of the partitions that a node leads survive the loss of any node. Only older nodes call it."""
+
+
 class _Catalogue(Protocol):
     """What the nodes know of it: `objstore.metadata.nodes.replication_status.ReplicationStatusBoard`."""
 
     @property
     def partitions_count(self) -> int: ...
 
-    async def surviving(self, *, is_own: bool = False) -> int: ...
+    async def surviving(self, *, is_local: bool = False) -> int: ...
 
 
 class RedundancyHandler:
-    """Answers at one node."""
+    """Computes the redundancy of the whole cluster."""
 
     def __init__(
         self,
@@ -76,8 +80,10 @@ class RedundancyHandler:
         self._drives = drives
         self._is_reduced = is_reduced
         self._etcd_missing = etcd_missing
-        self.methods = {SAFETY: self._answer, _SURVIVING: self._answer_surviving}
-        """For the talk connections of other nodes, and of people."""
+
+    def register(self, router: Router) -> None:
+        router.register(SAFETY, lambda _: self.look())
+        router.register(_SURVIVING, lambda _: self._catalogue.surviving(is_local=True))
 
     async def look(self) -> Redundancy:
         """Ask all nodes; who does not answer vouches for nothing."""
@@ -118,12 +124,6 @@ class RedundancyHandler:
         if await is_balanced(self._control, ring.version):
             return 1.0
         return surviving_data(ring.version, await read_progress(self._control))
-
-    async def _answer(self, _body: bytes) -> bytes:
-        return msgspec.msgpack.encode(await self.look())
-
-    async def _answer_surviving(self, _body: bytes) -> bytes:
-        return b"%d" % await self._catalogue.surviving(is_own=True)
 
 
 def _needed(ring: Ring) -> int:

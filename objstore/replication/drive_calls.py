@@ -1,19 +1,19 @@
-"""What a gateway may ask of the drives of another node: names and questions, shared by both sides.
+"""The RPC methods of a remote drive.
 
-Each question names the drive by the id of its present life, so that nothing reaches one that has taken its place. Payloads of
-shards travel beside the question as raw bytes. Fields are only ever appended, with a default.
+Each request names the drive incarnation, so that it never reaches a replacement drive. Shard data travels as the raw payload.
+Fields are only ever appended, with a default.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Sequence
-from typing import Final, Protocol
+from typing import Final
 
 import msgspec
 
 from objstore.model.instant import Instant
 from objstore.model.names import DriveId
-from objstore.storage import Buffer, ShardHeader, ShardId
+from objstore.rpc.method import BulkMethod
+from objstore.storage import DriveUsage, ShardHeader, ShardId, TrashReport
 
 __all__ = [
     "DELETE",
@@ -25,7 +25,6 @@ __all__ = [
     "USAGE",
     "VERIFY",
     "WRITE",
-    "BulkPeer",
     "OfDirectory",
     "OfDrive",
     "OfRange",
@@ -34,26 +33,6 @@ __all__ = [
     "Removal",
     "Shards",
 ]
-
-PING: Final = "drive.ping"
-USAGE: Final = "drive.usage"
-WRITE: Final = "drive.write"
-READ: Final = "drive.read"
-STAT: Final = "drive.stat"
-VERIFY: Final = "drive.verify"
-DELETE: Final = "drive.delete"
-PURGE_TRASH: Final = "drive.purge-trash"
-LIST_NAMES: Final = "drive.list-names"
-
-
-class BulkPeer(Protocol):
-    """Another node that can be asked for much at once: `objstore.cluster.peers.bulk_pool.BulkPool`."""
-
-    def exchange(
-        self, method: str, body: bytes, payload: Sequence[Buffer] = (), *, deadline_s: float
-    ) -> Awaitable[tuple[bytes, memoryview]]:
-        """Return body and payload of the answer; raise what the other side raised, or `Unavailable` for an unknown outcome."""
-        ...
 
 
 class OfDrive(msgspec.Struct, frozen=True, array_like=True):
@@ -105,3 +84,17 @@ class OfDirectory(msgspec.Struct, frozen=True, array_like=True):
 
     drive: DriveId
     directory: int
+
+
+_TIMEOUT_S: Final = 30.0
+"""Enough for the write of a block. Readers try other drives sooner."""
+
+PING: Final = BulkMethod[OfDrive, None]("drive.ping", _TIMEOUT_S)
+USAGE: Final = BulkMethod[OfDrive, DriveUsage]("drive.usage", _TIMEOUT_S)
+WRITE: Final = BulkMethod[Shards, None]("drive.write", _TIMEOUT_S)
+READ: Final = BulkMethod[OfRange, None]("drive.read", _TIMEOUT_S)
+STAT: Final = BulkMethod[OfShard, ShardHeader]("drive.stat", _TIMEOUT_S)
+VERIFY: Final = BulkMethod[OfShard, ShardHeader]("drive.verify", _TIMEOUT_S)
+DELETE: Final = BulkMethod[Removal, int]("drive.delete", _TIMEOUT_S)
+PURGE_TRASH: Final = BulkMethod[OfTrash, TrashReport]("drive.purge-trash", _TIMEOUT_S)
+LIST_NAMES: Final = BulkMethod[OfDirectory, tuple[str, ...]]("drive.list-names", _TIMEOUT_S)

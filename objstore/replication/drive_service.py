@@ -1,42 +1,40 @@
-"""Serves the drives of this node to others: the other half of `remote_drive`."""
+"""The drive service: serves the local drives to the `RemoteDrive`s of other nodes."""
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import Final
-
-import msgspec
+from collections.abc import Sequence
+from typing import TypeAlias, TypeVar
 
 from objstore.model.errors import CorruptRecord, DriveUnavailable
 from objstore.model.names import DriveId
 from objstore.replication import drive_calls as calls
 from objstore.replication.locations import Drives
-from objstore.storage import Buffer, Drive, NewShard
+from objstore.rpc.router import Router
+from objstore.storage import Buffer, Drive, DriveUsage, NewShard, ShardHeader, TrashReport
 
 __all__ = ["DriveService"]
 
-_encode: Final = msgspec.msgpack.encode
-_decode: Final = msgspec.msgpack.decode
-_Answer = tuple[bytes, Sequence[Buffer]]
+T = TypeVar("T")
+_WithPayload: TypeAlias = tuple[T, Sequence[Buffer]]
 
 
 class DriveService:
-    """Carries out on own drives what a `RemoteDrive` asks for; `methods` are for the bulk connections of other nodes."""
+    """The handlers of `drive_calls`."""
 
     def __init__(self, drives: Drives) -> None:
-        """Serve these; the mapping may change, and must have own drives only."""
+        """Serve these; the mapping may change, and must contain only local drives."""
         self._drives = drives
-        self.methods: Mapping[str, Callable[[bytes, memoryview], Awaitable[_Answer]]] = {
-            calls.PING: self._ping,
-            calls.USAGE: self._usage,
-            calls.WRITE: self._write,
-            calls.READ: self._read,
-            calls.STAT: self._stat,
-            calls.VERIFY: self._verify,
-            calls.DELETE: self._delete,
-            calls.PURGE_TRASH: self._purge_trash,
-            calls.LIST_NAMES: self._list_names,
-        }
+
+    def register(self, router: Router) -> None:
+        router.register_bulk(calls.PING, self._ping)
+        router.register_bulk(calls.USAGE, self._usage)
+        router.register_bulk(calls.WRITE, self._write)
+        router.register_bulk(calls.READ, self._read)
+        router.register_bulk(calls.STAT, self._stat)
+        router.register_bulk(calls.VERIFY, self._verify)
+        router.register_bulk(calls.DELETE, self._delete)
+        router.register_bulk(calls.PURGE_TRASH, self._purge_trash)
+        router.register_bulk(calls.LIST_NAMES, self._list_names)
 
     def _drive(self, drive_id: DriveId) -> Drive:
         """Return the drive of that life: its slot may have another one by now."""
@@ -45,49 +43,52 @@ class DriveService:
                 return drive
         raise DriveUnavailable("its node has no such drive in service", drive=drive_id)
 
-    async def _ping(self, body: bytes, _payload: memoryview) -> _Answer:
-        await self._drive(_decode(body, type=calls.OfDrive).drive).ping()
-        return b"", ()
+    async def _ping(self, request: calls.OfDrive, _payload: memoryview) -> _WithPayload[None]:
+        await self._drive(request.drive).ping()
+        return None, ()
 
-    async def _usage(self, body: bytes, _payload: memoryview) -> _Answer:
-        return _encode(await self._drive(_decode(body, type=calls.OfDrive).drive).usage()), ()
+    async def _usage(
+        self, request: calls.OfDrive, _payload: memoryview
+    ) -> _WithPayload[DriveUsage]:
+        return await self._drive(request.drive).usage(), ()
 
-    async def _write(self, body: bytes, payload: memoryview) -> _Answer:
-        wanted = _decode(body, type=calls.Shards)
-        if sum(header.payload_bytes for header in wanted.headers) != len(payload):
+    async def _write(self, request: calls.Shards, payload: memoryview) -> _WithPayload[None]:
+        if sum(header.payload_bytes for header in request.headers) != len(payload):
             raise CorruptRecord("shards came with another number of bytes than they have")
         shards, end = [], 0
-        for header in wanted.headers:
+        for header in request.headers:
             start, end = end, end + header.payload_bytes
             shards.append(NewShard(header, payload[start:end]))
-        await self._drive(wanted.drive).write(shards)
-        return b"", ()
+        await self._drive(request.drive).write(shards)
+        return None, ()
 
-    async def _read(self, body: bytes, _payload: memoryview) -> _Answer:
-        wanted = _decode(body, type=calls.OfRange)
-        drive, shard_id = self._drive(wanted.drive), wanted.shard_id
-        data = drive.read_cached(shard_id, start=wanted.start, length=wanted.length)
+    async def _read(self, request: calls.OfRange, _payload: memoryview) -> _WithPayload[None]:
+        drive, shard_id = self._drive(request.drive), request.shard_id
+        data = drive.read_cached(shard_id, start=request.start, length=request.length)
         if data is None:
-            data = await drive.read(shard_id, start=wanted.start, length=wanted.length)
-        return b"", (data,)
+            data = await drive.read(shard_id, start=request.start, length=request.length)
+        return None, (data,)
 
-    async def _stat(self, body: bytes, _payload: memoryview) -> _Answer:
-        wanted = _decode(body, type=calls.OfShard)
-        return _encode(await self._drive(wanted.drive).stat(wanted.shard_id)), ()
+    async def _stat(
+        self, request: calls.OfShard, _payload: memoryview
+    ) -> _WithPayload[ShardHeader]:
+        return await self._drive(request.drive).stat(request.shard_id), ()
 
-    async def _verify(self, body: bytes, _payload: memoryview) -> _Answer:
-        wanted = _decode(body, type=calls.OfShard)
-        return _encode(await self._drive(wanted.drive).verify(wanted.shard_id)), ()
+    async def _verify(
+        self, request: calls.OfShard, _payload: memoryview
+    ) -> _WithPayload[ShardHeader]:
+        return await self._drive(request.drive).verify(request.shard_id), ()
 
-    async def _delete(self, body: bytes, _payload: memoryview) -> _Answer:
-        wanted = _decode(body, type=calls.Removal)
-        drive = self._drive(wanted.drive)
-        return _encode(await drive.delete(wanted.shard_ids, at_once=wanted.at_once)), ()
+    async def _delete(self, request: calls.Removal, _payload: memoryview) -> _WithPayload[int]:
+        drive = self._drive(request.drive)
+        return await drive.delete(request.shard_ids, at_once=request.at_once), ()
 
-    async def _purge_trash(self, body: bytes, _payload: memoryview) -> _Answer:
-        wanted = _decode(body, type=calls.OfTrash)
-        return _encode(await self._drive(wanted.drive).purge_trash(wanted.deleted_before)), ()
+    async def _purge_trash(
+        self, request: calls.OfTrash, _payload: memoryview
+    ) -> _WithPayload[TrashReport]:
+        return await self._drive(request.drive).purge_trash(request.deleted_before), ()
 
-    async def _list_names(self, body: bytes, _payload: memoryview) -> _Answer:
-        wanted = _decode(body, type=calls.OfDirectory)
-        return _encode(await self._drive(wanted.drive).list_names(wanted.directory)), ()
+    async def _list_names(
+        self, request: calls.OfDirectory, _payload: memoryview
+    ) -> _WithPayload[tuple[str, ...]]:
+        return await self._drive(request.drive).list_names(request.directory), ()

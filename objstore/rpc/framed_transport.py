@@ -1,17 +1,15 @@
-"""Requests and answers between two processes over one persistent stream.
+"""The framed RPC transport: requests and responses between two processes over one persistent stream.
 
-Promises
-    * Both sides may ask; any number of requests share the stream, and answers come in any order.
-    * `call` returns the answer, raises the error that the other side raised, or raises `Unavailable` when the stream is
-      lost or the deadline passes: then it is unknown whether the request was carried out, and it is never sent again.
-    * A caller that is cancelled, or whose deadline passed, leaves the stream as it was: the other side stops working on the
-      request, and an answer that crosses with that is dropped.
-    * Memory is bounded. Beyond `requests_max` waiting callers `call` raises `SlowDown`; beyond as many requests under way the
-      receiver stops reading, so that the sender's buffer fills and its callers wait.
-    * When a stream ends, everybody who waits on it is told and the requests it brought are cancelled.
+Guarantees
+    * Both sides can send requests. Any number share the stream, and responses arrive in any order.
+    * `call` returns the response, raises the handler's error, or raises `Unavailable` if the stream is lost or the deadline
+      passes. The outcome is then unknown, and the request is never sent again.
+    * Cancellation and timeouts leave the stream usable: the other side cancels the handler, and a late response is dropped.
+    * Memory is bounded. Beyond `requests_max` waiting callers, `call` raises `SlowDown`. Beyond as many requests in flight, the
+      receiver stops reading, so the sender's buffer fills and its callers wait.
+    * When a stream ends, all waiting calls fail and all running handlers are cancelled.
 
-What methods and bodies mean is the handlers' business. Handlers of both sides may call back on the connection, but must not
-wait without a deadline: answers are read in order with requests.
+A handler may call back over the same connection, but only with a deadline, because responses are read in order with requests.
 """
 
 from __future__ import annotations
@@ -22,7 +20,6 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from functools import partial
-from typing import Self
 
 from objstore.model.errors import (
     CorruptRecord,
@@ -44,7 +41,7 @@ from objstore.rpc.frames import (
 )
 from objstore.rpc.tcp import handed_over
 
-__all__ = ["FramedConnection", "FramedServer", "Handler", "TransportLimits", "connect"]
+__all__ = ["FramedConnection", "Handler", "TransportLimits", "connect", "shake_hands"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,8 +53,8 @@ class TransportLimits:
     handshake_s: float = 10.0
 
 
-Handler = Callable[["FramedConnection", str, bytes], Awaitable[bytes]]
-"""Carries out one request of the other side: connection, method, body -> body of the answer."""
+Handler = Callable[[str, bytes], Awaitable[bytes]]
+"""Serves one request: method name and body -> response body. Usually `Router.handle`."""
 
 
 class FramedConnection:
@@ -85,7 +82,7 @@ class FramedConnection:
         self._slots = asyncio.Semaphore(limits.requests_max)
 
     async def call(self, method: str, body: bytes = b"", *, deadline_s: float) -> bytes:
-        """Ask the other side and return its answer; see the module's promises for errors."""
+        """Return the response body. The module docstring lists the errors."""
         if self.closed.is_set():
             raise _lost(self.peer)
         if len(self._waiting) >= self._limits.requests_max:
@@ -93,15 +90,15 @@ class FramedConnection:
         self._last_id += 1
         request_id = self._last_id
         loop = asyncio.get_running_loop()
-        answer: asyncio.Future[bytes] = loop.create_future()
-        self._waiting[request_id] = answer
+        response: asyncio.Future[bytes] = loop.create_future()
+        self._waiting[request_id] = response
         # A timer of its own: asyncio.timeout costs a call several times as much.
         timer = loop.call_later(deadline_s, self._expire, request_id)
         try:
             if self._stream.is_congested:
                 await self._enter(deadline_s)
             self._stream.send(Request(request_id, method, body))
-            return await answer
+            return await response
         except asyncio.CancelledError:
             self._stream.send(Cancel(request_id))
             raise
@@ -118,10 +115,10 @@ class FramedConnection:
             raise Unavailable("the other side takes no requests", peer=self.peer) from None
 
     def _expire(self, request_id: int) -> None:
-        answer = self._open_answer(request_id)
-        if answer is not None:
+        response = self._pending(request_id)
+        if response is not None:
             self._stream.send(Cancel(request_id))
-            answer.set_exception(
+            response.set_exception(
                 Unavailable("no answer in time: the outcome is unknown", peer=self.peer)
             )
 
@@ -153,20 +150,20 @@ class FramedConnection:
 
     def _end(self) -> None:
         self.closed.set()
-        for answer in self._waiting.values():
-            if not answer.done():
-                answer.set_exception(_lost(self.peer))
+        for response in self._waiting.values():
+            if not response.done():
+                response.set_exception(_lost(self.peer))
         for task in self._serving.values():
             task.cancel()
 
     async def _take(self, frame: Frame, group: asyncio.TaskGroup) -> None:
         match frame:
             case Answer(request_id, body):
-                if (answer := self._open_answer(request_id)) is not None:
-                    answer.set_result(body)
+                if (response := self._pending(request_id)) is not None:
+                    response.set_result(body)
             case Failure(request_id):
-                if (answer := self._open_answer(request_id)) is not None:
-                    answer.set_exception(frame.error())
+                if (response := self._pending(request_id)) is not None:
+                    response.set_exception(frame.error())
             case Request():
                 await self._slots.acquire()
                 task = group.create_task(self._serve(frame))
@@ -178,16 +175,14 @@ class FramedConnection:
             case Hello():
                 raise CorruptRecord("a second hello")
 
-    def _open_answer(self, request_id: int) -> asyncio.Future[bytes] | None:
-        answer = self._waiting.get(request_id)
-        return None if answer is None or answer.done() else answer
+    def _pending(self, request_id: int) -> asyncio.Future[bytes] | None:
+        response = self._waiting.get(request_id)
+        return None if response is None or response.done() else response
 
     async def _serve(self, request: Request) -> None:
         reply: Frame
         try:
-            reply = Answer(
-                request.request_id, await self._handle(self, request.method, request.body)
-            )
+            reply = Answer(request.request_id, await self._handle(request.method, request.body))
         except ObjstoreError as error:
             reply = Failure.of(request.request_id, error)
         except Exception as error:  # noqa: BLE001 - whatever it is, the caller must hear of it
@@ -206,11 +201,11 @@ class FramedConnection:
         del self._serving[request_id]
 
 
-async def _shake_hands(
-    stream: FrameStream, own: Hello, handle: Handler, limits: TransportLimits
+async def shake_hands(
+    stream: FrameStream, local: Hello, handle: Handler, limits: TransportLimits
 ) -> FramedConnection:
     """Exchange hellos; raise `UnknownFormat` or `Unavailable` when these two must not talk."""
-    stream.send(own)
+    stream.send(local)
     try:
         async with asyncio.timeout(limits.handshake_s):
             frames = await stream.receive()
@@ -218,64 +213,15 @@ async def _shake_hands(
         raise Unavailable("the other side does not answer") from error
     match frames:
         case [Hello(version, cluster_id, name), *early]:
-            if version != own.version:
+            if version != local.version:
                 raise UnknownFormat("the other side speaks another protocol", version=version)
-            if cluster_id != own.cluster_id:
+            if cluster_id != local.cluster_id:
                 raise Unavailable("the other side belongs to another cluster", cluster=cluster_id)
             return FramedConnection(stream, name, handle, limits, early)
         case []:
             raise Unavailable("the other side closed the stream")
         case _:
             raise CorruptRecord("the stream does not open with a hello")
-
-
-class FramedServer:
-    """Accepts streams on a listening socket; an async context manager that owns them all."""
-
-    def __init__(
-        self,
-        listening: socket.socket,
-        handle: Handler,
-        *,
-        cluster_id: str,
-        name: str,
-        limits: TransportLimits = TransportLimits(),
-    ) -> None:
-        self._socket = listening
-        self._handle = handle
-        self._hello = Hello(PROTOCOL_VERSION, cluster_id, name)
-        self._limits = limits
-        self._streams: dict[asyncio.Task[None], FrameStream] = {}
-        self._server: asyncio.Server | None = None
-
-    async def __aenter__(self) -> Self:
-        self._server = await asyncio.start_unix_server(self._accept, sock=self._socket)
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        if self._server is not None:
-            self._server.close()
-        for task, stream in self._streams.items():
-            stream.close()
-            task.cancel()
-        if self._streams:
-            await asyncio.wait([*self._streams])
-
-    def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        # A plain callback: the task that asyncio would make of a coroutine must not be cancelled.
-        stream = FrameStream(reader, writer)
-        task = asyncio.get_running_loop().create_task(self._serve(stream))
-        self._streams[task] = stream
-        task.add_done_callback(self._streams.pop)
-
-    async def _serve(self, stream: FrameStream) -> None:
-        try:
-            connection = await _shake_hands(stream, self._hello, self._handle, self._limits)
-            await connection.run()
-        except ObjstoreError as refusal:
-            stream.send(Failure.of(0, refusal))
-        finally:
-            await stream.end()
 
 
 @asynccontextmanager
@@ -291,8 +237,8 @@ async def connect(
     with handed_over(connected):
         stream = FrameStream(*await asyncio.open_unix_connection(sock=connected))
     try:
-        own = Hello(PROTOCOL_VERSION, cluster_id, name)
-        connection = await _shake_hands(stream, own, handle, limits)
+        local = Hello(PROTOCOL_VERSION, cluster_id, name)
+        connection = await shake_hands(stream, local, handle, limits)
         serving = asyncio.get_running_loop().create_task(connection.run())
         try:
             yield connection

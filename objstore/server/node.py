@@ -105,7 +105,7 @@ async def open_node(
         metrics.add(*runner.gauges())
         activity = JobActivity(runner, () if backend.peers is None else backend.peers.others)
         if backend.peers is not None:
-            backend.peers.methods |= activity.methods
+            activity.register(backend.peers.router)
         await process.start(runner.run)
 
         app = path.gateway.application(backend.settings, endpoints)
@@ -176,12 +176,12 @@ async def _open_endpoints(
     if backend.settings.workers == 1:
         return AdminApiRouter(health(), console), None
     from objstore.server.worker_setup import make_workers
-    from objstore.server.workers.endpoints import PageEndpoint
+    from objstore.server.workers.endpoints import register_endpoints
 
     process.readiness.step = "starting processes"
     workers = make_workers(process, backend, path, repairer.report_damage)
     endpoints = AdminApiRouter(health(gather=workers.gather), console)
-    workers.methods |= PageEndpoint(endpoints).methods
+    register_endpoints(workers.router, endpoints)
     await process.stack.enter_async_context(workers)
     return endpoints, workers
 

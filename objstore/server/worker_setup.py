@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from objstore.cluster.control.remote_store import ControlEndpoint
-from objstore.drives.published import encode_directories
+from objstore.cluster.control.remote_store import register_control_writes
+from objstore.drives.published import published_directories
 from objstore.replication.locations import DamageReport
+from objstore.rpc.router import Router
 from objstore.rpc.shared_page import SharedPage
 from objstore.server.backends.interface import Backend
 from objstore.server.request_path import Process, RequestPath
-from objstore.server.workers.announcements import AnnouncementEndpoint
-from objstore.server.workers.damage_reports import DamageEndpoint
-from objstore.server.workers.denials import DenialEndpoint, gather_from_workers
+from objstore.server.workers.announcements import register_announcements
+from objstore.server.workers.damage_reports import register_damage_reports
+from objstore.server.workers.denials import gather_from_workers
 from objstore.server.workers.group import WorkerGroup, WorkerSetup
 
 __all__ = ["make_workers"]
@@ -23,25 +24,23 @@ def make_workers(
     gateway, directories = path.gateway, backend.directories
     page = SharedPage()
     process.stack.callback(page.close)
-    methods = {
-        **ControlEndpoint(backend.control).methods,
-        **backend.share_with_workers(page),
-        **DamageEndpoint(on_damage).methods,
-        **DenialEndpoint(gateway.refused).methods,
-        **AnnouncementEndpoint(gateway.quotas.own_writes).methods,
-    }
+    router = Router()
+    backend.share_with_workers(router, page)
+    register_control_writes(router, backend.control)
+    register_damage_reports(router, on_damage)
+    register_announcements(router, gateway.quotas.own_writes)
     setup = WorkerSetup(
         backend.settings,
         backend.root_keys,
         path.parts.host_id,
         directories.cluster_id,
-        sites=lambda: encode_directories(directories),
+        directories=lambda: published_directories(directories),
         is_replicated=directories.is_replicated or backend.place is not None,
         forget=gateway.quotas.own_writes.forget,
         place=backend.place,
     )
-    workers = WorkerGroup(setup, methods, process.metrics, page)
-    gather_from_workers(gateway.refused, workers)
+    workers = WorkerGroup(setup, router, process.metrics, page)
+    gather_from_workers(router, gateway.refused, workers.serving)
     process.readiness.add_check("workers", workers.problem)
     process.readiness.add_notice("workers", workers.notice)
     return workers

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Literal
+from typing import Final, Literal
 
 import anyio.lowlevel
 import msgspec
@@ -11,12 +11,20 @@ import msgspec
 from objstore.cluster.control.store import ControlStore, Item
 from objstore.model.names import CanonicalId
 from objstore.policy.document import BUCKET_ARN, compile_trust_policy
+from objstore.rpc.method import Method
+from objstore.rpc.router import Router
 from objstore.s3.access import policy_of
 from objstore.service.iam.directory import compiled_policy
 from objstore.service.iam.records import ENTITIES, POLICIES, PREFIX, Kind, account_id_of, kind_of
 from objstore.service.registry import BUCKETS_AT_ONCE, BucketRegistry
 
-__all__ = ["PolicyWarning", "PolicyWarnings", "find_policy_warnings"]
+__all__ = [
+    "POLICY_WARNINGS",
+    "PolicyWarning",
+    "PolicyWarnings",
+    "find_policy_warnings",
+    "register_policy_warnings",
+]
 
 
 class PolicyWarning(msgspec.Struct, frozen=True):
@@ -42,6 +50,16 @@ class PolicyWarnings(msgspec.Struct, frozen=True):
     """Stored policies with unsupported parts."""
 
     policy_warnings: list[PolicyWarning]
+
+
+POLICY_WARNINGS: Final = Method[None, list[PolicyWarning]]("cluster.policy_warnings", 10.0)
+"""Returns the warnings of all accounts, for `cluster status`."""
+
+
+def register_policy_warnings(
+    router: Router, control: ControlStore, registry: BucketRegistry
+) -> None:
+    router.register(POLICY_WARNINGS, lambda _: find_policy_warnings(control, registry))
 
 
 async def find_policy_warnings(

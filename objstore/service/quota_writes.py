@@ -1,59 +1,50 @@
-"""Writes to accounts with a quota, counted on all nodes: each tells the others what it has under way."""
+"""Cluster-wide account quotas: each node counts the writes in flight on all nodes."""
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 import msgspec
 
-from objstore.cluster.control.remote_store import Peer
-from objstore.model.errors import ObjstoreError
 from objstore.model.names import CanonicalId
+from objstore.rpc.client import Client
+from objstore.rpc.method import Method
+from objstore.rpc.router import Router
 from objstore.service.account_quota import AccountQuotas
 from objstore.service.writes_in_flight import Turn
 
-__all__ = ["WRITES", "count_on_all_nodes"]
-
-WRITES: Final = "quota.writes"
-"""Which writes to an account began before one of mine? (`_Asked`) -> their bytes and number."""
-_ANSWER_S: Final = 1.0
+__all__ = ["WRITES", "register_quota_writes"]
 
 
-class _Asked(msgspec.Struct, frozen=True, array_like=True):
+class _WritesRequest(msgspec.Struct, frozen=True, array_like=True):
     account: CanonicalId
     turn: Turn
     is_short: bool
     """Whether nobody may keep room for later."""
 
 
-def count_on_all_nodes(
-    quotas: AccountQuotas, own: str, others: Sequence[Peer]
-) -> Mapping[str, Callable[[bytes], Awaitable[bytes]]]:
-    """Let the quotas of a node, named `own`, hold for all. Returns what answers the others.
+WRITES: Final = Method[_WritesRequest, tuple[int, int]]("quota.writes", 1.0)
+"""Returns the bytes and the number of a node's writes to an account that began before a turn."""
 
-    One that does not answer counts for nothing: the loss of a machine must not refuse writes.
+
+def register_quota_writes(
+    router: Router, quotas: AccountQuotas, address: str, peers: Sequence[Client]
+) -> None:
+    """Count the writes of the peers against the quotas of the node at `address`, and report its writes to them.
+
+    A peer that does not respond counts as zero, so that the loss of a node does not block writes.
     """
     writes = quotas.own_writes
 
-    async def ask(node: Peer, question: bytes) -> tuple[int, int]:
-        try:
-            answer = await node.call(WRITES, question, deadline_s=_ANSWER_S)
-        except ObjstoreError:
-            return 0, 0
-        return msgspec.msgpack.decode(answer, type=tuple[int, int])
-
-    async def ask_all(account: CanonicalId, turn: Turn, is_short: bool) -> tuple[int, int]:  # noqa: FBT001 - as the question has it
-        question = msgspec.msgpack.encode(_Asked(account, turn, is_short))
-        found = await asyncio.gather(*(ask(node, question) for node in others))
+    async def count_remote(account: CanonicalId, turn: Turn, is_short: bool) -> tuple[int, int]:  # noqa: FBT001 - see `AskOthers`
+        results = await WRITES.broadcast(peers, _WritesRequest(account, turn, is_short))
+        found = results.responses.values()
         return sum(size for size, _ in found), sum(count for _, count in found)
 
-    async def tell(body: bytes) -> bytes:
-        asked = msgspec.msgpack.decode(body, type=_Asked)
-        found = writes.count_for(asked.account, asked.turn, is_short=asked.is_short)
-        return msgspec.msgpack.encode(found)
+    async def count_local(request: _WritesRequest) -> tuple[int, int]:
+        return writes.count_for(request.account, request.turn, is_short=request.is_short)
 
-    writes.node = own
-    writes.ask_others = ask_all
-    return {WRITES: tell}
+    writes.node = address
+    writes.ask_others = count_remote
+    router.register(WRITES, count_local)

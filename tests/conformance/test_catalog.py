@@ -26,7 +26,7 @@ from objstore.metadata.state_machine.commands import (
 from objstore.metadata.version_cache import VERSION_CACHE_BYTES, VersionCache
 from objstore.metadata.workers.replicas import FollowedReplicas
 from objstore.metadata.workers.serving_board import ServingBoard
-from objstore.metadata.workers.writer import RemoteStore, WriterEndpoint
+from objstore.metadata.workers.writer import RemoteStore, register_writer
 from objstore.model.errors import (
     BucketNotEmpty,
     ConditionalRequestConflict,
@@ -45,6 +45,7 @@ from tests.kit.catalogues.commands import CommandKit, bucket_record, md5_of
 from tests.kit.catalogues.node_group import make_small, open_nodes
 from tests.kit.catalogues.replica_group import open_group
 from tests.kit.fakes.framed_pair import beside
+from tests.kit.fakes.router_client import router_with
 
 KEY = b"k"
 
@@ -62,7 +63,7 @@ async def open_remote(directory):
     path = directory / "catalog.sqlite"
     async with (
         CatalogStore(path, on_fatal=lambda _error: None) as owned,
-        beside(directory, WriterEndpoint(owned.writer.submit).methods) as owner,
+        beside(directory, router_with(register_writer, owned.writer.submit)) as owner,
     ):
         store = RemoteStore(path, owner)
         yield SqlCatalog([store])
@@ -84,8 +85,9 @@ async def open_followed(directory):
     async with open_group(directory) as group:
         board = ServingBoard(page, group.keeper.suspect)
         group.keeper.publish_to(board.show)
-        methods = {**board.methods, **WriterEndpoint(group.catalog.submit_to).methods}
-        async with beside(directory, methods) as owner:
+        router = router_with(board.register)
+        register_writer(router, group.catalog.submit_to)
+        async with beside(directory, router) as owner:
             followed = FollowedReplicas(reader, owner)
             yield ReplicatedCatalog(followed)
             followed.close()

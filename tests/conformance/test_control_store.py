@@ -10,8 +10,12 @@ from functools import partial
 
 import pytest
 
-from objstore.cluster.control.proxy_store import STATE_WORD, ControlStoreProxy, ProxyEndpoint
-from objstore.cluster.control.remote_store import ControlEndpoint, RemoteControlStore
+from objstore.cluster.control.proxy_store import (
+    STATE_WORD,
+    ControlStoreProxy,
+    register_control_reads,
+)
+from objstore.cluster.control.remote_store import RemoteControlStore, register_control_writes
 from objstore.cluster.control.replicated_store import ReplicatedControlStore
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.cluster.control.store import VALUE_BYTES_MAX, Change
@@ -21,6 +25,7 @@ from objstore.model.errors import InvariantError
 from objstore.rpc.shared_page import PageReader, SharedPage
 from tests.kit.fakes.followed import following
 from tests.kit.fakes.framed_pair import beside
+from tests.kit.fakes.router_client import router_with
 from tests.kit.machines.etcd_members import Shaken
 from tests.tiers import system_rows
 
@@ -34,13 +39,12 @@ async def open_sqlite(directory, _etcd):
 @asynccontextmanager
 async def open_remote(directory, _etcd):
     """What another process of the machine has: the owner's file for reading, a connection for changes."""
-    async with open_sqlite(directory, None) as owned:
-        endpoint = ControlEndpoint(owned)
-        async with (
-            beside(directory, endpoint.methods) as owner,
-            RemoteControlStore(directory / "control.sqlite", owner) as store,
-        ):
-            yield store
+    async with (
+        open_sqlite(directory, None) as owned,
+        beside(directory, router_with(register_control_writes, owned)) as owner,
+        RemoteControlStore(directory / "control.sqlite", owner) as store,
+    ):
+        yield store
 
 
 @asynccontextmanager
@@ -76,8 +80,9 @@ async def open_asked(directory, etcd):
         open_following(directory, etcd) if etcd else open_replicated(directory, None) as owned
     ):
         owned.publish_to(partial(page.__setitem__, STATE_WORD))
-        methods = {**ControlEndpoint(owned).methods, **ProxyEndpoint(owned).methods}
-        async with beside(directory, methods) as owner:
+        router = router_with(register_control_writes, owned)
+        register_control_reads(router, owned)
+        async with beside(directory, router) as owner:
             yield ControlStoreProxy(owner, reader)
     reader.close()
     page.close()

@@ -19,7 +19,6 @@ from threading import Condition
 from time import monotonic, sleep
 
 import anyio
-import msgspec
 import pytest
 from botocore.config import Config
 from botocore.exceptions import ClientError
@@ -28,13 +27,16 @@ from objstore.cli.admin.client import Ask, _over_http
 from objstore.cli.cluster.backup import ask_for_recovery
 from objstore.cli.cluster.changes import ask_for_change
 from objstore.cli.cluster.check import check_cluster
-from objstore.cli.cluster.status import ask_node
+from objstore.cli.cluster.status import call_node
 from objstore.cluster.peers.secret import new_secret
 from objstore.config.root_keys import KeyOrigin, RootKeys
 from objstore.config.settings import Secret
-from objstore.membership.policy_warnings import POLICY_WARNINGS
-from objstore.metadata.nodes.replication_status import HOLDINGS, ReplicationStatus, can_spare
+from objstore.metadata.nodes.replication_status import (
+    REPLICATION_STATUS,
+    can_spare,
+)
 from objstore.model.startup import StartupError
+from objstore.service.policy_warnings import POLICY_WARNINGS
 from objstore.storage.layout import read_identity
 from objstore.testing.own_client import OwnClient
 from objstore.testing.ports import free_port
@@ -54,7 +56,7 @@ HOSTS = ("127.0.0.1", "127.0.0.2", "127.0.0.3", "127.0.0.4")
 DEADLINE_S = 300.0
 TUNED = QUICK | {
     "objstore.metadata.nodes.catalog.RETRY_TIMEOUT_S": DEADLINE_S,
-    "objstore.service.quota_writes._ANSWER_S": DEADLINE_S,
+    "objstore.service.quota_writes.WRITES.timeout_s": DEADLINE_S,
     "objstore.jobs.gc._IDLE_S": 0.1,
     "objstore.jobs.repair._IDLE_S": 0.1,
     "objstore.jobs.rebalance._IDLE_S": 0.1,
@@ -236,7 +238,7 @@ def test_a_changed_setting_and_a_made_user_are_known_at_once(pair):
 
 def test_any_node_answers_the_policy_warnings_rpc(gateway):
     """`cluster status` treats a failed call as an older node, so a missing handler would go unnoticed."""
-    assert msgspec.msgpack.decode(ask_node(gateway.given, {}, None, POLICY_WARNINGS)) == []
+    assert call_node(gateway.given, {}, None, POLICY_WARNINGS, None) == []
 
 
 def ask_console(server, method, path, *, body=None, cookie=""):
@@ -475,8 +477,7 @@ def shards_on(node):
 
 def can_lose(node, nodes):
     """Tell whether all that is committed keeps its majority without a node: a new drive takes a while until it votes."""
-    asked = [ask_node(each.given, {}, None, HOLDINGS) for each in nodes]
-    told = [msgspec.msgpack.decode(answer, type=ReplicationStatus) for answer in asked]
+    told = [call_node(each.given, {}, None, REPLICATION_STATUS, None) for each in nodes]
     return can_spare(read_identity(node.directories[0]).drive_id, PARTITIONS, told)
 
 

@@ -17,14 +17,13 @@ from contextlib import AsyncExitStack, ExitStack, asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
 
-import msgspec
 import pytest
 
 from objstore.cli.cluster.status import ask_for_nodes
 from objstore.clock import SystemClock
 from objstore.cluster.failure_detector import DetectorSettings, Health, Reason
 from objstore.cluster.peers.credentials import credentials_of
-from objstore.cluster.peers.peer import BEAT, NodeView
+from objstore.cluster.peers.peer import BEAT
 from objstore.cluster.peers.peers import VIEWS, Peers
 from objstore.cluster.peers.secret import new_secret
 from objstore.testing.server import ServerFailed
@@ -129,10 +128,8 @@ async def watching(stage, limits=LIMITS, *, is_linked=False):
 
 async def views_of(peer):
     """Return the states that a server sees, by address."""
-    answer = await peer.call(VIEWS, deadline_s=DEADLINE_S)
-    return {
-        view.address: view.state for view in msgspec.msgpack.decode(answer, type=list[NodeView])
-    }
+    views = await VIEWS.call(peer, None, timeout_s=DEADLINE_S)
+    return {view.address: view.state for view in views}
 
 
 def test_whoever_is_asked_shows_the_same_nodes(stage) -> None:
@@ -175,13 +172,13 @@ def test_a_stopped_server_accuses_nobody_when_it_wakes(stage) -> None:
     async def scenario():
         async with watching(stage, DetectorSettings()) as watcher:
             beats = asyncio.Queue()
-            answer = watcher.peers.methods[BEAT]
+            request, respond, response = watcher.peers.router._framed[BEAT.name]
 
             async def count(body):
                 beats.put_nowait(None)
-                return await answer(body)
+                return await respond(body)
 
-            watcher.peers.methods[BEAT] = count
+            watcher.peers.router._framed[BEAT.name] = request, count, response
             stopped = stage.servers[0]
             for _ in range(max(ROUNDS, 1)):
                 said = len(stopped.log_path.read_bytes())

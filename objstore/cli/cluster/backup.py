@@ -1,4 +1,4 @@
-"""Saves what a cluster agrees on in a file, puts it back in place of the copy of a node, and has etcd begun anew."""
+"""Backup, restore and recovery of the control store, for `objstore-node cluster`."""
 
 from __future__ import annotations
 
@@ -6,12 +6,11 @@ import asyncio
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Final
 
 import apsw
 import msgspec
 
-from objstore.cli.cluster.status import Given, ask_node
+from objstore.cli.cluster.status import Given, call_node, dial_node
 from objstore.cluster.control.copy import ControlCopy
 from objstore.cluster.control.reader import ControlReader
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
@@ -32,20 +31,12 @@ __all__ = [
     "time_of",
 ]
 
-_RECOVERY_S: Final = 900.0
-
 
 def save_control(
     given: Given, environ: Mapping[str, str], config: Path | None, file: Path
 ) -> tuple[SavedControl, bool]:
     """Save what the cluster agrees on; return it, and whether it is only what one node knows. Raises `StartupError`."""
-
-    async def ask(method: str, body: bytes = b"", *, deadline_s: float) -> bytes:
-        return await asyncio.to_thread(
-            ask_node, given, environ, config, method, body, deadline_s=deadline_s
-        )
-
-    data, is_own = asyncio.run(fetch_saved(ask, is_own=False))
+    data, is_own = dial_node(given, environ, config, lambda node: fetch_saved(node, is_own=False))
     try:
         replace_file(file.absolute(), data)
     except OSError as error:
@@ -128,9 +119,7 @@ def ask_for_recovery(
     given: Given, environ: Mapping[str, str], config: Path | None, lost: Sequence[str]
 ) -> Recovered:
     """Have the node with these settings begin etcd anew. Raises `StartupError`."""
-    body = msgspec.msgpack.encode(list(lost))
-    answer = ask_node(given, environ, config, RECOVER, body, deadline_s=_RECOVERY_S)
-    return msgspec.msgpack.decode(answer, type=Recovered)
+    return call_node(given, environ, config, RECOVER, list(lost))
 
 
 def recovery_lines(recovered: Recovered) -> Iterator[str]:

@@ -1,4 +1,4 @@
-"""Asks a node to change who holds data, and writes down what comes of it."""
+"""Requests and output of the `objstore-node cluster` commands that change which nodes hold data."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Final
 
 import msgspec
 
-from objstore.cli.cluster.status import Given, ask_node
+from objstore.cli.cluster.status import Given, call_node
 from objstore.cli.output import format_size
 from objstore.membership.changes import CHANGE, ChangeRequest, Outlook
 
@@ -18,12 +18,10 @@ _HOUR_S: Final = 3_600
 
 
 def ask_for_change(
-    given: Given, environ: Mapping[str, str], config: Path | None, wish: Mapping[str, str | int]
+    given: Given, environ: Mapping[str, str], config: Path | None, request: Mapping[str, str | int]
 ) -> tuple[str, Outlook]:
-    """Return the answer for programs, and for people. Raises `StartupError`."""
-    asked = msgspec.msgpack.encode(msgspec.convert(wish, ChangeRequest))
-    answer = ask_node(given, environ, config, CHANGE, asked)
-    outlook = msgspec.msgpack.decode(answer, type=Outlook)
+    """Return the response as JSON and as a value. Raises `StartupError`."""
+    outlook = call_node(given, environ, config, CHANGE, msgspec.convert(request, ChangeRequest))
     return msgspec.json.format(msgspec.json.encode(outlook), indent=2).decode(), outlook
 
 

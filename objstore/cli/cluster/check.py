@@ -1,4 +1,4 @@
-"""`objstore-node cluster check`: goes through the catalogue of a running cluster, and puts together what a node sees."""
+"""The command `objstore-node cluster check`: walks the catalog of a running cluster and combines the findings."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ import sys
 from collections import Counter
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Final
 
 import click
 import msgspec
@@ -16,12 +15,9 @@ from objstore.integrity.cluster_check import SLICE, CheckRequest, SeenSlice
 from objstore.integrity.store_check import CheckedDirectory, StoreCheck
 from objstore.metadata.replicas.comparison import Agreement
 from objstore.model.names import PartitionId
-from objstore.rpc.framed_transport import FramedConnection
+from objstore.rpc.client import Client
 
 __all__ = ["check_cluster", "json_of"]
-
-_SLICE_S: Final = 3_600.0
-"""A slice may name some of the largest objects."""
 
 
 def check_cluster(given: Given, environ: Mapping[str, str], config: Path | None) -> StoreCheck:
@@ -29,25 +25,24 @@ def check_cluster(given: Given, environ: Mapping[str, str], config: Path | None)
     return dial_node(given, environ, config, _check)
 
 
-async def _check(node: FramedConnection) -> StoreCheck:
+async def _check(node: Client) -> StoreCheck:
     result, drives, findings = StoreCheck([]), dict[str, CheckedDirectory](), Counter[str]()
     is_shown = sys.stderr.isatty()
-    look, partitions = CheckRequest(), 1
-    while look.partition < partitions:
-        answer = await node.call(SLICE, msgspec.msgpack.encode(look), deadline_s=_SLICE_S)
-        seen = msgspec.msgpack.decode(answer, type=SeenSlice)
+    request, partitions = CheckRequest(), 1
+    while request.partition < partitions:
+        seen = await SLICE.call(node, request)
         partitions = seen.partitions
         _add(result, drives, seen)
         if seen.agreement:
             result.partitions[Agreement(seen.agreement)] += 1
         if seen.finding:
             findings[f"{seen.agreement} ({seen.finding})"] += 1
-        look = CheckRequest(
-            look.partition if seen.after else PartitionId(look.partition + 1), seen.after
+        request = CheckRequest(
+            request.partition if seen.after else PartitionId(request.partition + 1), seen.after
         )
         if is_shown:
             shards = sum(drive.shards for drive in drives.values())
-            text = f"{look.partition} of {partitions} partitions, {shards:,} shards verified"
+            text = f"{request.partition} of {partitions} partitions, {shards:,} shards verified"
             click.echo(f"\r\x1b[2K{text}", nl=False, err=True)
     if is_shown:
         click.echo("\r\x1b[2K", nl=False, err=True)

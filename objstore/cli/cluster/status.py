@@ -22,12 +22,12 @@ from objstore.config.cluster_secret import read_secret_file
 from objstore.config.nodes import own_node
 from objstore.config.settings import ClusterSettings
 from objstore.config.sources import load_settings
-from objstore.membership.policy_warnings import POLICY_WARNINGS
 from objstore.membership.redundancy import SAFETY, Redundancy
 from objstore.model.errors import InvalidArgument, ObjstoreError
 from objstore.model.startup import StartupError
-from objstore.rpc.framed_transport import FramedConnection
-from objstore.service.policy_warnings import PolicyWarning
+from objstore.rpc.client import Client
+from objstore.rpc.method import Method
+from objstore.service.policy_warnings import POLICY_WARNINGS, PolicyWarning
 
 __all__ = [
     "Given",
@@ -35,7 +35,7 @@ __all__ = [
     "ask_for_nodes",
     "ask_for_policy_warnings",
     "ask_for_safety",
-    "ask_node",
+    "call_node",
     "dial_node",
     "json_of",
     "level_lines",
@@ -43,8 +43,8 @@ __all__ = [
 ]
 
 T = TypeVar("T")
+Request = TypeVar("Request")
 
-_ANSWER_S: Final = 10.0
 _HEAD: Final = ("STATE", "ADDRESS", "ZONE", "VERSION", "CLOCK", "NODE")
 
 
@@ -54,7 +54,7 @@ Given = Mapping[str, str | None]
 
 def ask_for_nodes(given: Given, environ: Mapping[str, str], config: Path | None) -> list[NodeView]:
     """Return what the node with these settings knows. Raises `StartupError`."""
-    return msgspec.msgpack.decode(ask_node(given, environ, config, VIEWS), type=list[NodeView])
+    return call_node(given, environ, config, VIEWS, None)
 
 
 def ask_for_safety(
@@ -62,10 +62,9 @@ def ask_for_safety(
 ) -> Redundancy | None:
     """Return what the store survives; None where the catalogue is on one machine, and that is told by every start."""
     try:
-        answer = ask_node(given, environ, config, SAFETY)
+        return call_node(given, environ, config, SAFETY, None)
     except StartupError:
         return None
-    return msgspec.msgpack.decode(answer, type=Redundancy)
 
 
 def ask_for_policy_warnings(
@@ -73,10 +72,9 @@ def ask_for_policy_warnings(
 ) -> list[PolicyWarning]:
     """Return warnings about stored policies. An older node, or one that is still starting, reports none."""
     try:
-        answer = ask_node(given, environ, config, POLICY_WARNINGS)
+        return call_node(given, environ, config, POLICY_WARNINGS, None)
     except StartupError:
         return []
-    return msgspec.msgpack.decode(answer, type=list[PolicyWarning])
 
 
 def ask_for_level(
@@ -84,35 +82,29 @@ def ask_for_level(
 ) -> LevelStatus | None:
     """Return the cluster feature level. An older node, or one that is still starting, reports none."""
     try:
-        answer = ask_node(given, environ, config, FEATURE_LEVEL)
+        return call_node(given, environ, config, FEATURE_LEVEL, None)
     except StartupError:
         return None
-    return msgspec.msgpack.decode(answer, type=LevelStatus)
 
 
-def ask_node(
+def call_node(
     given: Given,
     environ: Mapping[str, str],
     config: Path | None,
-    method: str,
-    body: bytes = b"",
-    *,
-    deadline_s: float = _ANSWER_S,
-) -> bytes:
-    """Ask the node with these settings for something. Raises `StartupError`."""
-    ask: Callable[[FramedConnection], Awaitable[bytes]] = lambda node: node.call(  # noqa: E731 - said once
-        method, body, deadline_s=deadline_s
-    )
-    return dial_node(given, environ, config, ask)
+    method: Method[Request, T],
+    request: Request,
+) -> T:
+    """Call a method on the node with these settings. Raises `StartupError`."""
+    return dial_node(given, environ, config, lambda node: method.call(node, request))
 
 
 def dial_node(
     given: Given,
     environ: Mapping[str, str],
     config: Path | None,
-    talk: Callable[[FramedConnection], Awaitable[T]],
+    session: Callable[[Client], Awaitable[T]],
 ) -> T:
-    """Connect to the node with these settings, and return what comes of the talk. Raises `StartupError`."""
+    """Connect to the node with these settings, and return the result of `session`. Raises `StartupError`."""
     wanted = ("peer_address", "cluster_secret_file")
     flags = {name: text for name, text in given.items() if text}
     settings = load_settings(flags=flags, environ=environ, config_file=config, only=wanted)
@@ -123,7 +115,7 @@ def dial_node(
             next_step="name the settings of the server with --config, or give both as options",
         )
     try:
-        return asyncio.run(_talk(cluster, cluster.cluster_secret_file, talk))
+        return asyncio.run(_run_session(cluster, cluster.cluster_secret_file, session))
     except InvalidArgument as error:
         raise StartupError(
             str(error), next_step="`objstore-node cluster status` names all nodes"
@@ -135,15 +127,15 @@ def dial_node(
         ) from error
 
 
-async def _talk(
+async def _run_session(
     cluster: ClusterSettings,
     secret_file: Path,
-    talk: Callable[[FramedConnection], Awaitable[T]],
+    session: Callable[[Client], Awaitable[T]],
 ) -> T:
     credentials = [credentials_of(secret) for secret in read_secret_file(secret_file)]
-    own = LocalNode(credentials, Handshake(version=__version__), SystemClock())
-    async with dial(own_node(cluster), own) as answered:
-        return await talk(answered.connection)
+    local = LocalNode(credentials, Handshake(version=__version__), SystemClock())
+    async with dial(own_node(cluster), local) as dialed:
+        return await session(dialed.connection)
 
 
 def json_of(

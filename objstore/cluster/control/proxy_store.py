@@ -1,42 +1,37 @@
-"""The control store as a worker sees it whose owner has more than one file to read: everything is asked of the owner.
+"""The control-store proxy: a worker's view of a replicated control store, served by the main process.
 
-No copy on a drive may be read here: it can be behind, or lost. What the owner said of an item is remembered for as long as the
-number of its state stays the same, which it writes into a shared page before it answers with anything new. So a read sees what
-any process was told before it began, and a look-up that repeats asks nobody. `ProxyEndpoint` is the owner's half.
+A worker must not read a copy on a drive, which can be stale or lost. It caches items while the state number in the shared page
+stays the same. The main process changes that number before it returns anything new, so a read sees every write that was
+acknowledged before it began, and a repeated read needs no RPC.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Sequence
 from typing import Final, Protocol
 
 import msgspec
 
-from objstore.cluster.control.remote_store import CALL_S, WATCH_CALL_S, Peer, RemoteChanges
+from objstore.cluster.control.remote_store import CALL_S, WATCH_CALL_S, RemoteChanges
 from objstore.cluster.control.store import Change, ControlStore, Item
+from objstore.rpc.client import Client
+from objstore.rpc.method import TEXT, Method
+from objstore.rpc.router import Router
 
-__all__ = ["STATE_WORD", "ControlStoreProxy", "ProxyEndpoint", "Words"]
+__all__ = ["STATE_WORD", "ControlStoreProxy", "Words", "register_control_reads"]
 
 STATE_WORD: Final = 0
-"""Word of the shared page with the number of the owner's state; 0 while it changes, and nothing may be remembered."""
+"""Word of the shared page with the number of the main process's state; 0 while it changes, and nothing may be remembered."""
 KNOWN_MAX: Final = 10_000
 SLICE_COUNT: Final = 1_000
 SLICE_BYTES: Final = 4 * 1024 * 1024
-
-REVISION: Final = "control.revision"
-GET: Final = "control.get"
-SLICE: Final = "control.slice"
-NEXT_CHANGE: Final = "control.next-change"
-
-_encode: Final = msgspec.msgpack.encode
-_decode: Final = msgspec.msgpack.decode
 
 
 class Words(Protocol):
     """A shared page, as its reader sees it."""
 
     def __getitem__(self, index: int) -> int:
-        """Return a word; raise `Unavailable` when its owner is gone."""
+        """Return a word; raise `Unavailable` when its main process is gone."""
         ...
 
 
@@ -48,11 +43,18 @@ class _After(msgspec.Struct, frozen=True, array_like=True):
     count: int
 
 
-class ControlStoreProxy(RemoteChanges):
-    """`ControlStore` beside an owner that can be asked."""
+REVISION: Final = Method[None, int]("control.revision", CALL_S)
+GET: Final = Method[str, Item | None]("control.get", CALL_S, request=TEXT)
+SLICE: Final = Method[_After, list[Item]]("control.slice", CALL_S)
+NEXT_CHANGE: Final = Method[tuple[str, int], Change]("control.next-change", WATCH_CALL_S)
+"""Returns the first change below a prefix after a revision."""
 
-    def __init__(self, owner: Peer, page: Words) -> None:
-        super().__init__(owner)
+
+class ControlStoreProxy(RemoteChanges):
+    """`ControlStore` that calls the main process."""
+
+    def __init__(self, main: Client, page: Words) -> None:
+        super().__init__(main)
         self._page = page
         self._known: dict[str, Item] = {}
         self._state = 0
@@ -60,7 +62,7 @@ class ControlStoreProxy(RemoteChanges):
 
     async def revision(self) -> int:
         """See `ControlStore`."""
-        return _decode(await self._owner.call(REVISION, deadline_s=CALL_S), type=int)
+        return await REVISION.call(self._main, None)
 
     async def get(self, key: str) -> Item | None:
         """See `ControlStore`."""
@@ -69,21 +71,19 @@ class ControlStoreProxy(RemoteChanges):
             self._known, self._state = {}, state
         item = self._known.get(key)
         if item is None:
-            answer = await self._owner.call(GET, key.encode(), deadline_s=CALL_S)
-            item = _decode(answer, type=Item | None)
+            item = await GET.call(self._main, key)
             if item is not None and state and state == self._page[STATE_WORD]:
                 self._known[key] = item
         return item
 
     async def list(self, prefix: str, *, after: str = "", limit: int = 0) -> Sequence[Item]:
-        """See `ControlStore`; slice by slice, since all of them may be longer than an answer."""
+        """See `ControlStore`; slice by slice, since all of them may be longer than a response."""
         found: list[Item] = []
         while not limit or len(found) < limit:
-            asked = _After(
+            request = _After(
                 prefix, after, min(limit - len(found), SLICE_COUNT) if limit else SLICE_COUNT
             )
-            answer = await self._owner.call(SLICE, _encode(asked), deadline_s=CALL_S)
-            items = _decode(answer, type=list[Item])
+            items = await SLICE.call(self._main, request)
             if not items:
                 break
             found += items
@@ -94,43 +94,29 @@ class ControlStoreProxy(RemoteChanges):
         """See `ControlStore`; raise `HistoryForgotten` where changes after the revision are gone."""
         revision = after_revision
         while True:
-            asked = _encode((prefix, revision))
-            answer = await self._owner.call(NEXT_CHANGE, asked, deadline_s=WATCH_CALL_S)
-            change = _decode(answer, type=Change)
+            change = await NEXT_CHANGE.call(self._main, (prefix, revision))
             revision = change.revision
             yield change
 
 
-class ProxyEndpoint:
-    """Answers from the owner's store."""
+def register_control_reads(router: Router, store: ControlStore) -> None:
+    """Serve the reads of `ControlStoreProxy` from the store of the main process."""
 
-    def __init__(self, store: ControlStore) -> None:
-        self._store = store
-        self.methods: Mapping[str, Callable[[bytes], Awaitable[bytes]]] = {
-            REVISION: self._revision,
-            GET: self._get,
-            SLICE: self._slice,
-            NEXT_CHANGE: self._next_change,
-        }
-
-    async def _revision(self, _body: bytes) -> bytes:
-        return _encode(await self._store.revision())
-
-    async def _get(self, body: bytes) -> bytes:
-        return _encode(await self._store.get(body.decode()))
-
-    async def _slice(self, body: bytes) -> bytes:
-        asked = _decode(body, type=_After)
+    async def list_slice(request: _After) -> list[Item]:
         found: list[Item] = []
         size = 0
-        for item in await self._store.list(asked.prefix, after=asked.key, limit=asked.count):
+        for item in await store.list(request.prefix, after=request.key, limit=request.count):
             size += len(item.value)
             if found and size > SLICE_BYTES:
                 break
             found.append(item)
-        return _encode(found)
+        return found
 
-    async def _next_change(self, body: bytes) -> bytes:
-        prefix, revision = _decode(body, type=tuple[str, int])
-        changes = self._store.watch(prefix, after_revision=revision)
-        return _encode(await anext(changes))
+    async def next_change(request: tuple[str, int]) -> Change:
+        prefix, revision = request
+        return await anext(store.watch(prefix, after_revision=revision))
+
+    router.register(REVISION, lambda _: store.revision())
+    router.register(GET, store.get)
+    router.register(SLICE, list_slice)
+    router.register(NEXT_CHANGE, next_change)

@@ -1,38 +1,35 @@
-"""The control store as a process sees it that does not own the file: reads are local, changes go to the owner.
+"""The control store of a worker on a single-drive node: it reads the file directly and sends writes to the main process.
 
-A change is answered after the owner's fsync, so that a read in any process sees it from then on. A watch reads the file,
-too; only the waiting for something new is asked of the owner. `ControlEndpoint` is the owner's half.
+A write returns after the main process's fsync, so every process sees it from then on. A watch also reads the file, and calls the
+main process only to wait for a change.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 from types import TracebackType
-from typing import Final, Protocol, Self
+from typing import Final, Self
 
 import msgspec
 
 from objstore.cluster.control.reader import ControlReader
 from objstore.cluster.control.store import Change, ControlStore, Item
+from objstore.rpc.client import Client
+from objstore.rpc.method import Method
+from objstore.rpc.router import Router
 
 __all__ = [
-    "PUT",
-    "AwaitChange",
-    "ControlEndpoint",
-    "Peer",
-    "Put",
+    "CALL_S",
+    "WATCH_CALL_S",
     "RemoteChanges",
     "RemoteControlStore",
+    "register_control_writes",
 ]
 
 CALL_S: Final = 30.0
 WATCH_CALL_S: Final = 24 * 3_600.0
-"""A watch asks again after this; until then the owner answers when there is something."""
-
-PUT: Final = "control.put"
-DELETE: Final = "control.delete"
-AWAIT_CHANGE: Final = "control.await-change"
+"""Timeout of a long poll for the next change."""
 
 
 class Put(msgspec.Struct, frozen=True, array_like=True):
@@ -55,48 +52,37 @@ class AwaitChange(msgspec.Struct, frozen=True, array_like=True):
     after_revision: int
 
 
-class Peer(Protocol):
-    """Who can be asked: a `FramedConnection`."""
-
-    async def call(self, method: str, body: bytes = b"", *, deadline_s: float) -> bytes:
-        """Ask and return the answer; see `objstore.rpc.framed_transport`."""
-        ...
-
-
-_encode: Final = msgspec.msgpack.encode
-_decode: Final = msgspec.msgpack.decode
+PUT: Final = Method[Put, int | None]("control.put", CALL_S)
+DELETE: Final = Method[_Delete, bool]("control.delete", CALL_S)
+AWAIT_CHANGE: Final = Method[AwaitChange, int]("control.await-change", WATCH_CALL_S)
 
 
 class RemoteChanges:
-    """The changing half of `ControlStore`: everything is asked of the owner."""
+    """The writes of `ControlStore`, sent to the main process."""
 
-    def __init__(self, owner: Peer) -> None:
-        self._owner = owner
+    def __init__(self, main: Client) -> None:
+        self._main = main
 
     async def put(
         self, key: str, value: bytes, *, expected_revision: int | None = None
     ) -> int | None:
         """See `ControlStore`."""
-        request = _encode(Put(key, value, expected_revision))
-        answer = await self._owner.call(PUT, request, deadline_s=CALL_S)
-        return _decode(answer, type=int | None)
+        return await PUT.call(self._main, Put(key, value, expected_revision))
 
     async def delete(self, key: str, *, expected_revision: int | None = None) -> bool:
         """See `ControlStore`."""
-        request = _encode(_Delete(key, expected_revision))
-        return _decode(await self._owner.call(DELETE, request, deadline_s=CALL_S), type=bool)
+        return await DELETE.call(self._main, _Delete(key, expected_revision))
 
     async def await_change(self, prefix: str, revision: int) -> None:
         """Return when something below a prefix has changed since a revision, or after a long while."""
-        request = _encode(AwaitChange(prefix, revision))
-        await self._owner.call(AWAIT_CHANGE, request, deadline_s=WATCH_CALL_S)
+        await AWAIT_CHANGE.call(self._main, AwaitChange(prefix, revision))
 
 
 class RemoteControlStore(RemoteChanges):
-    """`ControlStore` beside its owner, which has one file; an async context manager."""
+    """`ControlStore` over the one file of the main process; an async context manager."""
 
-    def __init__(self, path: Path, owner: Peer) -> None:
-        super().__init__(owner)
+    def __init__(self, path: Path, main: Client) -> None:
+        super().__init__(main)
         self._reader = ControlReader(path)
 
     async def __aenter__(self) -> Self:
@@ -131,36 +117,26 @@ class RemoteControlStore(RemoteChanges):
                 revision = change.revision
                 yield change
             if not changes:
-                # The owner compares revisions: a change between the look and this question is answered at once.
+                # The main process compares revisions, so a change since the read is not missed.
                 await self.await_change(prefix, revision)
 
 
-class ControlEndpoint:
-    """Carries out on the owner's store what `RemoteControlStore` asks for."""
+def register_control_writes(router: Router, store: ControlStore) -> None:
+    """Serve `RemoteChanges` from the store of the main process."""
 
-    def __init__(self, store: ControlStore) -> None:
-        self._store = store
-        self.methods: Mapping[str, Callable[[bytes], Awaitable[bytes]]] = {
-            PUT: self._put,
-            DELETE: self._delete,
-            AWAIT_CHANGE: self._await_change,
-        }
-
-    async def _put(self, body: bytes) -> bytes:
-        put = _decode(body, type=Put)
-        revision = await self._store.put(
-            put.key, put.value, expected_revision=put.expected_revision
-        )
-        return _encode(revision)
-
-    async def _delete(self, body: bytes) -> bytes:
-        delete = _decode(body, type=_Delete)
-        return _encode(
-            await self._store.delete(delete.key, expected_revision=delete.expected_revision)
+    async def put(request: Put) -> int | None:
+        return await store.put(
+            request.key, request.value, expected_revision=request.expected_revision
         )
 
-    async def _await_change(self, body: bytes) -> bytes:
-        wanted = _decode(body, type=AwaitChange)
-        async for change in self._store.watch(wanted.prefix, after_revision=wanted.after_revision):
-            return _encode(change.revision)
-        return _encode(wanted.after_revision)
+    async def delete(request: _Delete) -> bool:
+        return await store.delete(request.key, expected_revision=request.expected_revision)
+
+    async def await_change(request: AwaitChange) -> int:
+        async for change in store.watch(request.prefix, after_revision=request.after_revision):
+            return change.revision
+        return request.after_revision
+
+    router.register(PUT, put)
+    router.register(DELETE, delete)
+    router.register(AWAIT_CHANGE, await_change)

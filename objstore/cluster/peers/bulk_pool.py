@@ -1,7 +1,7 @@
-"""Bulk requests to one other node, over a few connections that are opened when they are needed.
+"""A pool of bulk connections to one node, opened on demand.
 
 Promises
-    * `exchange` returns the answer, raises the error that the other side raised, or raises `Unavailable` when the connection is
+    * `exchange` returns the response, raises the error that the other side raised, or raises `Unavailable` when the connection is
       lost or the deadline passes: then it is unknown whether the request was carried out, and it is never sent again.
     * Cancelling a call stops the waiting, not the work.
     * With all connections busy callers wait; after `RETRY_TIMEOUT_S` they get `SlowDown`, and nothing was sent.
@@ -19,7 +19,6 @@ from typing import Final, NamedTuple
 from objstore import machine
 from objstore.cluster.peers.bulk_stream import (
     IDLE_S,
-    Buffer,
     BulkStream,
     Order,
     Reply,
@@ -30,9 +29,10 @@ from objstore.cluster.peers.dial import CONNECT_S
 from objstore.cluster.peers.handshake import ClockReading, Kind, opening
 from objstore.cluster.peers.local_node import LocalNode, NodeRefused
 from objstore.model.errors import CorruptRecord, SlowDown, Unavailable, error_from_parts
+from objstore.rpc.client import Buffer
 from objstore.rpc.tcp import HANDSHAKE_S
 
-__all__ = ["CONNECTIONS_MAX", "BulkAnswer", "BulkPool"]
+__all__ = ["CONNECTIONS_MAX", "BulkPool", "BulkResponse"]
 
 CONNECTIONS_MAX: Final = 8
 RETRY_TIMEOUT_S: Final = 5.0
@@ -40,7 +40,7 @@ _IDLE_S: Final = IDLE_S / 2
 """The other side must not end a connection at the moment when it is used again."""
 
 
-class BulkAnswer(NamedTuple):
+class BulkResponse(NamedTuple):
     """What a bulk request returned."""
 
     body: bytes
@@ -53,7 +53,7 @@ class BulkPool:
     def __init__(
         self,
         address: str,
-        own: LocalNode,
+        local: LocalNode,
         take: TakeBuffer = fresh_buffer,
         *,
         retry_timeout_s: float = RETRY_TIMEOUT_S,
@@ -61,7 +61,7 @@ class BulkPool:
     ) -> None:
         """Make it; `expected` tells the id of the node that has to answer, or nothing for any."""
         self._address = address
-        self._own = own
+        self._local = local
         self._take = take
         self._retry_timeout_s = retry_timeout_s
         self._expected = expected
@@ -72,7 +72,7 @@ class BulkPool:
 
     async def exchange(
         self, method: str, body: bytes, payload: Sequence[Buffer] = (), *, deadline_s: float
-    ) -> BulkAnswer:
+    ) -> BulkResponse:
         """Ask the other node; see the module's promises for errors."""
         try:
             async with asyncio.timeout(self._retry_timeout_s):
@@ -96,7 +96,7 @@ class BulkPool:
 
     # --- on a thread
 
-    def _exchange(self, order: Order, payload: Sequence[Buffer], until_s: float) -> BulkAnswer:
+    def _exchange(self, order: Order, payload: Sequence[Buffer], until_s: float) -> BulkResponse:
         stream = self._idle_stream() or self._open()
         self._busy.add(stream)
         try:
@@ -113,7 +113,7 @@ class BulkPool:
         self._idle.append((monotonic(), stream))
         if reply.error is not None:
             raise error_from_parts(*reply.error)
-        return BulkAnswer(reply.body, received)
+        return BulkResponse(reply.body, received)
 
     def _idle_stream(self) -> BulkStream | None:
         while self._idle:
@@ -130,14 +130,14 @@ class BulkPool:
             raise Unavailable(f"not reached: {error}", peer=self._address) from error
 
     def _call(self) -> BulkStream:
-        for credentials in self._own.credentials:
-            connected = socket.create_connection(self._own.endpoint(self._address), CONNECT_S)
+        for credentials in self._local.credentials:
+            connected = socket.create_connection(self._local.endpoint(self._address), CONNECT_S)
             connected.settimeout(HANDSHAKE_S)
             connected.sendall(opening(Kind.BULK, credentials.secret_id))
             stream = BulkStream(connected, credentials, is_caller=True)
             try:
                 stream.verify()
-                self._greet(stream)
+                self._shake_hands(stream)
             except ssl.SSLCertVerificationError:
                 stream.close()
             except BaseException:
@@ -145,12 +145,12 @@ class BulkPool:
                 raise
             else:
                 return stream
-        raise self._own.stranger(self._address)
+        raise self._local.stranger(self._address)
 
-    def _greet(self, stream: BulkStream) -> None:
-        asked = self._own.clock.now()
-        stream.greet(self._own.greeting())
-        answer = stream.read_handshake()
-        self._own.judge(answer, ClockReading(asked, self._own.clock.now(), answer.clock))
-        if self._expected() not in {"", answer.node_id}:
+    def _shake_hands(self, stream: BulkStream) -> None:
+        sent_at = self._local.clock.now()
+        stream.send_handshake(self._local.handshake())
+        remote = stream.read_handshake()
+        self._local.judge(remote, ClockReading(sent_at, self._local.clock.now(), remote.clock))
+        if self._expected() not in {"", remote.node_id}:
             raise ConnectionResetError("another node has taken its place")

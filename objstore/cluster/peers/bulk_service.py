@@ -1,10 +1,10 @@
-"""Answers bulk requests of other nodes: a thread for each connection, which hands each request to the event loop."""
+"""The bulk transport server: one thread per connection, which passes each request to the event loop."""
 
 from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Sequence
 from threading import Thread, current_thread
 from typing import cast
 
@@ -12,7 +12,6 @@ import structlog
 
 from objstore.cluster.peers.bulk_stream import (
     IDLE_S,
-    Buffer,
     BulkStream,
     Order,
     Reply,
@@ -27,15 +26,13 @@ from objstore.model.errors import (
     Draining,
     InvariantError,
     ObjstoreError,
-    Unavailable,
 )
+from objstore.rpc.client import Buffer
+from objstore.rpc.router import Router
 from objstore.rpc.tcp import HANDSHAKE_S
 
-__all__ = ["BulkMethod", "BulkMethods", "BulkService"]
+__all__ = ["BulkService"]
 
-BulkMethod = Callable[[bytes, memoryview], Awaitable[tuple[bytes, Sequence[Buffer]]]]
-BulkMethods = Mapping[str, BulkMethod]
-"""What other nodes may ask for: body and payload of the request -> those of the answer."""
 
 _log = structlog.get_logger("objstore.peers")
 
@@ -45,17 +42,17 @@ class BulkService:
 
     def __init__(
         self,
-        own: LocalNode,
-        methods: BulkMethods,
+        local: LocalNode,
+        router: Router,
         take: TakeBuffer = fresh_buffer,
     ) -> None:
-        self._own = own
-        self._methods = methods
+        self._local = local
+        self._router = router
         self._take = take
         self._loop = asyncio.get_running_loop()
         self._threads: set[Thread] = set()
         self._streams: set[BulkStream] = set()
-        self._answers: set[asyncio.Task[None]] = set()
+        self._handlers: set[asyncio.Task[None]] = set()
         self._is_closing = False
 
     async def take(self, connected: socket.socket, credentials: Credentials) -> None:
@@ -78,8 +75,8 @@ class BulkService:
         self._is_closing = True
         for stream in tuple(self._streams):
             stream.break_off()
-        for answer in tuple(self._answers):
-            answer.cancel()
+        for task in tuple(self._handlers):
+            task.cancel()
         for thread in tuple(self._threads):
             await asyncio.to_thread(thread.join)
 
@@ -111,17 +108,17 @@ class BulkService:
     def _let_in(self, stream: BulkStream) -> None:
         stream.set_timeout(HANDSHAKE_S)
         stream.verify()
-        why = objection(self._own.about, stream.read_handshake())
-        stream.greet(self._own.greeting(why))
+        why = objection(self._local.about, stream.read_handshake())
+        stream.send_handshake(self._local.handshake(why))
         if why:
             raise ConnectionRefusedError(why)
 
     def _serve(self, stream: BulkStream) -> None:
-        """Answer the next request."""
+        """Serve the next request."""
         order, payload = stream.receive(Order, self._take)
         try:
-            answer = self._answer(order, payload)
-            body, parts = asyncio.run_coroutine_threadsafe(answer, self._loop).result()
+            handling = self._handle(order, payload)
+            body, parts = asyncio.run_coroutine_threadsafe(handling, self._loop).result()
         except ObjstoreError as error:
             stream.send(Reply(b"", 0, error.to_parts()))
         except Exception as error:  # noqa: BLE001 - whatever it is, the caller must hear of it
@@ -132,15 +129,12 @@ class BulkService:
 
     # --- on the event loop again
 
-    async def _answer(self, order: Order, payload: memoryview) -> tuple[bytes, Sequence[Buffer]]:
+    async def _handle(self, order: Order, payload: memoryview) -> tuple[bytes, Sequence[Buffer]]:
         if self._is_closing:
             raise Draining
-        answer = self._methods.get(order.method)
-        if answer is None:
-            raise Unavailable("the node does not offer this, or not yet", method=order.method)
         task = cast("asyncio.Task[None]", asyncio.current_task())
-        self._answers.add(task)
+        self._handlers.add(task)
         try:
-            return await answer(order.body, payload)
+            return await self._router.handle_bulk(order.method, order.body, payload)
         finally:
-            self._answers.discard(task)
+            self._handlers.discard(task)

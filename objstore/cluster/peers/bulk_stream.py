@@ -1,4 +1,4 @@
-"""One bulk connection, for one thread: a small frame, then raw bytes of known length, in turns.
+"""A bulk connection, used by one thread: each side in turn sends a small frame and then raw bytes of known length.
 
     4 bytes     length of the frame, big endian
     frame       MessagePack of `Order` or `Reply`
@@ -28,11 +28,11 @@ from objstore.cluster.peers.handshake import (
 )
 from objstore.model.errors import CorruptRecord
 from objstore.model.limits import MIB
+from objstore.rpc.client import Buffer
 
 __all__ = [
     "IDLE_S",
     "PAYLOAD_BYTES_MAX",
-    "Buffer",
     "BulkStream",
     "Order",
     "Reply",
@@ -46,7 +46,6 @@ IDLE_S: Final = 600.0
 """A connection that nobody uses for so long is ended by the side that was called."""
 _FRAME_BYTES_MAX: Final = MIB
 
-Buffer = bytes | bytearray | memoryview
 TakeBuffer = Callable[[int], memoryview]
 """Returns writable memory for a payload of that size."""
 
@@ -103,9 +102,9 @@ class BulkStream:
         """Whether the other side ended an idle connection: it has nothing else to say between requests."""
         return self._socket.pending() > 0 or bool(select.select([self._socket], (), (), 0)[0])
 
-    def greet(self, greeting: Handshake) -> None:
+    def send_handshake(self, handshake: Handshake) -> None:
         """Say who speaks."""
-        self._socket.sendall(encode_handshake(greeting))
+        self._socket.sendall(encode_handshake(handshake))
 
     def read_handshake(self) -> Handshake:
         """Hear who speaks."""

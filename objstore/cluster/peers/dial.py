@@ -1,4 +1,4 @@
-"""Opens the talk connection to another node."""
+"""Dialing: opens the RPC connection to another node."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from objstore.rpc.tcp import HANDSHAKE_S, Streams, connect, open_streams
 __all__ = [
     "CONNECT_S",
     "RPC_BYTES_MAX",
-    "Answered",
+    "Dialed",
     "dial",
     "read_handshake",
 ]
@@ -41,34 +41,34 @@ CONNECT_S: Final = 2.0
 
 
 @dataclass(frozen=True, slots=True)
-class Answered:
-    """An open talk connection, and what the other node said of itself."""
+class Dialed:
+    """An open RPC connection, with the remote node's handshake."""
 
     connection: FramedConnection
-    greeting: Handshake
+    handshake: Handshake
     reading: ClockReading
 
 
 @asynccontextmanager
-async def dial(address: str, own: LocalNode) -> AsyncIterator[Answered]:
-    """Open a talk connection for the length of the block.
+async def dial(address: str, local: LocalNode) -> AsyncIterator[Dialed]:
+    """Open an RPC connection for the length of the block.
 
-    Raises `OSError` (`TimeoutError` is one), or `NodeRefused` where somebody has to do something first.
+    Raises `OSError` (`TimeoutError` is one), or `NodeRefused` if an operator must act first.
     """
     stream: FrameStream | None = None
     try:
-        reader, writer = await _open(address, own)
+        reader, writer = await _open(address, local)
         stream = FrameStream(reader, writer, frame_bytes_max=RPC_BYTES_MAX)
-        asked = own.clock.now()
-        writer.write(encode_handshake(own.greeting()))
+        sent_at = local.clock.now()
+        writer.write(encode_handshake(local.handshake()))
         async with asyncio.timeout(HANDSHAKE_S):
-            answer = await read_handshake(reader)
-        reading = ClockReading(asked, own.clock.now(), answer.clock)
-        own.judge(answer, reading)
+            remote = await read_handshake(reader)
+        reading = ClockReading(sent_at, local.clock.now(), remote.clock)
+        local.judge(remote, reading)
         connection = FramedConnection(stream, address, _refuse, TransportLimits())
         serving = asyncio.get_running_loop().create_task(connection.run())
         try:
-            yield Answered(connection, answer, reading)
+            yield Dialed(connection, remote, reading)
         finally:
             connection.close()
             await serving
@@ -78,19 +78,19 @@ async def dial(address: str, own: LocalNode) -> AsyncIterator[Answered]:
 
 
 async def read_handshake(reader: asyncio.StreamReader) -> Handshake:
-    """Read one greeting. Raises `OSError` where none comes."""
+    """Read one handshake. Raises `OSError` where none comes."""
     try:
         length = length_of(await reader.readexactly(LENGTH_BYTES))
         return decode_handshake(await reader.readexactly(length))
     except (asyncio.IncompleteReadError, CorruptRecord) as error:
-        raise ConnectionResetError(f"no greeting: {error}") from error
+        raise ConnectionResetError(f"no handshake: {error}") from error
 
 
-async def _open(address: str, own: LocalNode) -> Streams:
+async def _open(address: str, local: LocalNode) -> Streams:
     loop = asyncio.get_running_loop()
-    for credentials in own.credentials:
+    for credentials in local.credentials:
         async with asyncio.timeout(CONNECT_S):
-            connected = await connect(*own.endpoint(address))
+            connected = await connect(*local.endpoint(address))
         try:
             await loop.sock_sendall(connected, opening(Kind.TALK, credentials.secret_id))
         except BaseException:
@@ -100,8 +100,8 @@ async def _open(address: str, own: LocalNode) -> Streams:
             return await open_streams(connected, credentials.calling, NAME_FOR_TLS)
         except ssl.SSLCertVerificationError:
             continue
-    raise own.stranger(address)
+    raise local.stranger(address)
 
 
-async def _refuse(_connection: FramedConnection, method: str, _body: bytes) -> bytes:
+async def _refuse(method: str, _body: bytes) -> bytes:
     raise InvariantError(f"{method}: a node asks over the connection that it opened itself")

@@ -1,17 +1,17 @@
-"""The port where other nodes call: lets in who has the secret, and answers over what they opened.
+"""The peer listener: authenticates nodes by the cluster secret and serves their connections.
 
-Promises
-    * Nobody gets a byte of the store before both sides have verified each other.
-    * A node has one talk connection here. When it opens another one, the earlier is over, with all that it asked for, before the
-      first request of the new one is looked at: nothing that a former life sent is done after what the present one sends.
-    * Strangers take a bounded number of places, each for a bounded time.
+Guarantees
+    * No data is sent before both sides have verified each other.
+    * A node has one RPC connection here. A new one ends the earlier one and its requests before serving any itself, so a
+      request sent before a restart never runs after one sent since.
+    * Unauthenticated connections are limited in number and duration.
 """
 
 from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, cast
 
 import structlog
@@ -30,15 +30,14 @@ from objstore.cluster.peers.handshake import (
     read_opening,
 )
 from objstore.cluster.peers.local_node import LocalNode
-from objstore.model.errors import CorruptRecord, Unavailable
+from objstore.model.errors import CorruptRecord
 from objstore.rpc.frame_stream import FrameStream
 from objstore.rpc.framed_transport import FramedConnection, TransportLimits
+from objstore.rpc.router import Router
 from objstore.rpc.tcp import HANDSHAKE_S, TLS_SHUTDOWN_S
 
-__all__ = ["Methods", "PeerListener", "TakeBulk"]
+__all__ = ["PeerListener", "TakeBulk"]
 
-Methods = Mapping[str, Callable[[bytes], Awaitable[bytes]]]
-"""What other nodes may ask for over talk connections."""
 TakeBulk = Callable[[socket.socket, Credentials], Awaitable[None]]
 """Serves a bulk connection from its handshake to its end."""
 
@@ -55,17 +54,17 @@ class PeerListener:
     def __init__(
         self,
         listening: Sequence[socket.socket],
-        own: LocalNode,
-        methods: Methods,
+        local: LocalNode,
+        router: Router,
         take_bulk: TakeBulk,
     ) -> None:
         self._listening = listening
-        self._own = own
-        self._methods = methods
+        self._local = local
+        self._router = router
         self._take_bulk = take_bulk
         self._strangers = asyncio.Semaphore(_STRANGERS_MAX)
         self._guests: dict[str, dict[asyncio.Task[None], Handshake]] = {}
-        self.on_call: Callable[[Handshake], None] = lambda _greeting: None
+        self.on_call: Callable[[Handshake], None] = lambda _handshake: None
         """Told of each node that was let in."""
 
     async def run(self) -> None:
@@ -100,9 +99,9 @@ class PeerListener:
         finally:
             self._strangers.release()
         if guest is not None:
-            stream, greeting = guest
+            stream, handshake = guest
             try:
-                await self._talk(stream, greeting)
+                await self._serve_rpc(stream, handshake)
             finally:
                 await stream.end()
 
@@ -123,16 +122,16 @@ class PeerListener:
         stream = FrameStream(reader, writer, frame_bytes_max=RPC_BYTES_MAX)
         try:
             async with asyncio.timeout(HANDSHAKE_S):
-                greeting = await read_handshake(reader)
+                handshake = await read_handshake(reader)
         except BaseException:
             await stream.end()
             raise
-        why = objection(self._own.about, greeting)
-        writer.write(encode_handshake(self._own.greeting(why)))
+        why = objection(self._local.about, handshake)
+        writer.write(encode_handshake(self._local.handshake(why)))
         if why:
             await stream.end()
             raise ConnectionRefusedError(why)
-        return stream, greeting
+        return stream, handshake
 
     async def _read_opening(
         self, connected: socket.socket, caller: str
@@ -145,38 +144,32 @@ class PeerListener:
                 raise ConnectionResetError("said nothing")
             data += piece
         kind, wanted = read_opening(data)
-        for credentials in self._own.credentials:
+        for credentials in self._local.credentials:
             if credentials.secret_id == wanted:
                 return kind, credentials
         _log.info("peer_has_another_secret", caller=caller)
-        return kind, self._own.credentials[0]  # TLS tells the caller, too
+        return kind, self._local.credentials[0]  # TLS tells the caller, too
 
-    async def _talk(self, stream: FrameStream, greeting: Handshake) -> None:
-        """Answer one node until its connection ends, or it opens another one."""
-        guests = self._guests.setdefault(greeting.node_id, {})
-        earlier = tuple(guests) if greeting.node_id else ()
-        if any(guests[task].is_after(greeting) for task in earlier):
+    async def _serve_rpc(self, stream: FrameStream, handshake: Handshake) -> None:
+        """Serve one node until its connection ends, or it opens another one."""
+        guests = self._guests.setdefault(handshake.node_id, {})
+        earlier = tuple(guests) if handshake.node_id else ()
+        if any(guests[task].is_after(handshake) for task in earlier):
             return
-        own_task = cast("asyncio.Task[None]", asyncio.current_task())
-        guests[own_task] = greeting
+        this_task = cast("asyncio.Task[None]", asyncio.current_task())
+        guests[this_task] = handshake
         try:
             for task in earlier:
                 task.cancel()
             if earlier:
                 await asyncio.wait(earlier)
-            self.on_call(greeting)
+            self.on_call(handshake)
             limits = TransportLimits()
-            await FramedConnection(stream, greeting.name, self._answer, limits).run()
+            await FramedConnection(stream, handshake.name, self._router.handle, limits).run()
         finally:
-            del guests[own_task]
+            del guests[this_task]
             if not guests:
-                self._guests.pop(greeting.node_id, None)
-
-    async def _answer(self, _connection: FramedConnection, method: str, body: bytes) -> bytes:
-        answer = self._methods.get(method)
-        if answer is None:
-            raise Unavailable("the node does not offer this, or not yet", method=method)
-        return await answer(body)
+                self._guests.pop(handshake.node_id, None)
 
 
 async def _secure(

@@ -1,4 +1,4 @@
-"""What this process is towards other nodes: what it proves, what it says of itself, and whom it refuses."""
+"""The identity of this process towards other nodes: its credentials, its handshake, and the checks of theirs."""
 
 from __future__ import annotations
 
@@ -38,8 +38,8 @@ class LocalNode:
 
     numbers: Iterator[int] = field(default_factory=lambda: count(1))
 
-    def greeting(self, objection: str = "") -> Handshake:
-        """Return what to say now."""
+    def handshake(self, objection: str = "") -> Handshake:
+        """Return the handshake for a new connection."""
         return msgspec.structs.replace(
             self.about,
             clock=self.clock.now(),
@@ -52,12 +52,12 @@ class LocalNode:
         host, _, port = self.route(address).rpartition(":")
         return host.strip("[]"), int(port)
 
-    def judge(self, answer: Handshake, reading: ClockReading) -> None:
+    def judge(self, remote: Handshake, reading: ClockReading) -> None:
         """Raise `NodeRefused` when the two must not go on, whoever of them says so."""
-        why = answer.objection or objection(self.about, answer)
-        if why := why or reading.objection(self.about, answer):
-            is_copy = self.about.node_id == answer.node_id != ""
-            raise NodeRefused(why, is_copy=is_copy and self.about.session != answer.session)
+        why = remote.objection or objection(self.about, remote)
+        if why := why or reading.objection(self.about, remote):
+            is_copy = self.about.node_id == remote.node_id != ""
+            raise NodeRefused(why, is_copy=is_copy and self.about.session != remote.session)
 
     def stranger(self, address: str) -> NodeRefused:
         """Return what to raise for a node that none of the own secrets opens."""

@@ -1,30 +1,31 @@
-"""One other node: keeps the talk connection to it, hears it twice a second, and knows why it cannot be reached."""
+"""A peer: keeps the RPC connection to one node, sends it two heartbeats per second, and records why it is unreachable."""
 
 from __future__ import annotations
 
 import asyncio
 import random
 import socket
-from collections.abc import Sequence
+from collections.abc import Awaitable, Sequence
 from typing import Final
 
 import msgspec
 import structlog
 
-from objstore.cluster.peers.bulk_pool import BulkAnswer, BulkPool
-from objstore.cluster.peers.bulk_stream import Buffer, TakeBuffer
-from objstore.cluster.peers.dial import Answered, dial
+from objstore.cluster.peers.bulk_pool import BulkPool, BulkResponse
+from objstore.cluster.peers.bulk_stream import TakeBuffer
+from objstore.cluster.peers.dial import Dialed, dial
 from objstore.cluster.peers.handshake import CLOCK_ALARM_MS, ClockReading, Handshake, lists_differ
 from objstore.cluster.peers.liveness import LivenessMonitor
 from objstore.cluster.peers.local_node import LocalNode, NodeRefused
 from objstore.model.errors import ObjstoreError, Unavailable
 from objstore.model.instant import Instant
 from objstore.model.names import NodeId
+from objstore.rpc.client import Buffer
 from objstore.rpc.framed_transport import FramedConnection
+from objstore.rpc.method import Method
 
 __all__ = ["BEAT", "Beat", "NodeView", "Peer"]
 
-BEAT: Final = "beat"
 _BEAT_S: Final = 0.5
 _SILENT_S: Final = 10.0
 """A connection on which nothing is answered for so long is given up: a new one may find another way."""
@@ -37,9 +38,12 @@ _log = structlog.get_logger("objstore.peers")
 
 
 class Beat(msgspec.Struct, frozen=True):
-    """The answer to a heartbeat."""
+    """The response to a heartbeat."""
 
     clock: Instant
+
+
+BEAT: Final = Method[None, Beat]("beat", _SILENT_S)
 
 
 class NodeView(msgspec.Struct, frozen=True, kw_only=True):
@@ -61,7 +65,7 @@ class Peer:
     """Another node of the list, for as long as `keep` runs."""
 
     def __init__(
-        self, address: str, own: LocalNode, watch: LivenessMonitor, take: TakeBuffer
+        self, address: str, local: LocalNode, watch: LivenessMonitor, take: TakeBuffer
     ) -> None:
         self.address = address
         self.tried = asyncio.Event()
@@ -70,43 +74,43 @@ class Peer:
         """Why the two do not talk; empty where they do, or where nobody answers."""
         self.is_copy = False
         """Whether it is refused because one of the two has a copy of the other's drives."""
-        self._own = own
+        self._local = local
         self._watch = watch
-        self._greeting: Handshake | None = None
+        self._handshake: Handshake | None = None
         self._connection: FramedConnection | None = None
         self._problem = ""
         self._ahead_ms = 0
         self._called = asyncio.Event()
-        self._bulk = BulkPool(address, own, take, expected=lambda: self.node_id)
+        self._bulk = BulkPool(address, local, take, expected=lambda: self.node_id)
 
     @property
     def node_id(self) -> NodeId:
         """The id that it said last; empty before."""
-        return NodeId("" if self._greeting is None else self._greeting.node_id)
+        return NodeId("" if self._handshake is None else self._handshake.node_id)
 
     @property
     def objection(self) -> str:
         """Why a node that starts should not go on: a refusal, or another list of nodes."""
-        if self.refusal or self._greeting is None:
+        if self.refusal or self._handshake is None:
             return self.refusal
-        return lists_differ(self._own.about, self._greeting)
+        return lists_differ(self._local.about, self._handshake)
 
     @property
     def is_connected(self) -> bool:
         """Whether requests can be sent."""
         return self._connection is not None
 
-    async def call(self, method: str, body: bytes = b"", *, deadline_s: float) -> bytes:
-        """Ask for something small; errors as `FramedConnection.call`. `Unavailable` also where there is no connection."""
+    def call(self, method: str, body: bytes = b"", *, deadline_s: float) -> Awaitable[bytes]:
+        """See `Client`. Also raises `Unavailable` while there is no connection."""
         if self._connection is None:
             raise Unavailable("not connected, nothing was sent", peer=self.address)
-        return await self._connection.call(method, body, deadline_s=deadline_s)
+        return self._connection.call(method, body, deadline_s=deadline_s)
 
-    async def exchange(
+    def exchange(
         self, method: str, body: bytes, payload: Sequence[Buffer] = (), *, deadline_s: float
-    ) -> BulkAnswer:
+    ) -> Awaitable[BulkResponse]:
         """Send or fetch many bytes; see `BulkPool`."""
-        return await self._bulk.exchange(method, body, payload, deadline_s=deadline_s)
+        return self._bulk.exchange(method, body, payload, deadline_s=deadline_s)
 
     def has_called(self) -> None:
         """Take note that the node is there, so that it need not be waited for."""
@@ -114,16 +118,16 @@ class Peer:
 
     def view(self) -> NodeView:
         """Return what is known of it."""
-        greeting = self._greeting or Handshake()
-        state = self._watch.health(self.node_id).name.lower() if self._greeting else "unreached"
+        handshake = self._handshake or Handshake()
+        state = self._watch.health(self.node_id).name.lower() if self._handshake else "unreached"
         if self.refusal:
             state = "refused"
         return NodeView(
             address=self.address,
             state=state,
-            node_id=greeting.node_id,
-            zone=greeting.zone,
-            version=greeting.version,
+            node_id=handshake.node_id,
+            zone=handshake.zone,
+            version=handshake.version,
             clock_ahead_ms=self._ahead_ms,
             problem=self.refusal or self._problem,
         )
@@ -135,13 +139,13 @@ class Peer:
             while True:
                 self._called.clear()
                 try:
-                    async with dial(self.address, self._own) as answered:
+                    async with dial(self.address, self._local) as dialed:
                         pause_s = 0.0
-                        await self._listen(answered)
+                        await self._listen(dialed)
                 except NodeRefused as refusal:
                     self.is_copy = refusal.is_copy
                     self._refuse(str(refusal))
-                except (OSError, ObjstoreError, msgspec.DecodeError) as error:
+                except (OSError, ObjstoreError) as error:
                     self._miss(error)
                 finally:
                     self._connection = None
@@ -161,33 +165,32 @@ class Peer:
 
     # --- what comes of calling it
 
-    async def _listen(self, answered: Answered) -> None:
+    async def _listen(self, dialed: Dialed) -> None:
         """Ask for signs of life until the connection ends. Raises `Unavailable` when they stay away."""
-        self._meet(answered.greeting)
-        self._read_clock(answered.reading)
-        connection = self._connection = answered.connection
+        self._meet(dialed.handshake)
+        self._read_clock(dialed.reading)
+        connection = self._connection = dialed.connection
         self.tried.set()
-        clock = self._own.clock
+        clock = self._local.clock
         while not connection.closed.is_set():
-            asked, begun_s = clock.now(), clock.monotonic_s()
-            answer = await connection.call(BEAT, deadline_s=_SILENT_S)
-            beat = msgspec.msgpack.decode(answer, type=Beat)
+            sent_at, begun_s = clock.now(), clock.monotonic_s()
+            beat = await BEAT.call(connection, None)
             took_s = clock.monotonic_s() - begun_s
             self._watch.heard(self.node_id, took_s * 1000)
-            self._read_clock(ClockReading(asked, clock.now(), beat.clock))
+            self._read_clock(ClockReading(sent_at, clock.now(), beat.clock))
             try:
                 async with asyncio.timeout(max(_BEAT_S - took_s, 0)):
                     await connection.closed.wait()
             except TimeoutError:
                 continue
 
-    def _meet(self, greeting: Handshake) -> None:
-        if self.node_id != greeting.node_id:
+    def _meet(self, handshake: Handshake) -> None:
+        if self.node_id != handshake.node_id:
             self._watch.remove(self.node_id)
-            self._watch.add(NodeId(greeting.node_id))
-        self._greeting = greeting
+            self._watch.add(NodeId(handshake.node_id))
+        self._handshake = handshake
         self.refusal = ""
-        self._problem = lists_differ(self._own.about, greeting)
+        self._problem = lists_differ(self._local.about, handshake)
         self._watch.heard(self.node_id)
         _log.info("node_connected", address=self.address, node=self.node_id)
         if self._problem:

@@ -1,29 +1,30 @@
-"""All nodes of a cluster as one of them sees them: the door for those who call, a peer for each that is called, and verdicts."""
+"""The cluster as one node sees it: the peer listener, a `Peer` for every other node, and the failure detector."""
 
 from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final, Self
 
-import msgspec
 import structlog
 
 from objstore.cluster.failure_detector import DetectorSettings
-from objstore.cluster.peers.bulk_service import BulkMethod, BulkService
+from objstore.cluster.peers.bulk_service import BulkService
 from objstore.cluster.peers.bulk_stream import TakeBuffer, fresh_buffer
 from objstore.cluster.peers.handshake import Handshake
 from objstore.cluster.peers.listener import PeerListener
 from objstore.cluster.peers.liveness import LivenessMonitor
 from objstore.cluster.peers.local_node import LocalNode
 from objstore.cluster.peers.peer import BEAT, Beat, NodeView, Peer
+from objstore.rpc.method import Method
+from objstore.rpc.router import Router
 
 __all__ = ["VIEWS", "Peers"]
 
-VIEWS: Final = "nodes"
-"""Asks a node for what `Peers.views` returns, as MessagePack."""
+VIEWS: Final = Method[None, list[NodeView]]("nodes", 10.0)
+"""Returns a node's `Peers.views`."""
 
 _USUAL: Final = DetectorSettings()
 _log = structlog.get_logger("objstore.peers")
@@ -34,26 +35,23 @@ class Peers:
 
     def __init__(
         self,
-        own: LocalNode,
+        local: LocalNode,
         listening: Sequence[socket.socket],
         detector: DetectorSettings = _USUAL,
         take: TakeBuffer = fresh_buffer,
     ) -> None:
         """Make it; what comes over bulk connections lands in memory from `take`."""
-        self.methods: dict[str, Callable[[bytes], Awaitable[bytes]]] = {
-            BEAT: self._answer_beat,
-            VIEWS: self._answer_views,
-        }
-        """What other nodes may ask for over talk connections: name -> body -> body. May get more at any time."""
-        self.bulk_methods: dict[str, BulkMethod] = {}
-        """The same over bulk connections."""
-        self.watch = LivenessMonitor(own.clock, detector)
+        self.router = Router()
+        """The methods that other nodes and the command line can call."""
+        self.router.register(BEAT, self._beat)
+        self.router.register(VIEWS, self._views)
+        self.watch = LivenessMonitor(local.clock, detector)
         self.others = tuple(
-            Peer(address, own, self.watch, take)
-            for address in own.about.nodes
-            if address != own.about.address
+            Peer(address, local, self.watch, take)
+            for address in local.about.nodes
+            if address != local.about.address
         )
-        self._own = own
+        self._local = local
         self._take = take
         self._listening = listening
         self._running: asyncio.Task[None] | None = None
@@ -61,7 +59,7 @@ class Peers:
     @property
     def address(self) -> str:
         """That of this node."""
-        return self._own.about.address
+        return self._local.about.address
 
     async def __aenter__(self) -> Self:
         self._running = asyncio.get_running_loop().create_task(self._run())
@@ -76,15 +74,15 @@ class Peers:
 
     def views(self) -> list[NodeView]:
         """Return what is known of all nodes of the list, in its order, this one included."""
-        about = self._own.about
-        own = NodeView(
+        about = self._local.about
+        local = NodeView(
             address=about.address,
             state="self",
             node_id=about.node_id,
             zone=about.zone,
             version=about.version,
         )
-        views = {own.address: own} | {peer.address: peer.view() for peer in self.others}
+        views = {local.address: local} | {peer.address: peer.view() for peer in self.others}
         return [views[address] for address in about.nodes]
 
     async def first_contact(self, retry_timeout_s: float) -> tuple[str, ...]:
@@ -105,30 +103,27 @@ class Peers:
 
     async def _run(self) -> None:
         """Do everything at once until cancelled."""
-        service = BulkService(self._own, self.bulk_methods, self._take)
+        service = BulkService(self._local, self.router, self._take)
         try:
             async with asyncio.TaskGroup() as group:
-                door = PeerListener(self._listening, self._own, self.methods, service.take)
-                door.on_call = self._note_call
-                group.create_task(door.run())
+                listener = PeerListener(self._listening, self._local, self.router, service.take)
+                listener.on_call = self._note_call
+                group.create_task(listener.run())
                 for peer in self.others:
                     group.create_task(peer.keep())
                 group.create_task(self.watch.run())
-        except Exception:
-            _log.exception(
-                "peers_ended"
-            )  # a bug: this node is alone from here on, and serves what it has
-            raise
+        except Exception:  # noqa: BLE001 - a bug: the node is isolated from here on, and serves what it has
+            _log.exception("peers_ended")
         finally:
             await service.close()
 
-    def _note_call(self, greeting: Handshake) -> None:
+    def _note_call(self, handshake: Handshake) -> None:
         for peer in self.others:
-            if peer.address == greeting.address:
+            if peer.address == handshake.address:
                 peer.has_called()
 
-    async def _answer_beat(self, _body: bytes) -> bytes:
-        return msgspec.msgpack.encode(Beat(self._own.clock.now()))
+    async def _beat(self, _request: None) -> Beat:
+        return Beat(self._local.clock.now())
 
-    async def _answer_views(self, _body: bytes) -> bytes:
-        return msgspec.msgpack.encode(self.views())
+    async def _views(self, _request: None) -> list[NodeView]:
+        return self.views()

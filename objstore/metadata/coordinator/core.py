@@ -1,4 +1,4 @@
-"""What the steward decides about leaders, from what nodes report. Pure.
+"""Coordinator decisions: assigns partition leaders from the reports of nodes. Pure.
 
 He may be new in his office, cut off, or hear some nodes and not others. So
     * he decides nothing before a majority of the nodes has reported to him;
@@ -33,7 +33,7 @@ TAKEOVER_S: Final = 3.0
 
 
 class NodeReport(msgspec.Struct, frozen=True, array_like=True):
-    """What a node tells the steward of itself and of the others."""
+    """What a node tells the coordinator of itself and of the others."""
 
     node_id: NodeId
     usable: tuple[ReplicaId, ...] = ()
@@ -47,7 +47,7 @@ class NodeReport(msgspec.Struct, frozen=True, array_like=True):
     members: dict[PartitionId, Membership] = {}
     """As far as it knows, of partitions whose members are not those that are wanted."""
     handed_over: dict[PartitionId, ReplicaId] = {}
-    """Partitions that it served, and whose next leader, as the steward asked for, has everything."""
+    """Partitions that it served, and whose next leader, as the coordinator asked for, has everything."""
 
 
 class Coordinator:

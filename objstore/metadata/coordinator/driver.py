@@ -1,7 +1,7 @@
-"""Runs on every node; does something on the one that is the steward.
+"""The coordinator driver: runs on every node, and acts on the one that is elected.
 
 What reports say goes into the pure core, what it decides goes to the control store through `TermStore`. Other duties of the
-steward, as publishing rings, are given to `run`: each is called with that store, again and again, by whoever has the office.
+coordinator, as publishing rings, are given to `run`: each is called with that store, again and again, by whoever has the office.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ _log = structlog.get_logger("objstore.steward")
 
 
 class CoordinatorDriver:
-    """The steward's work on one node."""
+    """The coordinator's work on one node."""
 
     def __init__(
         self,
@@ -67,7 +67,7 @@ class CoordinatorDriver:
         return self._core is not None and self._core.is_balanced
 
     def hear(self, report: NodeReport) -> dict[PartitionId, ReplicaId]:
-        """Take the report of a node, and return what it is to hand over; only the steward needs it."""
+        """Take the report of a node, and return what it is to hand over; only the coordinator needs it."""
         names = self._names
         if self._core is None or names is None:
             return {}

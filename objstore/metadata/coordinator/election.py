@@ -1,9 +1,8 @@
-"""Who is the steward: the node that the item `steward` names.
+"""The coordinator election: the coordinator is the node that the control-store item `steward` names.
 
-There is no lease and no clock in it. Whoever takes the office writes the item anew, and everything that a steward writes happens
-only while the item still has his revision. So one that was paused or cut off changes nothing more, whether he knows it or not.
-It is taken where nobody has it, by a node that had it in an earlier life, and where at least half of all nodes say that its
-holder is down: one that alone does not hear him leaves him there.
+It uses no lease or clock. An elected node rewrites the item, and all its writes are conditional on that revision, so a paused
+or isolated coordinator changes nothing. A node takes over if there is no coordinator, if it was the coordinator before a restart,
+or if at least half of all nodes consider the coordinator down.
 """
 
 from __future__ import annotations
@@ -125,7 +124,7 @@ class TermStore:
     async def _check_term(self) -> None:
         item = await self._control.get(self._held.key)
         if item is None or item.revision != self._held.revision:
-            raise OperationAborted("another node is the steward now")
+            raise OperationAborted("another node is the coordinator now")
 
 
 class Election:

@@ -1,8 +1,7 @@
-"""`Catalog` over several nodes: what concerns a key goes to the leader of its partition, wherever that is.
+"""The cluster catalog: sends each request to the leader of its partition, on this node or another.
 
-A call that finds nobody who leads, or loses whom it asked, is made again, with the same op-id, until it is answered or its
-patience is over: a client sees latency. Where the leader is on this node that is a call of a function. A listing asks each node
-for a page of the partitions that it leads, and puts them together.
+A call that finds no leader, or loses its connection, is retried with the same operation ID until the retry timeout, so a client
+sees only latency. A listing requests a page from each node that leads partitions of the bucket, and merges the pages.
 """
 
 from __future__ import annotations
@@ -26,7 +25,6 @@ from objstore.metadata.nodes.local_partitions import (
 )
 from objstore.metadata.nodes.pages import merge_lists, merge_uploads, merge_versions
 from objstore.metadata.nodes.partition_map import PartitionMap
-from objstore.metadata.nodes.remote_node import RemoteNode
 from objstore.metadata.nodes.requests import LARGE, Walk, position_bytes, position_of
 from objstore.metadata.partitioning import partition_of, partitions_of
 from objstore.metadata.replicas.catalog import given_up, turned_away
@@ -38,16 +36,16 @@ from objstore.metadata.state_machine.records import RepairItem, RepairPosition
 from objstore.model.errors import NotLeader, SlowDown, StorageFull, Unavailable
 from objstore.model.names import ObjectKey, PartitionId, UploadId, VersionId
 from objstore.model.objects import BucketRecord, Extent, Part, Upload, Usage, Versioning
+from objstore.rpc.client import RemoteNode
 
 __all__ = ["ClusterCatalog"]
 
 T = TypeVar("T")
 
-CALL_S: Final = 15.0
 LOOK_S: Final = 0.05
 """How often it is asked again while a leader is about to begin."""
 RPC_BYTES_MAX: Final = 256 * 1024
-"""A longer question would hold up heartbeats."""
+"""A longer request would delay heartbeats."""
 
 _STATE: Final = Decoder(VersionState)
 _LIST: Final = Decoder(ListPage)
@@ -57,7 +55,6 @@ _UPLOAD: Final = Decoder(Upload)
 _PARTS: Final = Decoder(list[Part])
 _VERSIONING: Final = Decoder(Versioning)
 _USAGE: Final = Decoder(Usage)
-_RESULT: Final[Decoder[CommandResult]] = Decoder(CommandResult)
 _EXTENTS: Final = Decoder(tuple[list[Extent], bytes])
 _REFERENCES: Final = Decoder(tuple[list[Reference], bytes])
 
@@ -115,11 +112,11 @@ class ClusterCatalog:
             node = self._leader(partition)
             if node is None:
                 return await self._led.submit(partition, command)
-            question = encode(Submitted(partition, command))  # type: ignore[arg-type]  # every command is one of `AnyCommand`
-            asking = _exchange(node, SUBMIT, question, is_large=False)
-            return _RESULT.decode(await self._unless_moved([partition], asking))
+            request = Submitted(partition, command)  # type: ignore[arg-type]  # every command is one of `AnyCommand`
+            call = SUBMIT.call(node, request, framed_bytes_max=RPC_BYTES_MAX)
+            return await self._unless_moved([partition], call)
 
-        return await self._patiently([partition], submit)
+        return await self._retrying([partition], submit)
 
     # --- what concerns a bucket
 
@@ -220,19 +217,19 @@ class ClusterCatalog:
             node = self._leader(partition)
             if node is None:
                 arguments = {"partition": partition, "after": after, "limit": limit}
-                own: tuple[Sequence[T], ReferencePosition | None] = await self._led.read(
+                local: tuple[Sequence[T], ReferencePosition | None] = await self._led.read(
                     name, [partition], arguments
                 )
-                return own
+                return local
             walk = encode(Walk(partition, position_bytes(after), limit))
-            question = encode(PartitionRequest(name, (partition,), walk))
-            asking = _exchange(node, READ, question, is_large=True)
-            found, further = decoder.decode(await self._unless_moved([partition], asking))
+            request = PartitionRequest(name, (partition,), walk)
+            call = READ.call(node, request, framed_bytes_max=0)
+            found, further = decoder.decode(await self._unless_moved([partition], call))
             return found, position_of(further)
 
-        return await self._patiently([partition], look)
+        return await self._retrying([partition], look)
 
-    # --- asking
+    # --- routing and retries
 
     async def _of_key(
         self,
@@ -253,7 +250,7 @@ class ClusterCatalog:
         async def look() -> T:
             return await self._read(self._leader(partition), name, [partition], decoder, arguments)
 
-        return await self._patiently([partition], look)
+        return await self._retrying([partition], look)
 
     async def _of_bucket(
         self, name: str, decoder: Decoder[T], bucket: BucketRecord, **more: Any
@@ -266,16 +263,16 @@ class ClusterCatalog:
             led: dict[RemoteNode | None, list[PartitionId]] = {}
             for partition in partitions:
                 led.setdefault(self._leader(partition), []).append(partition)
-            asking = [
+            calls = [
                 self._read(node, name, of_node, decoder, arguments) for node, of_node in led.items()
             ]
-            return await asyncio.gather(*asking)
+            return await asyncio.gather(*calls)
 
-        return await self._patiently(partitions, look)
+        return await self._retrying(partitions, look)
 
     def _leader(self, partition: PartitionId) -> RemoteNode | None:
         """Return the other node that leads a partition, None for this one; raise `NotLeader` where nobody can be asked."""
-        if self._map.is_own(partition):
+        if self._map.is_local(partition):
             return None
         node = self._map.home_of(self._map.names[partition].leader)
         if node is None or not node.is_connected:
@@ -291,27 +288,27 @@ class ClusterCatalog:
         arguments: Mapping[str, Any],
     ) -> T:
         if node is None:
-            own = self._led.read(name, partitions, arguments)
-            return await own  # type: ignore[no-any-return]  # what the port says
-        question = encode(PartitionRequest(name, tuple(partitions), encode(arguments)))
-        asking = _exchange(node, READ, question, is_large=name in LARGE)
-        return decoder.decode(await self._unless_moved(partitions, asking))
+            local = self._led.read(name, partitions, arguments)
+            return await local  # type: ignore[no-any-return]  # what the port says
+        request = PartitionRequest(name, tuple(partitions), encode(arguments))
+        call = READ.call(node, request, framed_bytes_max=0 if name in LARGE else RPC_BYTES_MAX)
+        return decoder.decode(await self._unless_moved(partitions, call))
 
     async def _unless_moved(
-        self, partitions: Iterable[PartitionId], asking: Coroutine[Any, Any, T]
+        self, partitions: Iterable[PartitionId], call: Coroutine[Any, Any, T]
     ) -> T:
-        """Return an answer, or raise `NotLeader` as soon as somebody else is named: who is cut off may never answer."""
-        call = asyncio.get_running_loop().create_task(asking)
-        self._map.give_up_with(partitions, call)
+        """Return the response, or raise `NotLeader` once another leader is assigned: an isolated node may never respond."""
+        task = asyncio.get_running_loop().create_task(call)
+        self._map.give_up_with(partitions, task)
         try:
-            return await call
+            return await task
         except asyncio.CancelledError:
-            own = asyncio.current_task()
-            if own is not None and own.cancelling():
+            caller = asyncio.current_task()
+            if caller is not None and caller.cancelling():
                 raise
             raise NotLeader("another leader was named, the outcome is unknown") from None
 
-    async def _patiently(
+    async def _retrying(
         self, partitions: Sequence[PartitionId], call: Callable[[], Awaitable[T]]
     ) -> T:
         """Make a call again and again until it is answered, or refused for lack of room."""
@@ -327,7 +324,7 @@ class ClusterCatalog:
             left_s = until - monotonic()
             if left_s <= 0:
                 raise given_up(failure)
-            waiting = self._host if all(map(self._map.is_own, partitions)) else self._map
+            waiting = self._host if all(map(self._map.is_local, partitions)) else self._map
             await waiting.wait_for_change(min(left_s, LOOK_S))
 
 
@@ -354,11 +351,3 @@ class _Writers:
     def scans(self) -> Iterable[tuple[CatalogReader, PartitionId]]:
         """See `Stores`."""
         return ()
-
-
-async def _exchange(
-    node: RemoteNode, method: str, question: bytes, *, is_large: bool
-) -> bytes | memoryview:
-    if is_large or len(question) > RPC_BYTES_MAX:
-        return (await node.exchange(method, b"", [question], deadline_s=CALL_S))[1]
-    return await node.call(method, question, deadline_s=CALL_S)

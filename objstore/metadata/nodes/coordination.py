@@ -1,13 +1,11 @@
-"""A node and the steward: what it tells him, and what it does where it is the steward itself."""
+"""A node's part in coordination: it reports to the coordinator, and does that work itself when elected."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
-
-import msgspec
 
 from objstore.cluster.control.store import ControlStore
 from objstore.consensus import ReplicaId
@@ -17,22 +15,24 @@ from objstore.metadata.coordinator.election import ElectionControl
 from objstore.metadata.nodes.bootstrap import end_founding, members_of
 from objstore.metadata.nodes.host import NodeHost
 from objstore.metadata.nodes.partition_map import PartitionMap
-from objstore.metadata.nodes.remote_node import RemoteNode, RpcMethods
 from objstore.model.errors import ObjstoreError
 from objstore.model.names import NodeId, PartitionId
+from objstore.rpc.client import RemoteNode
+from objstore.rpc.method import TEXT, Codec, Method
+from objstore.rpc.router import Router
 
 __all__ = ["REJOINED", "Coordination"]
 
-REPORT: Final = "steward.report"
-"""`NodeReport` -> what the node is to hand over, and to whom."""
-DOWN: Final = "steward.down"
-"""Id of a node -> 1 where it is taken for down."""
-REJOINED: Final = "replicas.rejoined"
-"""Replicas of a node that began anew, or could not be reached."""
 REPORT_S: Final = 0.5
-CALL_S: Final = 1.0
 
-_MOVES: Final = msgspec.msgpack.Decoder(dict[PartitionId, ReplicaId])
+_FLAG: Final = Codec[bool](lambda is_set: bytes([is_set]), lambda data: data == b"\x01")
+
+REPORT: Final = Method[NodeReport, Mapping[PartitionId, ReplicaId]]("steward.report", 1.0)
+"""Returns the leadership transfers that the reporting node must prepare."""
+DOWN: Final = Method[str, bool]("steward.down", 1.0, request=TEXT, response=_FLAG)
+"""Returns whether the called node considers the node with this ID down."""
+REJOINED: Final = Method[list[ReplicaId], None]("replicas.rejoined", 1.0)
+"""Announces replicas that restarted or were unreachable."""
 
 
 class Coordination:
@@ -41,13 +41,13 @@ class Coordination:
     def __init__(
         self,
         control: ElectionControl,
-        own: NodeId,
+        node_id: NodeId,
         partitions: PartitionMap,
         host: NodeHost,
         peers: Sequence[RemoteNode],
         is_down: Callable[[NodeId], bool],
     ) -> None:
-        self._own = own
+        self._node_id = node_id
         self._map = partitions
         self._host = host
         self._peers = peers
@@ -55,31 +55,31 @@ class Coordination:
         self._is_founded = False
         self._ring_version = 0
         self._down: frozenset[NodeId] = frozenset()
-        self._greeted: dict[int, Sequence[ReplicaId]] = {}
-        """What was said to whom, since he can be reached."""
+        self._announced: dict[int, Sequence[ReplicaId]] = {}
+        """The replicas announced to each peer since it connected."""
         self._news = asyncio.Event()
         host.on_news = self._news.set
-        self.driver = CoordinatorDriver(control, own, begin=self._begin, nodes=self._nodes)
-        self.methods: RpcMethods = {
-            REPORT: self._hear,
-            DOWN: self._answer_down,
-            REJOINED: self._rejoined,
-        }
+        self.driver = CoordinatorDriver(control, node_id, begin=self._begin, nodes=self._nodes)
+
+    def register(self, router: Router) -> None:
+        router.register(REPORT, self._hear)
+        router.register(DOWN, self._considers_down)
+        router.register(REJOINED, self._rejoined)
 
     async def run(self, duties: Sequence[Duty] = ()) -> None:
-        """Report, and be the steward where that falls to this node, until cancelled."""
+        """Report, and act as the coordinator when elected, until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(
-                self.driver.run(self._is_down, self._ask_down, (self._look_at_ring, *duties))
+                self.driver.run(self._is_down, self._confirm_down, (self._look_at_ring, *duties))
             )
             group.create_task(self._report())
 
-    # --- the steward
+    # --- as the coordinator
 
     def _nodes(self) -> Collection[NodeId]:
         """Return all nodes of the list; one that was never heard has no name yet."""
         unheard = (NodeId(f"unheard {number}") for number in range(len(self._peers)))
-        return [self._own, *(peer.node_id or next(unheard) for peer in self._peers)]
+        return [self._node_id, *(peer.node_id or next(unheard) for peer in self._peers)]
 
     def _begin(self) -> Coordinator | None:
         ring = self._map.ring
@@ -101,44 +101,36 @@ class Coordination:
             self._ring_version = ring.version
             self.driver.begin_anew()
 
-    async def _ask_down(self, node: NodeId) -> Collection[NodeId]:
+    async def _confirm_down(self, node: NodeId) -> Collection[NodeId]:
         others = [peer for peer in self._peers if peer.node_id != node and peer.is_connected]
-        said = await asyncio.gather(*(self._says_down(peer, node) for peer in others))
-        return [peer.node_id for peer, is_so in zip(others, said, strict=True) if is_so]
+        results = await DOWN.broadcast(others, node)
+        return [peer.node_id for peer, is_down in results.responses.items() if is_down]
 
-    async def _says_down(self, peer: RemoteNode, node: NodeId) -> bool:
-        with suppress(ObjstoreError):
-            return await peer.call(DOWN, node.encode(), deadline_s=CALL_S) == b"\x01"
-        return False
+    async def _considers_down(self, node: str) -> bool:
+        return self._is_down(NodeId(node))
 
-    async def _answer_down(self, body: bytes) -> bytes:
-        return bytes([self._is_down(NodeId(body.decode()))])
+    async def _hear(self, report: NodeReport) -> Mapping[PartitionId, ReplicaId]:
+        return self.driver.hear(report)
 
-    async def _hear(self, body: bytes) -> bytes:
-        moves = self.driver.hear(msgspec.msgpack.decode(body, type=NodeReport))
-        return msgspec.msgpack.encode(moves)
-
-    # --- telling
+    # --- reporting
 
     async def _report(self) -> None:
         while True:
             self._news.clear()
             self._note_down()
-            await self._tell(self._host.report(sorted(self._down)))
-            await self._greet()
+            await self._send_report(self._host.report(sorted(self._down)))
+            await self._announce()
             with suppress(TimeoutError):
                 async with asyncio.timeout(REPORT_S):
                     await self._news.wait()
 
-    async def _tell(self, report: NodeReport) -> None:
-        steward = self._map.steward
-        if steward == self._own:
+    async def _send_report(self, report: NodeReport) -> None:
+        coordinator = self._map.coordinator
+        if coordinator == self._node_id:
             self._host.hand_over(self.driver.hear(report))
-        elif (peer := self._map.peer(steward)) is not None and peer.is_connected:
+        elif (peer := self._map.peer(coordinator)) is not None and peer.is_connected:
             with suppress(ObjstoreError):
-                body = msgspec.msgpack.encode(report)
-                answer = await peer.call(REPORT, body, deadline_s=CALL_S)
-                self._host.hand_over(_MOVES.decode(answer))
+                self._host.hand_over(await REPORT.call(peer, report))
 
     def _note_down(self) -> None:
         down = frozenset(
@@ -148,17 +140,16 @@ class Coordination:
             self._host.miss(node)
         self._down = down
 
-    async def _greet(self) -> None:
+    async def _announce(self) -> None:
         """Let leaders elsewhere look at what the replicas here have: when a node can be reached again, or a drive is back."""
-        own = [store.replica for store in self._host.stores]
+        local = [store.replica for store in self._host.stores]
         for peer in self._peers:
             if not peer.is_connected:
-                self._greeted.pop(id(peer), None)
-            elif own and self._greeted.get(id(peer)) != own:
+                self._announced.pop(id(peer), None)
+            elif local and self._announced.get(id(peer)) != local:
                 with suppress(ObjstoreError):
-                    await peer.call(REJOINED, msgspec.msgpack.encode(own), deadline_s=CALL_S)
-                    self._greeted[id(peer)] = own
+                    await REJOINED.call(peer, local)
+                    self._announced[id(peer)] = local
 
-    async def _rejoined(self, body: bytes) -> bytes:
-        self._host.rejoined(msgspec.msgpack.decode(body, type=list[ReplicaId]))
-        return b""
+    async def _rejoined(self, replicas: list[ReplicaId]) -> None:
+        self._host.rejoined(replicas)

@@ -1,35 +1,41 @@
-"""Copies of partitions for stores of other nodes: slices travel as bytes of bulk requests, one at a time."""
+"""Partition snapshots for the stores of other nodes: each slice is the payload of one bulk request."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine, Sequence
-from concurrent.futures import Future
-from typing import Any, Final
+from collections.abc import Callable
+from typing import Final, TypeVar
 
 import msgspec
 
 from objstore.consensus import ReplicaId
-from objstore.metadata.nodes.remote_node import BulkMethods, RemoteNode
 from objstore.metadata.replicas.copy_target import STAGE_S, CopyTarget
 from objstore.metadata.sqlite.partition_rows import CopyId, Slice
 from objstore.model.errors import DriveUnavailable
 from objstore.model.names import PartitionId
+from objstore.rpc.client import RemoteNode
+from objstore.rpc.method import BulkMethod, Codec
+from objstore.rpc.router import Router
 
 __all__ = ["CopyService", "RemoteTarget"]
 
-STAGE: Final = "replicas.stage"
-"""`_Staging`, with a slice as payload, or nothing where a copy begins -> 1 where it is kept."""
-DIGEST: Final = "replicas.digest"
-"""`_Staging` -> the digest of what was written."""
-DIGEST_S: Final = 600.0
-_KEPT: Final = b"\x01"
+T = TypeVar("T")
 
 
 class _Staging(msgspec.Struct, frozen=True, array_like=True):
     replica: ReplicaId
     partition: PartitionId
     copy: CopyId = (ReplicaId(""), 0)
+
+
+_KEPT: Final = Codec[bool](
+    lambda is_kept: b"\x01" if is_kept else b"", lambda data: data == b"\x01"
+)
+
+STAGE: Final = BulkMethod[_Staging, bool]("replicas.stage", STAGE_S, response=_KEPT)
+"""The payload is a `Slice`, or empty at the start of a copy. Returns whether the target kept it."""
+DIGEST: Final = BulkMethod[_Staging, bytes]("replicas.digest", 600.0)
+"""Returns the digest of what was written."""
 
 
 class RemoteTarget:
@@ -44,26 +50,21 @@ class RemoteTarget:
 
     def stage(self, partition: PartitionId, copy: CopyId, piece: Slice | None) -> bool:
         """See `CopyTarget`."""
-        body = msgspec.msgpack.encode(_Staging(self._replica, partition, copy))
         payload = [] if piece is None else [msgspec.msgpack.encode(piece)]
-        return self._wait(STAGE, body, payload, STAGE_S) == _KEPT
+        return self._call(STAGE, _Staging(self._replica, partition, copy), payload)
 
     def digest(self, partition: PartitionId) -> bytes:
         """See `CopyTarget`."""
-        body = msgspec.msgpack.encode(_Staging(self._replica, partition))
-        return self._wait(DIGEST, body, [], DIGEST_S)
+        return self._call(DIGEST, _Staging(self._replica, partition), [])
 
-    def _wait(self, method: str, body: bytes, payload: Sequence[bytes], deadline_s: float) -> bytes:
-        asking: Coroutine[Any, Any, tuple[bytes, memoryview]] = self._node.exchange(
-            method, body, payload, deadline_s=deadline_s
-        )
-        answer: Future[tuple[bytes, memoryview]] = asyncio.run_coroutine_threadsafe(
-            asking, self._loop
+    def _call(self, method: BulkMethod[_Staging, T], staging: _Staging, payload: list[bytes]) -> T:
+        call = asyncio.run_coroutine_threadsafe(
+            method.call(self._node, staging, payload), self._loop
         )
         try:
-            return answer.result(deadline_s + 1)[0]
+            return call.result(method.timeout_s + 1)[0]
         except TimeoutError:
-            answer.cancel()
+            call.cancel()
             raise DriveUnavailable("the target of a snapshot does not answer") from None
 
 
@@ -73,17 +74,18 @@ class CopyService:
     def __init__(self, target_of: Callable[[ReplicaId], CopyTarget | None]) -> None:
         """Make it; `target_of` finds the stores of this process."""
         self._target_of = target_of
-        self.bulk_methods: BulkMethods = {STAGE: self._stage, DIGEST: self._digest}
 
-    async def _stage(self, body: bytes, payload: memoryview) -> tuple[bytes, Sequence[bytes]]:
-        staging = msgspec.msgpack.decode(body, type=_Staging)
+    def register(self, router: Router) -> None:
+        router.register_bulk(STAGE, self._stage)
+        router.register_bulk(DIGEST, self._digest)
+
+    async def _stage(self, staging: _Staging, payload: memoryview) -> tuple[bool, tuple[()]]:
         piece = msgspec.msgpack.decode(payload, type=Slice) if len(payload) else None
         target = self._target(staging)
         is_kept = await asyncio.to_thread(target.stage, staging.partition, staging.copy, piece)
-        return (_KEPT if is_kept else b""), ()
+        return is_kept, ()
 
-    async def _digest(self, body: bytes, _payload: memoryview) -> tuple[bytes, Sequence[bytes]]:
-        staging = msgspec.msgpack.decode(body, type=_Staging)
+    async def _digest(self, staging: _Staging, _payload: memoryview) -> tuple[bytes, tuple[()]]:
         return await asyncio.to_thread(self._target(staging).digest, staging.partition), ()
 
     def _target(self, staging: _Staging) -> CopyTarget:

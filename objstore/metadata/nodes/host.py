@@ -1,4 +1,4 @@
-"""The replicas of one node among those of others: led by whom the steward names, and by nobody who cannot prove it."""
+"""The replica host of a cluster node: it serves the partitions that the coordinator assigns, after a quorum read check."""
 
 from __future__ import annotations
 
@@ -29,13 +29,13 @@ ALIGN_EVERY: Final = 5
 class NodeHost(ReplicaHost):
     """`ReplicaHost` of a node of a cluster."""
 
-    def __init__(self, partitions: PartitionMap, *, own: NodeId) -> None:
+    def __init__(self, partitions: PartitionMap, *, node_id: NodeId) -> None:
         super().__init__(partitions.names, {})
         self._map = partitions
-        self._own = own
-        self.proof = QuorumReadCheck(partitions.home_of, self.promises_of)
+        self._node_id = node_id
+        self.quorum_reads = QuorumReadCheck(partitions.home_of, self.promises_of)
         self.on_news: Callable[[], None] = lambda: None
-        """Told when the steward should hear of something at once."""
+        """Told when the coordinator should hear of something at once."""
         partitions.on_names = self._hear_names
         partitions.on_ring = self._hear_ring
 
@@ -55,7 +55,7 @@ class NodeHost(ReplicaHost):
                 store.post(Lead(partition, name.epoch))
 
     def find_members(self) -> None:
-        """Learn who holds what from stores whose replicas were made since they came: the steward has to hear of it."""
+        """Learn who holds what from stores whose replicas were made since they came: the coordinator has to hear of it."""
         for store in self.stores:
             self._members.find(store.log_ends)
 
@@ -90,7 +90,7 @@ class NodeHost(ReplicaHost):
             raise NotLeader("another node leads, or nobody yet", partition=partition)
         claim = Claim(partition, name.epoch, name.leader)
         voters = self._voters[partition].voters
-        if not await self.proof.prove(claim, voters, lambda: partition in self._serving):
+        if not await self.quorum_reads.prove(claim, voters, lambda: partition in self._serving):
             raise NotLeader("too few replicas say that this one leads", partition=partition)
 
     # --- other nodes
@@ -114,10 +114,10 @@ class NodeHost(ReplicaHost):
         return tuple(sorted(self._usable()))
 
     def report(self, down: Sequence[NodeId]) -> NodeReport:
-        """Return what the steward has to know."""
+        """Return what the coordinator has to know."""
         names = self._map.names
         return NodeReport(
-            self._own,
+            self._node_id,
             self.usable,
             {partition: names[partition].epoch for partition in self._serving},
             {p: epoch for p, epoch in self._spent.items() if epoch >= names[p].epoch},

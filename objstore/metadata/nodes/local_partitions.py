@@ -1,6 +1,6 @@
-"""What this node leads: read and changed by its own gateway, and by those of other nodes.
+"""The partitions that this node leads, as served to its own gateway and to those of other nodes.
 
-Nothing is answered that is not led here, and no read before its leaders have proved themselves. Who asks goes on looking.
+A request for any other partition fails at once, and the caller retries. Every read first passes a quorum read check.
 """
 
 from __future__ import annotations
@@ -11,18 +11,14 @@ from typing import Any, Final
 import msgspec
 
 from objstore.metadata.nodes.host import NodeHost
-from objstore.metadata.nodes.remote_node import BulkMethods, RpcMethods
-from objstore.metadata.nodes.requests import Walk, position_bytes, position_of, question_of
+from objstore.metadata.nodes.requests import Walk, arguments_decoder, position_bytes, position_of
 from objstore.metadata.replicas.catalog import ReplicatedCatalog
 from objstore.metadata.state_machine.commands import AnyCommand, Command, CommandResult
 from objstore.model.names import PartitionId
+from objstore.rpc.method import SizedMethod
+from objstore.rpc.router import Router
 
 __all__ = ["READ", "SUBMIT", "WALKS", "LocalPartitions", "PartitionRequest", "Submitted"]
-
-READ: Final = "led.read"
-"""`PartitionRequest` -> what the method returns."""
-SUBMIT: Final = "led.submit"
-"""`Submitted` -> the result of the command."""
 
 
 WALKS: Final = frozenset({"extents", "readable", "references"})
@@ -35,7 +31,7 @@ class PartitionRequest(msgspec.Struct, frozen=True, array_like=True):
     name: str
     partitions: tuple[PartitionId, ...]
     question: bytes
-    """As `metadata.nodes.questions` makes it."""
+    """The encoded arguments: see `objstore.metadata.nodes.requests`."""
 
 
 class Submitted(msgspec.Struct, frozen=True, array_like=True):
@@ -45,15 +41,24 @@ class Submitted(msgspec.Struct, frozen=True, array_like=True):
     command: AnyCommand
 
 
+READ: Final = SizedMethod[PartitionRequest, bytes]("led.read", 15.0)
+"""The response is the encoded return value, whose type depends on the `Catalog` method."""
+SUBMIT: Final = SizedMethod[Submitted, CommandResult]("led.submit", 15.0)
+
+_WALK: Final = msgspec.msgpack.Decoder(Walk)
+
+
 class LocalPartitions:
     """Answers for the partitions that are led here; raises `NotLeader` or `Unavailable` for others, without waiting."""
 
     def __init__(self, host: NodeHost, catalog: ReplicatedCatalog) -> None:
         self._host = host
         self._catalog = catalog
-        catalog.retry_timeout_s = 0.0  # whoever asks is patient
-        self.methods: RpcMethods = {READ: self._answer_read, SUBMIT: self._answer_submit}
-        self.bulk_methods: BulkMethods = {READ: self._bulk_read, SUBMIT: self._bulk_submit}
+        catalog.retry_timeout_s = 0.0  # the caller retries
+
+    def register(self, router: Router) -> None:
+        router.register(READ, self._read)
+        router.register(SUBMIT, lambda request: self.submit(request.partition, request.command))
 
     async def read(
         self, name: str, partitions: Sequence[PartitionId], arguments: Mapping[str, Any]
@@ -70,27 +75,13 @@ class LocalPartitions:
         """Have a command carried out."""
         return await self._catalog.submit_to(partition, command)
 
-    async def _answer_read(self, body: bytes | memoryview) -> bytes:
-        asked = msgspec.msgpack.decode(body, type=PartitionRequest)
-        if asked.name in WALKS:
-            walk = msgspec.msgpack.decode(asked.question, type=Walk)
+    async def _read(self, request: PartitionRequest) -> bytes:
+        if request.name in WALKS:
+            walk = _WALK.decode(request.question)
             where = {"partition": walk.partition, "after": position_of(walk.after)}
             found, after = await self.read(
-                asked.name, asked.partitions, {**where, "limit": walk.limit}
+                request.name, request.partitions, {**where, "limit": walk.limit}
             )
             return msgspec.msgpack.encode((found, position_bytes(after)))
-        question = msgspec.msgpack.decode(asked.question, type=question_of(asked.name))
-        arguments = msgspec.structs.asdict(question)
-        return msgspec.msgpack.encode(await self.read(asked.name, asked.partitions, arguments))
-
-    async def _answer_submit(self, body: bytes | memoryview) -> bytes:
-        submitted = msgspec.msgpack.decode(body, type=Submitted)
-        return msgspec.msgpack.encode(await self.submit(submitted.partition, submitted.command))
-
-    async def _bulk_read(self, _body: bytes, payload: memoryview) -> tuple[bytes, Sequence[bytes]]:
-        return b"", [await self._answer_read(payload)]
-
-    async def _bulk_submit(
-        self, _body: bytes, payload: memoryview
-    ) -> tuple[bytes, Sequence[bytes]]:
-        return b"", [await self._answer_submit(payload)]
+        arguments = msgspec.structs.asdict(arguments_decoder(request.name).decode(request.question))
+        return msgspec.msgpack.encode(await self.read(request.name, request.partitions, arguments))

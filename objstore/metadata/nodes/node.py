@@ -1,4 +1,4 @@
-"""Everything that one node does for the catalogue of a cluster, put together."""
+"""The catalog components of one cluster node, assembled."""
 
 from __future__ import annotations
 
@@ -16,12 +16,13 @@ from objstore.metadata.nodes.copies import CopyService
 from objstore.metadata.nodes.host import NodeHost
 from objstore.metadata.nodes.local_partitions import LocalPartitions
 from objstore.metadata.nodes.partition_map import PartitionMap
-from objstore.metadata.nodes.remote_node import BulkMethods, RemoteNode, RpcMethods
 from objstore.metadata.nodes.replication_status import ReplicationStatusBoard
 from objstore.metadata.nodes.transport import NodeTransport
 from objstore.metadata.replicas.catalog import ReplicatedCatalog
 from objstore.metadata.replicas.copy_target import CopyTarget, LocalTarget
 from objstore.model.names import NodeId
+from objstore.rpc.client import RemoteNode
+from objstore.rpc.router import Router
 
 __all__ = ["CatalogNode"]
 
@@ -32,53 +33,54 @@ class CatalogNode:
     def __init__(
         self,
         control: ElectionControl,
-        own: NodeId,
+        node_id: NodeId,
         peers: Sequence[RemoteNode],
         is_down: Callable[[NodeId], bool],
         *,
         kept_bytes: int = 0,
     ) -> None:
         """Make it; stores are put in by `host.add`, and made with `transport`."""
-        self._own = own
-        self.map = PartitionMap(control, own, peers)
+        self._node_id = node_id
+        self.map = PartitionMap(control, node_id, peers)
         self.transport = NodeTransport(self.map.home_of)
-        self.host = NodeHost(self.map, own=own)
+        self.host = NodeHost(self.map, node_id=node_id)
         self.local = ReplicatedCatalog(self.host, kept_bytes=kept_bytes)
         """Of what is led here."""
-        led = LocalPartitions(self.host, self.local)
-        self.catalog = ClusterCatalog(self.map, self.host, led)
-        self.stewardship = Coordination(control, own, self.map, self.host, peers, is_down)
-        self.holdings = ReplicationStatusBoard(self.map, self.host, peers)
-        copies = CopyService(self._own_target)
-        self.methods: RpcMethods = {
-            **self.transport.methods,
-            **self.host.proof.methods,
-            **led.methods,
-            **self.stewardship.methods,
-            **self.holdings.methods,
-        }
-        """What other nodes may ask for."""
-        self.bulk_methods: BulkMethods = {
-            **self.transport.bulk_methods,
-            **led.bulk_methods,
-            **copies.bulk_methods,
-        }
+        self._led = LocalPartitions(self.host, self.local)
+        self.catalog = ClusterCatalog(self.map, self.host, self._led)
+        self.coordination = Coordination(control, node_id, self.map, self.host, peers, is_down)
+        self.replication_status = ReplicationStatusBoard(self.map, self.host, peers)
+
+    def register(self, router: Router) -> None:
+        """Serve other nodes, or the workers of this one."""
+        self.transport.register(router)
+        self.host.quorum_reads.register(router)
+        self._led.register(router)
+        self.coordination.register(router)
+        self.replication_status.register(router)
+        CopyService(self._local_target).register(router)
+
+    async def close(self) -> None:
+        """Cancel the calls in flight. Close the stores first."""
+        await self.transport.close()
+        await self.host.quorum_reads.close()
+        self.local.close()
 
     async def run(self, duties: Sequence[Duty] = ()) -> None:
-        """Take part until cancelled; `duties` are those of the steward."""
+        """Take part until cancelled; `duties` are those of the coordinator."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self.map.follow())
             group.create_task(self.host.run())
             group.create_task(self.local.run())
-            group.create_task(self.stewardship.run(duties))
+            group.create_task(self.coordination.run(duties))
 
     async def found(self, control: ControlStore) -> None:
         """Make the replicas of this node, if the cluster is being founded; waits for the first ring."""
         await self.map.has_ring.wait()
         if self.map.ring is not None:
-            await found_replicas(control, self._own, self.map.ring, self.host.stores)
+            await found_replicas(control, self._node_id, self.map.ring, self.host.stores)
             self.host.find_members()
 
-    def _own_target(self, replica: ReplicaId) -> CopyTarget | None:
+    def _local_target(self, replica: ReplicaId) -> CopyTarget | None:
         store = self.transport.store(replica)
         return None if store is None else LocalTarget(store)

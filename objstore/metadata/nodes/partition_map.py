@@ -1,4 +1,4 @@
-"""Which node leads which partition, and which one has which replica, as a node knows it: it follows the control store.
+"""The partition map: the leader of each partition and the node of each replica, as read from the control store.
 
 It may be behind. Whoever is asked by it and does not lead says so, and whoever leads proves it.
 """
@@ -16,13 +16,16 @@ from objstore.cluster.control.view import ControlView
 from objstore.cluster.rings import METADATA_RINGS
 from objstore.consensus import ReplicaId
 from objstore.metadata.coordinator.election import COORDINATOR_KEY, coordinator_in
-from objstore.metadata.nodes.remote_node import RemoteNode
 from objstore.metadata.replicas.leader_assignments import KEY as LEADERS
 from objstore.metadata.replicas.leader_assignments import LeaderAssignment, decode_assignments
 from objstore.model.names import NodeId, PartitionId
 from objstore.placement import Ring
+from objstore.rpc.client import RemoteNode
 
-__all__ = ["FollowedAssignments", "PartitionMap"]
+__all__ = ["HomeOf", "PartitionMap"]
+
+HomeOf = Callable[[ReplicaId], RemoteNode | None]
+"""Returns the node of a replica; None for a local or unknown replica."""
 
 _NOBODY: Final = NodeId("")
 _NO_NAME: Final = LeaderAssignment()
@@ -55,16 +58,16 @@ class FollowedAssignments:
 class PartitionMap:
     """The map of one node. Use from one event loop."""
 
-    def __init__(self, control: ControlStore, own: NodeId, peers: Sequence[RemoteNode]) -> None:
+    def __init__(self, control: ControlStore, node_id: NodeId, peers: Sequence[RemoteNode]) -> None:
         self.names = FollowedAssignments()
         self.ring: Ring | None = None
         """Who is to hold the partitions; None before the first ring."""
         self.has_ring = asyncio.Event()
-        self.steward = _NOBODY
+        self.coordinator = _NOBODY
         self.on_names: Callable[[Mapping[PartitionId, LeaderAssignment]], None] = _ignore
         """Told of leaders before anybody else here hears of them."""
         self.on_ring: Callable[[Ring], None] = _ignore
-        self._own = own
+        self._node_id = node_id
         self._peers = peers
         self._homes: dict[ReplicaId, NodeId] = {}
         """Of all rings: who is wanted no longer votes until others do."""
@@ -114,9 +117,9 @@ class PartitionMap:
             self.names[PartitionId(number)].epoch for number in range(ring.partitions_count)
         )
 
-    def is_own(self, partition: PartitionId) -> bool:
+    def is_local(self, partition: PartitionId) -> bool:
         """Tell whether a replica of this node is named to lead."""
-        return self.node_id_of(self.names[partition].leader) == self._own
+        return self.node_id_of(self.names[partition].leader) == self._node_id
 
     def replicas_on(self, node: NodeId) -> frozenset[ReplicaId]:
         """Return the replicas of a node."""
@@ -164,7 +167,7 @@ class PartitionMap:
         changed.set()
 
     def _take_coordinator(self, change: Change) -> None:
-        self.steward = _NOBODY if change.value is None else coordinator_in(change.value)
+        self.coordinator = _NOBODY if change.value is None else coordinator_in(change.value)
 
 
 def _ignore(_news: object) -> None:

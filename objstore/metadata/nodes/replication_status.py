@@ -1,14 +1,13 @@
-"""What can be lost although nobody sees everything: each leader tells who has all that is committed.
+"""Replication status of the catalog: each leader reports which replicas have all committed entries.
 
-Asked before a store is emptied, and by people who want to switch a machine off.
-`objstore.metadata.replicas.survey` asks the same where all leaders are on one machine.
+It is checked before a store is emptied, and by operators before they shut a node down. `objstore.metadata.replicas.survey` does
+the same on a standalone node.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
 from time import monotonic
 from typing import Final
 
@@ -18,14 +17,15 @@ from objstore.consensus import ReplicaId
 from objstore.consensus.quorum import has_majority
 from objstore.metadata.nodes.host import NodeHost
 from objstore.metadata.nodes.partition_map import PartitionMap
-from objstore.metadata.nodes.remote_node import RemoteNode, RpcMethods
 from objstore.metadata.replicas.plan import survives_any
 from objstore.metadata.replicas.survey import ON_THE_WAY_S, ReplicaProgress, standings
-from objstore.model.errors import ObjstoreError
 from objstore.model.names import PartitionId
+from objstore.rpc.client import RemoteNode
+from objstore.rpc.method import Method
+from objstore.rpc.router import Router
 
 __all__ = [
-    "HOLDINGS",
+    "REPLICATION_STATUS",
     "Holders",
     "ReplicationStatus",
     "ReplicationStatusBoard",
@@ -33,9 +33,6 @@ __all__ = [
     "surviving",
 ]
 
-HOLDINGS: Final = "replicas.holdings"
-"""What a node knows of who has what -> `ReplicationStatus`."""
-CALL_S: Final = 3.0
 RETRY_S: Final = 0.5
 BEHIND_S: Final = 1.0
 """Who needs longer for what is committed does not have everything."""
@@ -58,11 +55,16 @@ class ReplicationStatus(msgspec.Struct, frozen=True, array_like=True):
     """Of the partitions that are led there."""
 
 
-def can_spare(replica: ReplicaId, partitions_count: int, told: Sequence[ReplicationStatus]) -> bool:
+REPLICATION_STATUS: Final = Method[None, ReplicationStatus]("replicas.holdings", 3.0)
+
+
+def can_spare(
+    replica: ReplicaId, partitions_count: int, statuses: Sequence[ReplicationStatus]
+) -> bool:
     """Tell whether each partition keeps a majority that has everything, and can be asked, without a replica. Pure."""
-    others = {usable for each in told for usable in each.usable} - {replica}
+    others = {usable for each in statuses for usable in each.usable} - {replica}
     led: Mapping[PartitionId, Holders] = {
-        p: holders for each in told for p, holders in each.led.items()
+        p: holders for each in statuses for p, holders in each.led.items()
     }
     return len(led) >= partitions_count and all(
         replica not in holders.voters
@@ -71,12 +73,14 @@ def can_spare(replica: ReplicaId, partitions_count: int, told: Sequence[Replicat
     )
 
 
-def surviving(leaders: Sequence[ReplicationStatus], told: Sequence[ReplicationStatus]) -> int:
+def surviving(leaders: Sequence[ReplicationStatus], statuses: Sequence[ReplicationStatus]) -> int:
     """Count the partitions of some leaders that go on whichever node is lost next. Pure.
 
     A replica counts that is in order and has everything: one on a new drive is a voter before that.
     """
-    nodes = {usable: str(number) for number, each in enumerate(told, 1) for usable in each.usable}
+    nodes = {
+        usable: str(number) for number, each in enumerate(statuses, 1) for usable in each.usable
+    }
     led = {partition: holders for each in leaders for partition, holders in each.led.items()}
 
     def is_safe(holders: Holders) -> bool:
@@ -95,17 +99,19 @@ class ReplicationStatusBoard:
         self._map = partitions
         self._host = host
         self._peers = tuple(peers)
-        self.methods: RpcMethods = {HOLDINGS: self._answer}
+
+    def register(self, router: Router) -> None:
+        router.register(REPLICATION_STATUS, lambda _: self._local_status())
 
     @property
     def partitions_count(self) -> int:
         """How many partitions the catalogue has, wherever they are."""
         return 0 if self._map.ring is None else self._map.ring.partitions_count
 
-    async def surviving(self, *, is_own: bool = False) -> int:
+    async def surviving(self, *, is_local: bool = False) -> int:
         """Count the partitions that go on whichever node is lost next: all of them, or those that are led here."""
-        told = await self._told()
-        return surviving(told[:1] if is_own else told, told)
+        statuses = await self._collect()
+        return surviving(statuses[:1] if is_local else statuses, statuses)
 
     async def can_do_without(self, replica: ReplicaId, *, retry_timeout_s: float) -> bool:
         """Tell whether nothing that is committed would lack a majority without a replica; waits so long for that."""
@@ -117,24 +123,17 @@ class ReplicationStatusBoard:
         return True
 
     async def _can_spare(self, replica: ReplicaId) -> bool:
-        told = await self._told()
-        return self._map.ring is not None and can_spare(replica, self.partitions_count, told)
+        statuses = await self._collect()
+        return self._map.ring is not None and can_spare(replica, self.partitions_count, statuses)
 
-    async def _told(self) -> Sequence[ReplicationStatus]:
-        """Ask all nodes, this one first."""
-        return await asyncio.gather(self._look(), *map(self._ask, self._peers))
+    async def _collect(self) -> Sequence[ReplicationStatus]:
+        """Return the status of this node, followed by those of the peers that respond."""
+        local, remote = await asyncio.gather(
+            self._local_status(), REPLICATION_STATUS.broadcast(self._peers, None)
+        )
+        return [local, *remote.responses.values()]
 
-    async def _ask(self, peer: RemoteNode) -> ReplicationStatus:
-        with suppress(ObjstoreError):
-            return msgspec.msgpack.decode(
-                await peer.call(HOLDINGS, deadline_s=CALL_S), type=ReplicationStatus
-            )
-        return ReplicationStatus((), {})
-
-    async def _answer(self, _body: bytes) -> bytes:
-        return msgspec.msgpack.encode(await self._look())
-
-    async def _look(self) -> ReplicationStatus:
+    async def _local_status(self) -> ReplicationStatus:
         """Look until everybody has what was committed at the first look: under load some are always a little behind."""
         partitions = map(PartitionId, range(self.partitions_count))
         served = [p for p in partitions if self._host.is_serving(p)]

@@ -1,7 +1,7 @@
-"""What a node is asked of the partitions that it leads: each method that reads is a message, made from the port itself.
+"""Catalog read requests. Their types are derived from the methods of `Catalog`.
 
-A question is a MessagePack map from the names of the parameters to their values, an answer what the method returns. A
-parameter that is new has a default, for nodes that do not send it.
+The arguments are a MessagePack map by parameter name, and the response is the method's return value. A new parameter needs a
+default, because older nodes do not send it.
 """
 
 from __future__ import annotations
@@ -16,18 +16,12 @@ from objstore.metadata.catalog import Catalog
 from objstore.metadata.sqlite.reference_walk import ReferencePosition
 from objstore.model.names import PartitionId
 
-__all__ = ["LARGE", "Walk", "position_bytes", "position_of", "question_of"]
+__all__ = ["LARGE", "Walk", "arguments_decoder", "position_bytes", "position_of"]
 
 LARGE: Final = frozenset(
-    {
-        "find_parts",
-        "list_current",
-        "list_parts",
-        "list_uploads",
-        "list_versions",
-    }
+    {"find_parts", "list_current", "list_parts", "list_uploads", "list_versions"}
 )
-"""Methods whose answers may be longer than a frame."""
+"""Reads whose response can exceed a frame."""
 
 
 class Walk(msgspec.Struct, frozen=True):
@@ -49,8 +43,8 @@ def position_of(data: bytes) -> ReferencePosition | None:
 
 
 @cache
-def question_of(name: str) -> type[msgspec.Struct]:
-    """Return the message of a method."""
+def arguments_decoder(name: str) -> msgspec.msgpack.Decoder[msgspec.Struct]:
+    """Return the decoder for the arguments of a `Catalog` method."""
     method = getattr(Catalog, name)
     hints = get_type_hints(method)
     required, optional = [], []
@@ -60,4 +54,4 @@ def question_of(name: str) -> type[msgspec.Struct]:
             required.append((field.name, kind))
         else:
             optional.append((field.name, kind, field.default))
-    return msgspec.defstruct(name, [*required, *optional], frozen=True)
+    return msgspec.msgpack.Decoder(msgspec.defstruct(name, [*required, *optional], frozen=True))

@@ -1,42 +1,42 @@
-"""Messages between the logs of replicas, also of those on other nodes.
+"""The consensus transport of a cluster node.
 
-What is for a store of this process goes straight into its queue. The rest is collected for a moment and sent to the node that
-has the replica: over the talk connection, or as bytes of a bulk request where it is much. Whatever cannot be sent is lost,
-and logs live with that.
+A message for a local store goes straight into its queue. The others are batched per event-loop iteration and sent to the node
+of the replica. A batch that cannot be sent is dropped, and the logs retransmit.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine, Sequence
-from contextlib import suppress
-from typing import Any, Final, TypeAlias
+from collections.abc import Sequence
+from typing import Final, TypeAlias
 
 import msgspec
 
 from objstore.consensus import Message, ReplicaId
+from objstore.metadata.nodes.background_calls import BackgroundCalls
 from objstore.metadata.nodes.copies import RemoteTarget
-from objstore.metadata.nodes.remote_node import BulkMethods, HomeOf, RemoteNode, RpcMethods
+from objstore.metadata.nodes.partition_map import HomeOf
 from objstore.metadata.replicas.copy_target import CopyTarget
 from objstore.metadata.replicas.events import Deliver
 from objstore.metadata.replicas.transport import QUEUED_MAX, LocalTransport
-from objstore.model.errors import ObjstoreError
 from objstore.model.names import PartitionId
+from objstore.rpc.client import RemoteNode
+from objstore.rpc.method import Codec, SizedMethod
+from objstore.rpc.router import Router
 
 __all__ = ["DELIVER", "NodeTransport"]
 
-DELIVER: Final = "replicas.deliver"
-"""Passes on messages of logs: `_Parcel`; the answer is empty."""
-CALL_S: Final = 10.0
 RPC_BYTES_MAX: Final = 128 * 1024
 """A longer parcel would hold up heartbeats."""
 IN_FLIGHT_MAX: Final = 64
-"""Parcels to one node that wait for their answer; what comes then is lost, and sent again by the logs."""
+"""Parcels to one node that wait for their response; what comes then is lost, and sent again by the logs."""
 
 _Parcel: TypeAlias = list[tuple[ReplicaId, list[tuple[PartitionId, Message]]]]
 _ENCODER: Final = msgspec.msgpack.Encoder(enc_hook=memoryview)
 """Payloads that remember their commands are bytes that the encoder does not know."""
-_DECODER: Final = msgspec.msgpack.Decoder(_Parcel)
+_PARCEL: Final = Codec[_Parcel](_ENCODER.encode, msgspec.msgpack.Decoder(_Parcel).decode)
+
+DELIVER: Final = SizedMethod[_Parcel, None]("replicas.deliver", 10.0, request=_PARCEL)
 
 
 class NodeTransport(LocalTransport):
@@ -46,54 +46,55 @@ class NodeTransport(LocalTransport):
         super().__init__()
         self._home_of = home_of
         self._loop = asyncio.get_running_loop()
-        self._posts: dict[int, _Post] = {}
+        self._outboxes: dict[int, _Outbox] = {}
         """By the node: there are few, and they live as long as this."""
-        self.methods: RpcMethods = {DELIVER: self._take}
-        self.bulk_methods: BulkMethods = {DELIVER: self._take_bulk}
+
+    def register(self, router: Router) -> None:
+        router.register(DELIVER, self._take)
+
+    async def close(self) -> None:
+        for outbox in list(self._outboxes.values()):
+            await outbox.in_flight.close()
 
     def send(self, target: ReplicaId, messages: Sequence[tuple[PartitionId, Message]]) -> None:
         """See `LocalTransport`."""
         if self.store(target) is not None:
             super().send(target, messages)
         elif not self._loop.is_closed():
-            self._loop.call_soon_threadsafe(self._send_away, target, messages)
+            self._loop.call_soon_threadsafe(self._send_remote, target, messages)
 
     def target(self, replica: ReplicaId) -> CopyTarget | None:
         """See `LocalTransport`."""
-        near = super().target(replica)
-        node = self._home_of(replica) if near is None else None
-        return near if node is None else RemoteTarget(node, replica, self._loop)
+        local = super().target(replica)
+        node = self._home_of(replica) if local is None else None
+        return local if node is None else RemoteTarget(node, replica, self._loop)
 
-    def _send_away(
+    def _send_remote(
         self, target: ReplicaId, messages: Sequence[tuple[PartitionId, Message]]
     ) -> None:
         node = self._home_of(target)
         if node is None or not node.is_connected:
             return
-        post = self._posts.get(id(node))
-        if post is None:
-            post = self._posts[id(node)] = _Post(node, self._loop)
-        post.add(target, messages)
+        outbox = self._outboxes.get(id(node))
+        if outbox is None:
+            outbox = self._outboxes[id(node)] = _Outbox(node, self._loop)
+        outbox.add(target, messages)
 
-    async def _take(self, body: bytes | memoryview) -> bytes:
-        for target, messages in _DECODER.decode(body):
+    async def _take(self, parcel: _Parcel) -> None:
+        for target, messages in parcel:
             store = self.store(target)
             if store is not None and store.queued < QUEUED_MAX:
                 store.post(Deliver(messages))
-        return b""
-
-    async def _take_bulk(self, _body: bytes, payload: memoryview) -> tuple[bytes, Sequence[bytes]]:
-        return await self._take(payload), ()
 
 
-class _Post:
+class _Outbox:
     """What is on its way to one node."""
 
     def __init__(self, node: RemoteNode, loop: asyncio.AbstractEventLoop) -> None:
         self._node = node
         self._loop = loop
         self._waiting: _Parcel = []
-        self._in_flight: set[asyncio.Task[None]] = set()
+        self.in_flight = BackgroundCalls()
 
     def add(self, target: ReplicaId, messages: Sequence[tuple[PartitionId, Message]]) -> None:
         """Send messages with all others of this moment."""
@@ -103,20 +104,5 @@ class _Post:
 
     def _flush(self) -> None:
         parcel, self._waiting = self._waiting, []
-        if len(self._in_flight) >= IN_FLIGHT_MAX:
-            return
-        data = _ENCODER.encode(parcel)
-        self._run(self._talk(data) if len(data) <= RPC_BYTES_MAX else self._exchange(data))
-
-    def _run(self, work: Coroutine[Any, Any, None]) -> None:
-        task = self._loop.create_task(work)
-        self._in_flight.add(task)
-        task.add_done_callback(self._in_flight.discard)
-
-    async def _talk(self, data: bytes) -> None:
-        with suppress(ObjstoreError):
-            await self._node.call(DELIVER, data, deadline_s=CALL_S)
-
-    async def _exchange(self, data: bytes) -> None:
-        with suppress(ObjstoreError):
-            await self._node.exchange(DELIVER, b"", [data], deadline_s=CALL_S)
+        if len(self.in_flight) < IN_FLIGHT_MAX:
+            self.in_flight.start(DELIVER.call(self._node, parcel, framed_bytes_max=RPC_BYTES_MAX))

@@ -1,18 +1,18 @@
-"""The catalogue of a cluster as a worker of a node has it: it leads nothing, and asks whoever does, its own node, too."""
+"""The cluster catalog of a worker process: it leads nothing, and calls each leader, including its own main process."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final, Protocol
+from typing import Final
 
 from objstore.cluster.control.store import ControlStore
 from objstore.metadata.nodes.catalog import ClusterCatalog
 from objstore.metadata.nodes.host import NodeHost
 from objstore.metadata.nodes.local_partitions import LocalPartitions
 from objstore.metadata.nodes.partition_map import PartitionMap
-from objstore.metadata.nodes.remote_node import RemoteNode
 from objstore.metadata.replicas.catalog import ReplicatedCatalog
 from objstore.model.names import NodeId
+from objstore.rpc.client import Buffer, Client, RemoteNode
 
 __all__ = ["MainProcessNode", "WorkerCatalog"]
 
@@ -20,25 +20,22 @@ _NO_NODE: Final = NodeId("worker")
 """No node is called so: names are hex digits."""
 
 
-class _Owner(Protocol):
-    async def call(self, method: str, body: bytes = b"", *, deadline_s: float) -> bytes: ...
-
-
 class MainProcessNode:
     """The node of a worker, as `RemoteNode`: reached over the connection that the worker was born with."""
 
+    address = ""
     is_connected = True
 
-    def __init__(self, owner: _Owner, node_id: NodeId) -> None:
+    def __init__(self, main: Client, node_id: NodeId) -> None:
         self.node_id = node_id
-        self.call = owner.call
+        self.call = main.call
 
     async def exchange(
-        self, method: str, body: bytes, payload: Sequence[bytes] = (), *, deadline_s: float
+        self, method: str, body: bytes, payload: Sequence[Buffer] = (), *, deadline_s: float
     ) -> tuple[bytes, memoryview]:
-        """See `RemoteNode`: the same method answers, whatever the length."""
-        answer = await self.call(method, body + b"".join(payload), deadline_s=deadline_s)
-        return b"", memoryview(answer)
+        """See `RemoteNode`: this connection carries messages of any length."""
+        response = await self.call(method, body + b"".join(payload), deadline_s=deadline_s)
+        return b"", memoryview(response)
 
 
 class WorkerCatalog:
@@ -46,7 +43,7 @@ class WorkerCatalog:
 
     def __init__(self, control: ControlStore, nodes: Sequence[RemoteNode]) -> None:
         self.map = PartitionMap(control, _NO_NODE, nodes)
-        host = NodeHost(self.map, own=_NO_NODE)
+        host = NodeHost(self.map, node_id=_NO_NODE)
         local = ReplicatedCatalog(host)
         self.catalog = ClusterCatalog(self.map, host, LocalPartitions(host, local))
         self.close = local.close

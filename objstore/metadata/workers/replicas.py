@@ -1,8 +1,7 @@
-"""A replicated catalogue as a process sees it that does not own its files: reads from the leader's file, changes at the owner.
+"""The replicated catalog of a worker process: it reads the leader's file directly and sends commands to the main process.
 
-Which file that is stands in a page that the owner shares; `serving_board` says why looking there first is enough. Files are
-opened when they are first needed, and given up when they serve nothing any more or fail. `ReplicatedCatalog` over this waits
-where nobody serves, as the owner's does.
+The shared page names that file; `serving_board` explains why one look before the read is enough. A file is opened on first use,
+and closed when it fails or serves no partition. `ReplicatedCatalog` waits while a partition has no leader.
 """
 
 from __future__ import annotations
@@ -15,10 +14,8 @@ from pathlib import Path
 from typing import Final
 
 import apsw
-import msgspec
 
 from objstore.cluster.control.proxy_store import Words
-from objstore.cluster.control.remote_store import Peer
 from objstore.metadata.lookups import Store
 from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.metadata.replicas.trust import is_unreadable
@@ -34,17 +31,17 @@ from objstore.metadata.workers.serving_board import (
 from objstore.metadata.workers.writer import RemoteWriter
 from objstore.model.errors import DriveUnavailable, ObjstoreError, StorageFull, Unavailable
 from objstore.model.names import PartitionId
+from objstore.rpc.client import Client
 
 __all__ = ["FollowedReplicas", "FollowedStore"]
 
-CALL_S: Final = 10.0
 LOOK_EVERY_S: Final = 0.02
 """How often somebody who waits looks whether a partition is served."""
 
 
 @dataclass(frozen=True, slots=True)
 class FollowedStore:
-    """One file of the owner's, open for reading here."""
+    """One file of the main process's, open for reading here."""
 
     number: int
     reader: CatalogReader
@@ -54,10 +51,10 @@ class FollowedStore:
 class FollowedReplicas:
     """Who serves which partition. Use from one event loop."""
 
-    def __init__(self, page: Words, owner: Peer) -> None:
+    def __init__(self, page: Words, main: Client) -> None:
         self._page = page
-        self._owner = owner
-        self._writer = RemoteWriter(owner)
+        self._main = main
+        self._writer = RemoteWriter(main)
         self._open: dict[int, FollowedStore] = {}
         self._hanging: dict[int, FollowedStore] = {}
         """Files of which a read has not come back."""
@@ -66,10 +63,7 @@ class FollowedReplicas:
     async def open(self) -> None:
         """Open what may be read at the moment."""
         async with self._opening:
-            answer = await self._owner.call(FILES, deadline_s=CALL_S)
-            files = {
-                file.number: file for file in msgspec.msgpack.decode(answer, type=list[ServedFile])
-            }
+            files = {file.number: file for file in await FILES.call(self._main, None)}
             for number in [number for number in self._open if number not in files]:
                 self._drop(number)
             for number, file in files.items():
@@ -93,7 +87,7 @@ class FollowedReplicas:
         return self._page[SERVING_WORD + partition] in self._open
 
     def refusal(self, partition: PartitionId) -> StorageFull | None:  # noqa: ARG002 the port's
-        """See `Replicas`: the owner is asked, and tells."""
+        """See `Replicas`: the main process is asked, and tells."""
         return None
 
     def scans(self) -> Iterable[tuple[CatalogReader, PartitionId]]:
@@ -114,36 +108,33 @@ class FollowedReplicas:
     async def suspect(
         self, store: object, partitions: Sequence[PartitionId], error: Exception
     ) -> bool:
-        """See `Replicas`: the owner looks at it; what SQLite cannot read is opened anew if it goes on serving."""
-        number = next((number for number, own in self._open.items() if own is store), None)
+        """See `Replicas`: the main process looks at it; what SQLite cannot read is opened anew if it goes on serving."""
+        number = next((number for number, known in self._open.items() if known is store), None)
         if number is None:
             return True
         if isinstance(error, apsw.Error):
             self._drop(number)
         suspicion = Suspicion(number, tuple(partitions), is_unreadable(error), str(error))
         try:
-            answer = await self._owner.call(
-                SUSPECT, msgspec.msgpack.encode(suspicion), deadline_s=CALL_S
-            )
+            return await SUSPECT.call(self._main, suspicion)
         except Unavailable:
             return True
-        return msgspec.msgpack.decode(answer, type=bool)
 
     def hangs(self, store: Store) -> None:
-        """See `Replicas`: the file is read no more; the owner, whose drive it is, finds another leader."""
-        for number in [number for number, own in self._open.items() if own is store]:
+        """See `Replicas`: the file is read no more; the main process, whose drive it is, finds another leader."""
+        for number in [number for number, known in self._open.items() if known is store]:
             self._hanging[number] = self._open.pop(number)
 
     def goes_on(self, store: Store) -> None:
         """See `Replicas`."""
-        for number in [number for number, own in self._hanging.items() if own is store]:
+        for number in [number for number, known in self._hanging.items() if known is store]:
             self._open[number] = self._hanging.pop(number)
 
     async def _add(self, file: ServedFile) -> None:
         try:
             reader = await asyncio.to_thread(_open, file)
         except (apsw.Error, ObjstoreError, OSError):
-            return  # whoever needs it asks again, until the owner knows that it is lost
+            return  # whoever needs it asks again, until the main process knows that it is lost
         self._open[file.number] = FollowedStore(file.number, reader, self._writer)
 
     def _drop(self, number: int) -> None:
@@ -151,7 +142,7 @@ class FollowedReplicas:
 
 
 def _open(file: ServedFile) -> CatalogReader:
-    """Open the very files that the owner has; raise `DriveUnavailable` where the name leads to others."""
+    """Open the very files that the main process has; raise `DriveUnavailable` where the name leads to others."""
     path = Path(file.path)
     before = identity_of(path)
     reader = CatalogReader(path)

@@ -1,4 +1,4 @@
-"""Shows other processes of a node whose file answers for which partition: the owner's half of `followed_replicas`.
+"""The serving board: tells worker processes which catalog file serves each partition.
 
 Each partition has a word of the shared page: the number of the store that serves it, 0 while nobody does. A number belongs to
 one opened store for ever; a file that is opened again has another one.
@@ -8,12 +8,12 @@ Why a process that looks at the word, and then reads that file, is right
       applied all that was acknowledged before it. So whatever was acknowledged before the look is in that file at the look.
     * A file only gains. What becomes of the leadership between the look and the read makes the answer older than others
       that are being made, and never older than the request.
-    * A reader has the very files that the owner has: see `objstore.metadata.sqlite.file.identity_of`.
+    * A reader has the very files that the main process has: see `objstore.metadata.sqlite.file.identity_of`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, Protocol, TypeAlias
 
 import msgspec
@@ -22,6 +22,8 @@ from objstore.metadata.replicas.store import ReplicaStore
 from objstore.metadata.sqlite.file import FileIdentity
 from objstore.model.errors import CorruptRecord, DriveUnavailable
 from objstore.model.names import PartitionId
+from objstore.rpc.method import Method
+from objstore.rpc.router import Router
 
 __all__ = [
     "FILES",
@@ -37,10 +39,6 @@ Suspect: TypeAlias = Callable[[ReplicaStore, Sequence[PartitionId], Exception], 
 
 SERVING_WORD: Final = 16
 """Word of the page that speaks of partition 0."""
-FILES: Final = "replicas.files"
-"""Worker to owner: which files may be read? -> list of `ServedFile`."""
-SUSPECT: Final = "replicas.suspect"
-"""Worker to owner: the file of a number failed under a reader (`Suspicion`) -> whether it is worth asking again."""
 
 
 class Suspicion(msgspec.Struct, frozen=True, array_like=True):
@@ -61,8 +59,14 @@ class ServedFile(msgspec.Struct, frozen=True, array_like=True):
     identity: FileIdentity
 
 
+FILES: Final = Method[None, list[ServedFile]]("replicas.files", 10.0)
+"""Returns the files that a worker may read."""
+SUSPECT: Final = Method[Suspicion, bool]("replicas.suspect", 10.0)
+"""Reports a failed read. Returns whether a retry can succeed."""
+
+
 class WritableWords(Protocol):
-    """A shared page, as its owner sees it."""
+    """A shared page, as its main process sees it."""
 
     def __setitem__(self, index: int, value: int) -> None:
         """Write a word."""
@@ -77,10 +81,10 @@ class ServingBoard:
         self._suspect = suspect
         self._numbers: dict[ReplicaStore, int] = {}
         self._last_number = 0
-        self.methods: Mapping[str, Callable[[bytes], Awaitable[bytes]]] = {
-            FILES: self._tell_files,
-            SUSPECT: self._look_at,
-        }
+
+    def register(self, router: Router) -> None:
+        router.register(FILES, self._files)
+        router.register(SUSPECT, self._investigate)
 
     def show(self, partition: PartitionId, store: ReplicaStore | None) -> None:
         """Say who serves a partition from now on."""
@@ -95,19 +99,19 @@ class ServingBoard:
             number = self._numbers[store] = self._last_number
         return number
 
-    def _files(self) -> Iterator[ServedFile]:
-        for store, number in self._numbers.items():
-            if store.failure is None:
-                yield ServedFile(number, str(store.path), store.identity)
+    async def _files(self, _request: None) -> list[ServedFile]:
+        return [
+            ServedFile(number, str(store.path), store.identity)
+            for store, number in self._numbers.items()
+            if store.failure is None
+        ]
 
-    async def _tell_files(self, _body: bytes) -> bytes:
-        return msgspec.msgpack.encode(list(self._files()))
-
-    async def _look_at(self, body: bytes) -> bytes:
-        suspicion = msgspec.msgpack.decode(body, type=Suspicion)
+    async def _investigate(self, suspicion: Suspicion) -> bool:
         kind = CorruptRecord if suspicion.is_damage else DriveUnavailable
         is_worthwhile = True
-        for store in [store for store, own in self._numbers.items() if own == suspicion.number]:
+        for store in [
+            store for store, number in self._numbers.items() if number == suspicion.number
+        ]:
             partitions = [PartitionId(number) for number in suspicion.partitions]
             is_worthwhile = await self._suspect(store, partitions, kind(suspicion.cause))
-        return msgspec.msgpack.encode(is_worthwhile)
+        return is_worthwhile

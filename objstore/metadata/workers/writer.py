@@ -1,26 +1,25 @@
-"""The writer of a catalogue file as a process sees it that does not own the file.
+"""The catalog writer of a worker process: sends commands to the main process.
 
-A command goes to the owner, takes part in its group commit, and is answered after COMMIT: a read in any process sees it
-from then on. `WriterEndpoint` is the owner's half. A lost connection raises `Unavailable`: the outcome is unknown.
+A command joins the main process's group commit and returns after COMMIT, so every process sees it from then on. A lost connection
+raises `Unavailable`: the outcome is unknown.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Coroutine
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
-from objstore.cluster.control.remote_store import Peer
 from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.state_machine.commands import AnyCommand, Command, CommandResult
 from objstore.model.names import PartitionId
+from objstore.rpc.client import Client
+from objstore.rpc.method import Codec, Method
+from objstore.rpc.router import Router
 
-__all__ = ["RemoteStore", "RemoteWriter", "WriterEndpoint"]
-
-CALL_S: Final = 60.0
-SUBMIT: Final = "catalog.submit"
+__all__ = ["RemoteStore", "RemoteWriter", "register_writer"]
 
 
 class _Proposal(msgspec.Struct, frozen=True, array_like=True):
@@ -28,33 +27,37 @@ class _Proposal(msgspec.Struct, frozen=True, array_like=True):
     command: Command
 
 
-class _ReceivedProposal(msgspec.Struct, frozen=True, array_like=True):
-    partition: PartitionId
+class _ReceivedProposal(_Proposal, frozen=True):
+    """The decoder needs the union of all commands instead of their base class."""
+
     command: AnyCommand
 
 
-_ENCODER: Final = msgspec.msgpack.Encoder()
-_PROPOSALS: Final = msgspec.msgpack.Decoder(_ReceivedProposal)
-_RESULTS: Final[msgspec.msgpack.Decoder[CommandResult]] = msgspec.msgpack.Decoder(CommandResult)
+_PROPOSAL: Final = Codec[_Proposal](
+    msgspec.msgpack.Encoder().encode, msgspec.msgpack.Decoder(_ReceivedProposal).decode
+)
+
+SUBMIT: Final = Method[_Proposal, CommandResult]("catalog.submit", 60.0, request=_PROPOSAL)
 
 
 class RemoteWriter:
-    """Proposes commands to the owner of the file."""
+    """Submits commands to the main process."""
 
-    def __init__(self, owner: Peer) -> None:
-        self._owner = owner
+    def __init__(self, main: Client) -> None:
+        self._main = main
 
-    async def submit(self, partition: PartitionId, command: Command) -> CommandResult:
-        """Return the result once it is durable; raise the refusal, or `Unavailable`."""
-        request = _ENCODER.encode(_Proposal(partition, command))
-        return _RESULTS.decode(await self._owner.call(SUBMIT, request, deadline_s=CALL_S))
+    def submit(
+        self, partition: PartitionId, command: Command
+    ) -> Coroutine[None, None, CommandResult]:
+        """Return the result once it is durable. Raises the command's error, or `Unavailable`."""
+        return SUBMIT.call(self._main, _Proposal(partition, command))
 
 
 class RemoteStore:
-    """One catalogue file beside its owner: a reader here, the writer there. For `SqlCatalog`."""
+    """A store for `SqlCatalog` with a local reader and a remote writer."""
 
-    def __init__(self, path: Path, owner: Peer) -> None:
-        self.writer = RemoteWriter(owner)
+    def __init__(self, path: Path, main: Client) -> None:
+        self.writer = RemoteWriter(main)
         self.reader = CatalogReader(path)
 
     def close(self) -> None:
@@ -62,14 +65,8 @@ class RemoteStore:
         self.reader.close()
 
 
-class WriterEndpoint:
-    """Carries out at the owner what `RemoteWriter` asks for."""
-
-    def __init__(self, submit: Callable[[PartitionId, Command], Awaitable[CommandResult]]) -> None:
-        """Make the endpoint of whoever commits: the writer of the one file, or the replicated catalogue."""
-        self._carry_out = submit
-        self.methods: Mapping[str, Callable[[bytes], Awaitable[bytes]]] = {SUBMIT: self._submit}
-
-    async def _submit(self, body: bytes) -> bytes:
-        proposal = _PROPOSALS.decode(body)
-        return _ENCODER.encode(await self._carry_out(proposal.partition, proposal.command))
+def register_writer(
+    router: Router, submit: Callable[[PartitionId, Command], Awaitable[CommandResult]]
+) -> None:
+    """Serve `RemoteWriter` with the writer of the single file, or with the replicated catalog."""
+    router.register(SUBMIT, lambda request: submit(request.partition, request.command))

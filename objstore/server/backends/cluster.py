@@ -12,16 +12,16 @@ from contextlib import AsyncExitStack, closing
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, ClassVar, Final
+from typing import TYPE_CHECKING, ClassVar
 
 import aiofiles.os
-import msgspec
 
 from objstore.cluster.control.etcd_mirror import EtcdMirror
-from objstore.cluster.control.proxy_store import STATE_WORD, ProxyEndpoint
+from objstore.cluster.control.proxy_store import STATE_WORD, register_control_reads
 from objstore.cluster.control.retrying_store import RetryingControlStore
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_records import DRIVES, records_in, slot_of
+from objstore.cluster.feature_level import register_feature_level
 from objstore.cluster.peers.peers import Peers
 from objstore.cluster.peers.secret import ClusterSecret
 from objstore.config.cluster_secret import read_secret_file
@@ -29,11 +29,11 @@ from objstore.config.nodes import SURVIVES, own_node
 from objstore.config.root_keys import copy_root_keys
 from objstore.config.settings import Secret, Settings
 from objstore.consensus import ReplicaId
-from objstore.drives.cluster_drives import SITES, ClusterDrives
+from objstore.drives.cluster_drives import ClusterDrives, register_drives
 from objstore.drives.control_mirror import FOLDER
 from objstore.drives.directories import DataDirectories, DataDirectory
 from objstore.drives.monitor import DriveMonitor
-from objstore.drives.published import PublishedDirectory, encode_directories
+from objstore.drives.published import PublishedDirectory
 from objstore.integrity.cluster_check import ClusterCheck
 from objstore.membership.bootstrap import (
     Bootstrapper,
@@ -55,7 +55,6 @@ from objstore.membership.local_drives import (
     record_gateway,
 )
 from objstore.membership.mark_out import MarkOutJob
-from objstore.membership.policy_warnings import policy_warning_methods
 from objstore.membership.redundancy import RedundancyHandler
 from objstore.membership.root_keys import other_root_key, shared_root_keys
 from objstore.membership.standalone_migration import forget_control, standalone_store
@@ -66,14 +65,15 @@ from objstore.model.names import BucketId, NodeId
 from objstore.model.startup import StartupError
 from objstore.observability.catalog_stats import CatalogStats
 from objstore.replication.data_rings import open_rings
-from objstore.replication.drive_service import DriveService
+from objstore.rpc.router import Router
 from objstore.rpc.shared_page import SharedPage
-from objstore.server.backends.interface import Backend, Methods, in_service, with_inline_limit
+from objstore.server.backends.interface import Backend, in_service, with_inline_limit
 from objstore.server.request_path import Process, RequestPath
 from objstore.server.workers.denials import gather_from_nodes
-from objstore.server.workers.drive_updates import DirectoryEndpoint
+from objstore.server.workers.drive_updates import register_drive_failures
 from objstore.server.workers.messages import NodePlace
-from objstore.service.quota_writes import count_on_all_nodes
+from objstore.service.policy_warnings import register_policy_warnings
+from objstore.service.quota_writes import register_quota_writes
 from objstore.storage.scratch_folder import ScratchFolder
 from objstore.storage.timed_system import TimedSystem
 
@@ -81,8 +81,6 @@ if TYPE_CHECKING:
     from objstore.console.admin.operation import Operation
 
 __all__ = ["open_cluster"]
-
-_NO_DIRECTORIES: Final = msgspec.msgpack.encode([])
 
 
 @dataclass(kw_only=True)
@@ -100,7 +98,7 @@ class ClusterBackend(Backend):
     """Set by `serve_peers`."""
 
     def is_coordinator(self) -> bool:
-        return self.node.stewardship.driver.is_coordinator
+        return self.node.coordination.driver.is_coordinator
 
     def catalog_writers(self) -> Iterable[CatalogStats]:
         return [store.stats for store in self.node.host.stores]
@@ -109,7 +107,7 @@ class ClusterBackend(Backend):
         return self.node.host.statistics(set(map(ReplicaId, self.drives.remote_in_service())))
 
     def is_catalog_balanced(self) -> bool:
-        return self.node.stewardship.driver.is_balanced
+        return self.node.coordination.driver.is_balanced
 
     def remote_directories(self) -> Sequence[PublishedDirectory]:
         return self.drives.others()
@@ -117,13 +115,11 @@ class ClusterBackend(Backend):
     def health(self) -> dict[str, object]:
         return super().health() | {"partitions_led": self.replica_statistics().states["leader"]}
 
-    def share_with_workers(self, page: SharedPage) -> Methods:
+    def share_with_workers(self, router: Router, page: SharedPage) -> None:
         self.control.publish_to(partial(page.__setitem__, STATE_WORD))
-        return {
-            **ProxyEndpoint(self.control).methods,
-            **DirectoryEndpoint(self.directories).methods,
-            **self.node.methods,
-        }
+        register_control_reads(router, self.control)
+        register_drive_failures(router, self.directories)
+        self.node.register(router)
 
     def serve_peers(self, path: RequestPath) -> None:
         peers, gateway = self.peers, path.gateway
@@ -149,17 +145,18 @@ class ClusterBackend(Backend):
         )
         redundancy = RedundancyHandler(
             self.control,
-            self.node.holdings,
+            self.node.replication_status,
             self.drives,
             is_reduced=self.settings.s3.is_reduced,
             etcd_missing=self.etcd.missing,
         )
-        peers.methods |= check.methods
-        peers.methods |= redundancy.methods
-        peers.methods |= self.changes.methods
-        peers.methods |= policy_warning_methods(self.control, gateway.registry)
-        peers.methods |= gather_from_nodes(gateway.refused, peers.others)
-        peers.methods |= count_on_all_nodes(gateway.quotas, peers.address, peers.others)
+        check.register(peers.router)
+        redundancy.register(peers.router)
+        self.changes.register(peers.router)
+        register_feature_level(peers.router, self.control)
+        register_policy_warnings(peers.router, self.control, gateway.registry)
+        gather_from_nodes(peers.router, gateway.refused, peers.others)
+        register_quota_writes(peers.router, gateway.quotas, peers.address, peers.others)
 
     def admin_operations(self) -> Iterable[Operation]:
         from objstore.console.admin.nodes import NodesView  # noqa: PLC0415 - loaded with the admin API
@@ -175,7 +172,7 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
     retrying = RetryingControlStore(control)
     process.readiness.step = "opening the directories"
     directories = await _open_directories(process, settings, retrying, owner)
-    _serve_drives(peers, directories)
+    register_drives(peers.router, directories)
     etcd.home.site = next(
         (site for site in directories.sites if site.directory == settings.storage.dirs[0]), None
     )
@@ -272,15 +269,6 @@ async def _open_directories(
     process.stack.callback(directories.record_clean_shutdown)
     await asyncio.to_thread(forget_control, in_service(directories))
     return directories
-
-
-def _serve_drives(peers: Peers, directories: DataDirectories) -> None:
-    async def list_directories(body: bytes) -> bytes:
-        is_same_store = body.decode() == directories.cluster_id
-        return encode_directories(directories) if is_same_store else _NO_DIRECTORIES
-
-    peers.methods[SITES] = list_directories
-    peers.bulk_methods |= DriveService(directories.drives).methods
 
 
 def _notices(directories: DataDirectories, other_key: str, removed: str) -> list[str]:

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING, ClassVar, Protocol, TypeAlias
+from typing import TYPE_CHECKING, ClassVar, Protocol
 
 from objstore.cluster.feature_level import FeatureGate
 from objstore.config.settings import Settings
@@ -19,6 +19,7 @@ from objstore.metadata.catalog import Catalog
 from objstore.metadata.replicas.statistics import NO_REPLICAS, ReplicaStatistics
 from objstore.observability.catalog_stats import CatalogStats
 from objstore.replication import durability
+from objstore.rpc.router import Router
 from objstore.server.request_path import RequestPath, Stores
 from objstore.service.gated_catalog import gated_catalog
 
@@ -29,9 +30,7 @@ if TYPE_CHECKING:
     from objstore.rpc.shared_page import SharedPage
     from objstore.server.workers.messages import NodePlace
 
-__all__ = ["Backend", "Methods", "in_service", "with_inline_limit"]
-
-Methods: TypeAlias = Mapping[str, Callable[[bytes], Awaitable[bytes]]]
+__all__ = ["Backend", "in_service", "with_inline_limit"]
 
 
 class NodeCatalog(Catalog, ExtentWalk, MovableCatalog, Protocol):
@@ -58,8 +57,8 @@ class Backend(Stores, ABC):
     def catalog_writers(self) -> Iterable[CatalogStats]: ...
 
     @abstractmethod
-    def share_with_workers(self, page: SharedPage) -> Methods:
-        """Give worker processes access to the control store and the catalog. Return the RPC methods for them."""
+    def share_with_workers(self, router: Router, page: SharedPage) -> None:
+        """Give worker processes access to the control store and the catalog."""
 
     @cached_property
     def job_catalog(self) -> NodeCatalog:

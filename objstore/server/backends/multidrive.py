@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import partial
 
-from objstore.cluster.control.proxy_store import STATE_WORD, ProxyEndpoint
+from objstore.cluster.control.proxy_store import STATE_WORD, register_control_reads
 from objstore.cluster.control.replicated_store import ReplicatedControlStore
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.config.root_keys import copy_root_keys
@@ -19,16 +19,17 @@ from objstore.drives.monitor import DriveMonitor
 from objstore.metadata.replicas.local_coordinator import LocalCoordinator
 from objstore.metadata.replicas.statistics import ReplicaStatistics
 from objstore.metadata.workers.serving_board import ServingBoard
-from objstore.metadata.workers.writer import WriterEndpoint
+from objstore.metadata.workers.writer import register_writer
 from objstore.model.limits import INLINE_BYTES_REPLICATED
 from objstore.model.names import DriveId
 from objstore.observability.catalog_stats import CatalogStats
 from objstore.replication.data_rings import open_rings
+from objstore.rpc.router import Router
 from objstore.rpc.shared_page import SharedPage
-from objstore.server.backends.interface import Backend, Methods, with_inline_limit
+from objstore.server.backends.interface import Backend, with_inline_limit
 from objstore.server.backends.standalone import add_health_checks, load_root_keys, startup_notices
 from objstore.server.request_path import Process
-from objstore.server.workers.drive_updates import DirectoryEndpoint
+from objstore.server.workers.drive_updates import register_drive_failures
 
 __all__ = ["open_multidrive"]
 
@@ -46,16 +47,14 @@ class MultidriveBackend(Backend):
     def replica_statistics(self) -> ReplicaStatistics:
         return self.host.statistics()
 
-    def share_with_workers(self, page: SharedPage) -> Methods:
+    def share_with_workers(self, router: Router, page: SharedPage) -> None:
         board = ServingBoard(page, self.host.suspect)
         self.host.publish_to(board.show)
         self.control.publish_to(partial(page.__setitem__, STATE_WORD))
-        return {
-            **board.methods,
-            **ProxyEndpoint(self.control).methods,
-            **WriterEndpoint(self.catalog.submit_to).methods,
-            **DirectoryEndpoint(self.directories).methods,
-        }
+        board.register(router)
+        register_control_reads(router, self.control)
+        register_writer(router, self.catalog.submit_to)
+        register_drive_failures(router, self.directories)
 
     def availability(self) -> Availability:
         replicas, directories = self.replica_statistics(), self.directories

@@ -18,14 +18,15 @@ from objstore.drives.directories import DataDirectories
 from objstore.metadata.lookups import CatalogStore, SqlCatalog
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.metadata.version_cache import VERSION_CACHE_BYTES, VersionCache
-from objstore.metadata.workers.writer import WriterEndpoint
+from objstore.metadata.workers.writer import register_writer
 from objstore.model.errors import ObjstoreError
 from objstore.model.limits import INLINE_BYTES_ALONE
 from objstore.model.startup import StartupError
 from objstore.observability.catalog_stats import CatalogStats
 from objstore.observability.fatal import end_process
 from objstore.replication.data_rings import open_rings
-from objstore.server.backends.interface import Backend, Methods, with_inline_limit
+from objstore.rpc.router import Router
+from objstore.server.backends.interface import Backend, with_inline_limit
 from objstore.server.backends.standalone import add_health_checks, load_root_keys, startup_notices
 from objstore.server.request_path import Process
 from objstore.sqlite.ballast import KEPT_BYTES
@@ -46,8 +47,8 @@ class SingleBackend(Backend):
     def catalog_writers(self) -> Iterable[CatalogStats]:
         return [self.store.stats]
 
-    def share_with_workers(self, _page: SharedPage) -> Methods:
-        return WriterEndpoint(self.store.writer.submit).methods
+    def share_with_workers(self, router: Router, _page: SharedPage) -> None:
+        register_writer(router, self.store.writer.submit)
 
     def availability(self) -> Availability:
         directories, is_up = self.directories, int(self.monitor.is_there)

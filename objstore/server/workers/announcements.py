@@ -1,69 +1,58 @@
-"""Writes of workers to accounts with a quota: announced to the owner, who knows those of all processes."""
+"""Quota accounting across workers: they announce their writes to the main process, which counts those of all processes."""
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from typing import Final
 
 import msgspec
 
-from objstore.cluster.control.remote_store import Peer
 from objstore.model.names import CanonicalId
-from objstore.server.workers.messages import WRITE_BEGINS, WRITE_ENDS, WRITES_BEFORE, AnnouncedWrite
+from objstore.rpc.client import Client
+from objstore.rpc.method import Method
+from objstore.rpc.router import Router
 from objstore.service.writes_in_flight import InFlight
 
-__all__ = ["AnnouncedWrites", "AnnouncementEndpoint"]
+__all__ = ["AnnouncedWrites", "register_announcements"]
 
-CALL_S = 10.0
+
+class AnnouncedWrite(msgspec.Struct, frozen=True, array_like=True):
+    """A write to an account with a quota; its name begins with that of the worker."""
+
+    account: CanonicalId
+    write: str
+    size: int
+
+
+WRITE_BEGINS: Final = Method[AnnouncedWrite, tuple[int, int]]("worker.write-begins", 10.0)
+WRITES_BEFORE: Final = Method[AnnouncedWrite, tuple[int, int]]("worker.writes-before", 10.0)
+WRITE_ENDS: Final = Method[AnnouncedWrite, None]("worker.write-ends", 10.0)
 
 
 class AnnouncedWrites:
-    """The owner's list, as a worker uses it."""
+    """The main process's list, as a worker uses it."""
 
-    def __init__(self, owner: Peer, name: str) -> None:
+    def __init__(self, main: Client, name: str) -> None:
         """Take the name of this process: what it has begun is forgotten with it."""
-        self._owner = owner
+        self._main = main
         self._name = name
 
     async def begin(self, account: CanonicalId, write: str, size: int) -> tuple[int, int]:
         """See `InFlight`. Raises `Unavailable`."""
-        answer = await self._tell(WRITE_BEGINS, account, write, size)
-        return msgspec.msgpack.decode(answer, type=tuple[int, int])
+        return await WRITE_BEGINS.call(self._main, self._write(account, write, size))
 
     async def before(self, account: CanonicalId, write: str) -> tuple[int, int]:
         """See `InFlight`. Raises `Unavailable`."""
-        answer = await self._tell(WRITES_BEFORE, account, write)
-        return msgspec.msgpack.decode(answer, type=tuple[int, int])
+        return await WRITES_BEFORE.call(self._main, self._write(account, write))
 
     async def end(self, account: CanonicalId, write: str) -> None:
         """See `InFlight`. Raises `Unavailable`."""
-        await self._tell(WRITE_ENDS, account, write)
+        await WRITE_ENDS.call(self._main, self._write(account, write))
 
-    async def _tell(self, method: str, account: CanonicalId, write: str, size: int = 0) -> bytes:
-        told = AnnouncedWrite(account, f"{self._name}:{write}", size)
-        return await self._owner.call(method, msgspec.msgpack.encode(told), deadline_s=CALL_S)
+    def _write(self, account: CanonicalId, write: str, size: int = 0) -> AnnouncedWrite:
+        return AnnouncedWrite(account, f"{self._name}:{write}", size)
 
 
-class AnnouncementEndpoint:
-    """Answers workers."""
-
-    def __init__(self, under_way: InFlight) -> None:
-        self._in_flight = under_way
-        self.methods: Mapping[str, Callable[[bytes], Awaitable[bytes]]] = {
-            WRITE_BEGINS: self._begin,
-            WRITES_BEFORE: self._before,
-            WRITE_ENDS: self._end,
-        }
-
-    async def _begin(self, body: bytes) -> bytes:
-        told = msgspec.msgpack.decode(body, type=AnnouncedWrite)
-        others = await self._in_flight.begin(told.account, told.write, told.size)
-        return msgspec.msgpack.encode(others)
-
-    async def _before(self, body: bytes) -> bytes:
-        told = msgspec.msgpack.decode(body, type=AnnouncedWrite)
-        return msgspec.msgpack.encode(await self._in_flight.before(told.account, told.write))
-
-    async def _end(self, body: bytes) -> bytes:
-        told = msgspec.msgpack.decode(body, type=AnnouncedWrite)
-        await self._in_flight.end(told.account, told.write)
-        return b""
+def register_announcements(router: Router, writes: InFlight) -> None:
+    router.register(WRITE_BEGINS, lambda one: writes.begin(one.account, one.write, one.size))
+    router.register(WRITES_BEFORE, lambda one: writes.before(one.account, one.write))
+    router.register(WRITE_ENDS, lambda one: writes.end(one.account, one.write))

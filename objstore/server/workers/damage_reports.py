@@ -1,33 +1,45 @@
-"""Reports of damaged shards on their way from the worker that read them to the owner, whose repairer acts on them."""
+"""Damage reports: a worker reports damaged shards to the repairer of the main process."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
 import msgspec
 
-from objstore.cluster.control.remote_store import Peer
-from objstore.model.errors import ObjstoreError, Unavailable, error_from_parts
+from objstore.model.errors import ObjstoreError, error_from_parts
 from objstore.model.objects import Extent
-from objstore.server.workers.messages import DAMAGE, Damage
+from objstore.rpc.client import Client
+from objstore.rpc.method import Method
+from objstore.rpc.router import Router
 
-__all__ = ["DamageEndpoint", "DamageReports", "TakeReport"]
+__all__ = ["DamageReports", "TakeReport", "register_damage_reports"]
 
 TakeReport = Callable[[Extent, int, int, ObjstoreError], None]
 """Takes note of a damaged shard: extent, block, shard, and what was found."""
 
 REPORTS_MAX: Final = 1_000
-CALL_S: Final = 10.0
+
+
+class Damage(msgspec.Struct, frozen=True, array_like=True):
+    """A damaged shard; the error as its parts (`ObjstoreError.to_parts`)."""
+
+    extent: Extent
+    block: int
+    shard: int
+    error: tuple[str, str, dict[str, str | int]]
+
+
+DAMAGE: Final = Method[Damage, None]("worker.damage", 10.0)
 
 
 class DamageReports:
     """The worker's half: takes reports without waiting, sends them one after the other."""
 
-    def __init__(self, owner: Peer) -> None:
-        self._owner = owner
+    def __init__(self, main: Client) -> None:
+        self._main = main
         self._waiting: asyncio.Queue[Damage] = asyncio.Queue(REPORTS_MAX)
 
     def report(self, extent: Extent, block: int, shard: int, error: ObjstoreError) -> None:
@@ -39,18 +51,12 @@ class DamageReports:
         """Send what is reported until cancelled."""
         while True:
             damage = await self._waiting.get()
-            with suppress(Unavailable):
-                await self._owner.call(DAMAGE, msgspec.msgpack.encode(damage), deadline_s=CALL_S)
+            with suppress(ObjstoreError):
+                await DAMAGE.call(self._main, damage)
 
 
-class DamageEndpoint:
-    """The owner's half."""
+def register_damage_reports(router: Router, report: TakeReport) -> None:
+    async def take(damage: Damage) -> None:
+        report(damage.extent, damage.block, damage.shard, error_from_parts(*damage.error))
 
-    def __init__(self, report: TakeReport) -> None:
-        self._report = report
-        self.methods: Mapping[str, Callable[[bytes], Awaitable[bytes]]] = {DAMAGE: self._take}
-
-    async def _take(self, body: bytes) -> bytes:
-        damage = msgspec.msgpack.decode(body, type=Damage)
-        self._report(damage.extent, damage.block, damage.shard, error_from_parts(*damage.error))
-        return b""
+    router.register(DAMAGE, take)

@@ -1,82 +1,62 @@
-"""What was refused in any process of a node, or at any node of a cluster: whichever is asked, it is gathered from all."""
+"""The denial log across processes and nodes: whichever process is queried collects the entries of all."""
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
+from itertools import chain
+from typing import Final
 
-import msgspec
-
-from objstore.cluster.control.remote_store import Peer
-from objstore.model.errors import ObjstoreError, Unavailable
-from objstore.server.workers.group import WorkerGroup
-from objstore.server.workers.messages import ALL_REFUSED, REFUSED
+from objstore.model.errors import Unavailable
+from objstore.rpc.client import Client
+from objstore.rpc.method import Method
+from objstore.rpc.router import Router
 from objstore.service.iam.denials import DenialLog, Refused
 
-__all__ = ["DenialEndpoint", "ask_owner", "gather_from_nodes", "gather_from_workers"]
+__all__ = ["gather_from_main", "gather_from_nodes", "gather_from_workers"]
 
-CALL_S = 10.0
-_NODE_S = 2.0
-
-
-def gather_from_workers(refused: DenialLog, workers: WorkerGroup) -> None:
-    """Let the owner's list be that of all processes; one that does not answer is left out."""
-
-    async def gather() -> list[Refused]:
-        found = refused.own()
-        for answer in await workers.ask(REFUSED):
-            found += msgspec.msgpack.decode(answer, type=list[Refused])
-        return found
-
-    refused.gather = gather
+REFUSED: Final = Method[None, list[Refused]]("owner.refused", 5.0)
+"""Returns the denials of a worker to its main process, or those of a whole node to a peer."""
+ALL_REFUSED: Final = Method[None, list[Refused]]("worker.refused", 10.0)
+"""Returns the denials of all processes and nodes to a worker."""
+_PEER_TIMEOUT_S: Final = 2.0
 
 
-def gather_from_nodes(
-    refused: DenialLog, others: Sequence[Peer]
-) -> Mapping[str, Callable[[bytes], Awaitable[bytes]]]:
-    """Let the list of a node, with those of its workers, be that of all; one that does not answer is left out.
-
-    Returns what answers the others.
-    """
-    of_node = refused.gather
-
-    async def ask(node: Peer) -> list[Refused]:
-        try:
-            answer = await node.call(REFUSED, b"", deadline_s=_NODE_S)
-        except ObjstoreError:
-            return []
-        return msgspec.msgpack.decode(answer, type=list[Refused])
+def gather_from_workers(
+    router: Router, denials: DenialLog, workers: Callable[[], Iterable[Client]]
+) -> None:
+    """In the main process: include the workers that respond, and serve the complete log to them."""
 
     async def gather() -> list[Refused]:
-        found = await asyncio.gather(*map(ask, others))
-        return sum(found, await of_node())
+        results = await REFUSED.broadcast(workers(), None)
+        return list(chain(denials.own(), *results.responses.values()))
 
-    async def tell(_body: bytes) -> bytes:
-        return msgspec.msgpack.encode(await of_node())
-
-    refused.gather = gather
-    return {REFUSED: tell}
+    denials.gather = gather
+    router.register(ALL_REFUSED, lambda _: denials.gather())  # `gather_from_nodes` replaces it
 
 
-def ask_owner(refused: DenialLog, owner: Peer) -> None:
-    """Let a worker's list be that of the owner, who asks all; its own where the owner does not answer."""
+def gather_from_nodes(router: Router, denials: DenialLog, peers: Sequence[Client]) -> None:
+    """In a cluster, after `gather_from_workers`: include the peers that respond, and serve this node's log to them."""
+    of_node = denials.gather
+
+    async def gather() -> list[Refused]:
+        results = await REFUSED.broadcast(peers, None, timeout_s=_PEER_TIMEOUT_S)
+        return list(chain(await of_node(), *results.responses.values()))
+
+    denials.gather = gather
+    router.register(REFUSED, lambda _: of_node())
+
+
+def gather_from_main(router: Router, denials: DenialLog, main: Client) -> None:
+    """In a worker: use the log of the main process, or the local one if it does not respond."""
 
     async def gather() -> list[Refused]:
         try:
-            answer = await owner.call(ALL_REFUSED, b"", deadline_s=CALL_S)
+            return await ALL_REFUSED.call(main, None)
         except Unavailable:
-            return refused.own()
-        return msgspec.msgpack.decode(answer, type=list[Refused])
+            return denials.own()
 
-    refused.gather = gather
+    async def local(_request: None) -> list[Refused]:
+        return denials.own()
 
-
-class DenialEndpoint:
-    """Answers workers with the list of all processes."""
-
-    def __init__(self, refused: DenialLog) -> None:
-        self._refused = refused
-        self.methods: Mapping[str, Callable[[bytes], Awaitable[bytes]]] = {ALL_REFUSED: self._show}
-
-    async def _show(self, _body: bytes) -> bytes:
-        return msgspec.msgpack.encode(await self._refused.gather())
+    denials.gather = gather
+    router.register(REFUSED, local)

@@ -1,15 +1,14 @@
-"""Which drives are in service, on its way from the owner to its workers.
+"""Drive updates between the main process and its workers.
 
-The owner watches the directories (`drive_watch`); a worker that went on using a drive that was taken out would count shards as
-stored that are in a wiped directory. So every change is told to all workers at once, and a worker that does not take it
-in time is ended: another one begins with what is true. The other way, a drive that fails under a worker is taken out of service
-by the owner, for all. Drives that hang are suspended by each process for itself.
+The main process monitors the directories. A worker that kept using a removed drive would count shards in a wiped directory as
+stored, so every change is sent to all workers, and one that does not apply it in time is restarted. If a drive fails in a worker,
+the main process takes it out of service for all. Each process suspends hanging drives by itself.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -17,39 +16,45 @@ from typing import Final
 
 import msgspec
 
-from objstore.cluster.control.remote_store import Peer
 from objstore.drives.directories import DataDirectories
 from objstore.drives.monitor import guard_drives
 from objstore.drives.published import OFFLINE, PublishedDirectory
-from objstore.model.errors import DriveUnavailable, Unavailable
+from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.model.instant import Clock
 from objstore.model.names import DriveId
-from objstore.server.workers.messages import DRIVE_FAILED, FailedDrive
+from objstore.rpc.client import Client
+from objstore.rpc.method import Method
+from objstore.rpc.router import Router
 from objstore.storage.drive import Drive
 from objstore.storage.offline_drive import OfflineDrive
 from objstore.storage.posix_drive import DriveSettings, PosixDrive
 
-__all__ = ["DirectoryEndpoint", "FollowedDirectories"]
+__all__ = ["GET_DIRECTORIES", "SET_DIRECTORIES", "FollowedDirectories", "register_drive_failures"]
 
-CALL_S: Final = 10.0
 REPORT_EVERY_S: Final = 0.2
 
 
-class DirectoryEndpoint:
-    """Takes what workers report of drives."""
+class FailedDrive(msgspec.Struct, frozen=True, array_like=True):
+    """A drive that failed under a worker."""
 
-    def __init__(self, sites: DataDirectories) -> None:
-        self._sites = sites
-        self.methods: Mapping[str, Callable[[bytes], Awaitable[bytes]]] = {
-            DRIVE_FAILED: self._retire
-        }
+    drive_id: DriveId
+    cause: str
 
-    async def _retire(self, body: bytes) -> bytes:
-        failed = msgspec.msgpack.decode(body, type=FailedDrive)
-        for site in self._sites.sites:
+
+GET_DIRECTORIES: Final = Method[None, list[PublishedDirectory]]("worker.sites", 20.0)
+"""Called by a worker that starts."""
+SET_DIRECTORIES: Final = Method[list[PublishedDirectory], bool]("worker.sites", 5.0)
+"""Called by the main process: see `FollowedDirectories.take`."""
+DRIVE_FAILED: Final = Method[FailedDrive, None]("worker.drive-failed", 10.0)
+
+
+def register_drive_failures(router: Router, directories: DataDirectories) -> None:
+    async def retire(failed: FailedDrive) -> None:
+        for site in directories.sites:
             if site.drive is not None and site.drive.drive_id == failed.drive_id:
                 site.drive.retire(failed.cause)
-        return b""
+
+    router.register(DRIVE_FAILED, retire)
 
 
 class FollowedDirectories:
@@ -61,12 +66,9 @@ class FollowedDirectories:
         self._known: dict[DriveId, PublishedDirectory] = {}
         self._taking = asyncio.Lock()
 
-    async def take(self, body: bytes) -> bool:
+    async def take(self, sites: Sequence[PublishedDirectory]) -> bool:
         """Take news; tell whether every drive that is in service could be opened, which may be tried again."""
         async with self._taking:
-            sites: Sequence[PublishedDirectory] = msgspec.msgpack.decode(
-                body, type=list[PublishedDirectory]
-            )
             changed = [site for site in sites if self._known.get(site.slot) != site]
             # First what must not be used any more: opening another drive may take a while.
             for site in changed:
@@ -80,19 +82,19 @@ class FollowedDirectories:
         """Return the drives that can be used."""
         return [drive for drive in self.drives.values() if isinstance(drive, PosixDrive)]
 
-    async def watch(self, owner: Peer) -> None:
-        """Suspend drives that hang, tell the owner of those that fail; until cancelled."""
+    async def watch(self, main: Client) -> None:
+        """Suspend drives that hang, tell the main process of those that fail; until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(guard_drives(self.in_service, len(self.drives)))
-            group.create_task(self._report_failures(owner))
+            group.create_task(self._report_failures(main))
 
-    async def _report_failures(self, owner: Peer) -> None:
+    async def _report_failures(self, main: Client) -> None:
         while True:
             for drive in self.in_service():
                 if drive.failure:
-                    report = msgspec.msgpack.encode(FailedDrive(drive.drive_id, drive.failure))
-                    with suppress(Unavailable):
-                        await owner.call(DRIVE_FAILED, report, deadline_s=CALL_S)
+                    report = FailedDrive(drive.drive_id, drive.failure)
+                    with suppress(ObjstoreError):
+                        await DRIVE_FAILED.call(main, report)
             await asyncio.sleep(REPORT_EVERY_S)
 
     def close(self) -> None:

@@ -1,33 +1,57 @@
-"""The node's own pages (`/_/...`) on any of its processes: the owner answers, a worker passes on.
+"""The endpoints below `/_/` in a worker, which forwards them to the main process.
 
-So that ready means the same everywhere and metrics are those of the whole node. Only `live` is answered by the process
-that was asked: it says that this one's event loop turns.
+Readiness and metrics therefore describe the whole node. Only `live` is served locally: it shows that this event loop runs.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping, MutableMapping
+from collections.abc import Awaitable, Callable, MutableMapping
 from typing import Any, Final
 
 import msgspec
 
 from objstore.api.body import Receive
 from objstore.api.respond import Send
-from objstore.cluster.control.remote_store import Peer
 from objstore.console import API_PATH
 from objstore.model.errors import Unavailable
-from objstore.server.workers.messages import PAGE, AskedPage, ShownPage
+from objstore.rpc.client import Client
+from objstore.rpc.method import Method
+from objstore.rpc.router import Router
 
-__all__ = ["NodeEndpoints", "PageEndpoint"]
+__all__ = ["NodeEndpoints", "register_endpoints"]
 
 Asgi = Callable[[MutableMapping[str, Any], Receive, Send], Awaitable[None]]
 
 LIVE: Final = "/_/health/live"
-CALL_S: Final = 10.0
 API_CALL_S: Final = 300.0
 """A search through many millions of names takes a while."""
 _BODY_BYTES_MAX: Final = 256 * 1024
-_AWAY: Final = ShownPage(
+
+
+class EndpointRequest(msgspec.Struct, frozen=True, array_like=True):
+    """A request for a page below `/_/`; the others only for the admin API."""
+
+    method: str
+    path: str
+    query: bytes = b""
+    headers: list[tuple[bytes, bytes]] = []
+    body: bytes = b""
+    peer: str = ""
+    scheme: str = "http"
+    tls_version: str = ""
+
+
+class EndpointResponse(msgspec.Struct, frozen=True, array_like=True):
+    """The response of an endpoint."""
+
+    status: int
+    headers: list[tuple[bytes, bytes]]
+    body: bytes
+
+
+PAGE: Final = Method[EndpointRequest, EndpointResponse]("worker.page", 10.0)
+
+_AWAY: Final = EndpointResponse(
     503,
     [(b"content-type", b"application/json"), (b"cache-control", b"no-store")],
     b'{"status": "not ready", "problems": {"owner": "the process that owns the data does not answer"}}\n',
@@ -37,42 +61,37 @@ _AWAY: Final = ShownPage(
 class NodeEndpoints:
     """ASGI application of a worker for everything below `/_/`."""
 
-    def __init__(self, local: Asgi, owner: Peer) -> None:
+    def __init__(self, local: Asgi, main: Client) -> None:
         self._local = local
-        self._owner = owner
+        self._main = main
 
     async def __call__(self, scope: MutableMapping[str, Any], receive: Receive, send: Send) -> None:
         """Answer one request."""
         if scope["path"] == LIVE:
             await self._local(scope, receive, send)
             return
-        asked, deadline_s = AskedPage(scope["method"], scope["path"]), CALL_S
+        request, timeout_s = EndpointRequest(scope["method"], scope["path"]), PAGE.timeout_s
         if scope["raw_path"].startswith(API_PATH):
-            asked, deadline_s = await _with_all(scope, receive), API_CALL_S
-        page = await self._ask(asked, deadline_s)
-        headers = [*page.headers]
-        await send({"type": "http.response.start", "status": page.status, "headers": headers})
-        await send({"type": "http.response.body", "body": page.body})
-
-    async def _ask(self, asked: AskedPage, deadline_s: float) -> ShownPage:
-        body = msgspec.msgpack.encode(asked)
+            request, timeout_s = await _with_all(scope, receive), API_CALL_S
         try:
-            shown = await self._owner.call(PAGE, body, deadline_s=deadline_s)
+            response = await PAGE.call(self._main, request, timeout_s=timeout_s)
         except Unavailable:
-            return _AWAY
-        return msgspec.msgpack.decode(shown, type=ShownPage)
+            response = _AWAY
+        headers = [*response.headers]
+        await send({"type": "http.response.start", "status": response.status, "headers": headers})
+        await send({"type": "http.response.body", "body": response.body})
 
 
-async def _with_all(scope: MutableMapping[str, Any], receive: Receive) -> AskedPage:
-    """Return a request to the admin API as it came: the owner judges its signature."""
+async def _with_all(scope: MutableMapping[str, Any], receive: Receive) -> EndpointRequest:
+    """Return a request to the admin API as it came: the main process verifies its signature."""
     body = bytearray()
     more = True
-    while more and len(body) <= _BODY_BYTES_MAX:  # a longer one is refused by the owner
+    while more and len(body) <= _BODY_BYTES_MAX:  # a longer one is refused by the main process
         message = await receive()
         body += message.get("body", b"")
         more = message.get("more_body", False)
     client = scope.get("client")
-    return AskedPage(
+    return EndpointRequest(
         scope["method"],
         scope["raw_path"].decode("latin-1"),
         scope["query_string"],
@@ -84,39 +103,36 @@ async def _with_all(scope: MutableMapping[str, Any], receive: Receive) -> AskedP
     )
 
 
-class PageEndpoint:
-    """Runs the owner's pages for a worker."""
+def register_endpoints(router: Router, app: Asgi) -> None:
+    """Serve the requests that workers forward."""
+    router.register(PAGE, lambda request: _run(app, request))
 
-    def __init__(self, pages: Asgi) -> None:
-        self._pages = pages
-        self.methods: Mapping[str, Callable[[bytes], Awaitable[bytes]]] = {PAGE: self._show}
 
-    async def _show(self, body: bytes) -> bytes:
-        asked = msgspec.msgpack.decode(body, type=AskedPage)
-        scope = {
-            "type": "http",
-            "asgi": {"version": "3.0"},
-            "http_version": "1.1",
-            "method": asked.method,
-            "scheme": asked.scheme,
-            "tls_version": asked.tls_version,
-            "path": asked.path,
-            "raw_path": asked.path.encode(),
-            "root_path": "",
-            "query_string": asked.query,
-            "headers": asked.headers,
-            "client": (asked.peer, 0),
-        }
-        sent: list[MutableMapping[str, Any]] = []
+async def _run(app: Asgi, request: EndpointRequest) -> EndpointResponse:
+    scope = {
+        "type": "http",
+        "asgi": {"version": "3.0"},
+        "http_version": "1.1",
+        "method": request.method,
+        "scheme": request.scheme,
+        "tls_version": request.tls_version,
+        "path": request.path,
+        "raw_path": request.path.encode(),
+        "root_path": "",
+        "query_string": request.query,
+        "headers": request.headers,
+        "client": (request.peer, 0),
+    }
+    sent: list[MutableMapping[str, Any]] = []
 
-        async def receive() -> MutableMapping[str, Any]:
-            return {"type": "http.request", "body": asked.body, "more_body": False}
+    async def receive() -> MutableMapping[str, Any]:
+        return {"type": "http.request", "body": request.body, "more_body": False}
 
-        async def send(message: MutableMapping[str, Any]) -> None:
-            sent.append(message)
+    async def send(message: MutableMapping[str, Any]) -> None:
+        sent.append(message)
 
-        await self._pages(scope, receive, send)
-        start, *parts = sent
-        content = b"".join(part.get("body", b"") for part in parts)
-        headers = [(bytes(name), bytes(value)) for name, value in start["headers"]]
-        return msgspec.msgpack.encode(ShownPage(start["status"], headers, content))
+    await app(scope, receive, send)
+    start, *parts = sent
+    content = b"".join(part.get("body", b"") for part in parts)
+    headers = [(bytes(name), bytes(value)) for name, value in start["headers"]]
+    return EndpointResponse(start["status"], headers, content)

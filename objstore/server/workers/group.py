@@ -1,11 +1,11 @@
-"""The owner's side of several processes: starts gateway workers, keeps them running, answers them, ends them.
+"""The worker group: the main process starts, supervises, serves and stops its worker processes.
 
-A worker is a fresh process of the same program, never a fork: open SQLite files do not survive one. It is born with one end of
-a socket and a shared page, and asks for everything else. One that ends is started again, at once if it ran for
-a while, else after a pause that doubles; only its own connections are lost. One whose owner is gone ends by itself.
+A worker is a new process of the same program, never a fork, because open SQLite files do not survive one. It inherits a socket
+and a shared page, and gets everything else by RPC. A worker that exits is restarted: at once if it ran for a while, otherwise
+with exponential backoff. It exits by itself if the main process is gone.
 
-Where an upgrade has replaced the program under a running server, no worker is started any more: it would not understand its
-owner. The others go on, and the log, metrics and `ready` say that the server has to be started again.
+Once an upgrade has replaced the program on disk, no worker is started, because it might not understand the main process. The
+others continue, and the log, the metrics and `ready` ask for a restart.
 """
 
 from __future__ import annotations
@@ -14,35 +14,37 @@ import asyncio
 import os
 import socket
 import sys
-from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass
+from functools import partial
 from time import monotonic
 from types import TracebackType
 from typing import Final, Self
 
-import msgspec
 import structlog
 
 from objstore.config.root_keys import RootKeys
 from objstore.config.settings import Settings
+from objstore.drives.published import PublishedDirectory
 from objstore.model.errors import ObjstoreError, Unavailable
 from objstore.model.startup import StartupError
-from objstore.observability.metrics import Metrics, ProcessCounts
+from objstore.observability.metrics import Metrics
 from objstore.rpc.framed_transport import FramedConnection, TransportLimits, connect
+from objstore.rpc.router import Router
 from objstore.rpc.shared_page import SharedPage
+from objstore.server.workers.drive_updates import GET_DIRECTORIES, SET_DIRECTORIES
 from objstore.server.workers.messages import (
     ASSIGNMENT,
     COUNTS,
     DRAIN,
     RELOAD,
     SERVING,
-    SITES,
     Assignment,
     NodePlace,
-    encode_assignment,
 )
 from objstore.server.workers.program import replacement
+from objstore.tasks import background
 
 __all__ = ["WorkerGroup", "WorkerSetup"]
 
@@ -54,13 +56,12 @@ STARTS_MAX: Final = 3
 STABLE_S: Final = 10.0
 PAUSE_S: Final = 0.2
 PAUSE_S_MAX: Final = 10.0
-COUNTS_S: Final = 2.0
 LOOK_EVERY_S: Final = 0.1
 """How often the drives are looked at for news."""
 REPLACED_S: Final = 10.0
 """How often a program that was replaced is looked at again: somebody may put it back."""
-ANSWER_S: Final = 5.0
-"""What a worker may take, beyond the drain deadline, to say that it is done."""
+EXIT_S: Final = 5.0
+"""How long a worker may take to exit before it is killed."""
 
 _log = structlog.get_logger("objstore.workers")
 
@@ -94,8 +95,7 @@ class WorkerSetup:
     root_keys: RootKeys
     host_id: bytes
     cluster_id: str
-    sites: Callable[[], bytes]
-    """What there is to say of the drives at the moment."""
+    directories: Callable[[], list[PublishedDirectory]]
     is_replicated: bool = False
     """The catalogue is."""
     forget: Callable[[str], None] = lambda _: None
@@ -110,43 +110,44 @@ class WorkerGroup:
     def __init__(
         self,
         setup: WorkerSetup,
-        methods: Mapping[str, Callable[[bytes], Awaitable[bytes]]],
+        router: Router,
         metrics: Metrics,
         page: SharedPage,
     ) -> None:
-        """Make the group; `methods` may still get more until it is entered."""
+        """Methods for the workers can be registered with `router` until the group is entered."""
         self._setup = setup
         self._page = page
-        self.methods = dict(methods)
+        self.router = router
         self._metrics = metrics
         self._slots = [_Slot(number) for number in range(1, setup.settings.workers)]
         self._starts = 0
         self._ending = asyncio.Event()
         self._news = asyncio.Event()
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._reload = asyncio.Event()
+        self._stack = AsyncExitStack()
 
     async def __aenter__(self) -> Self:
-        for slot in self._slots:
-            self._spawn(self._keep(slot))
-        self._spawn(self._tell_sites(self._setup.sites))
-        try:
-            async with asyncio.timeout(START_S):
-                await self._wait_until_serving()
-        except TimeoutError:
-            await self._end()
-            raise StartupError(f"workers: {self.problem()} after {START_S:.0f} s") from None
-        except BaseException:
-            await self._end()
-            raise
+        async with AsyncExitStack() as stack:
+            supervisors = (partial(self._keep, slot) for slot in self._slots)
+            await stack.enter_async_context(
+                background(*supervisors, self._publish_directories, self._forward_reloads)
+            )
+            stack.push_async_callback(self._end)
+            try:
+                async with asyncio.timeout(START_S):
+                    await self._wait_until_serving()
+            except TimeoutError:
+                raise StartupError(f"workers: {self.problem()} after {START_S:.0f} s") from None
+            self._stack = stack.pop_all()
         return self
 
     async def __aexit__(
         self,
-        _kind: type[BaseException] | None,
-        _error: BaseException | None,
-        _trace: TracebackType | None,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
     ) -> None:
-        await self._end()
+        await self._stack.__aexit__(kind, error, trace)
 
     def problem(self) -> str:
         """Return what stands against being ready: a worker that does not serve and will again.
@@ -164,31 +165,39 @@ class WorkerGroup:
         return f"restart the server: {found} is installed" if found else ""
 
     async def gather(self) -> None:
-        """Bring the counts of all workers into the metrics; one that does not answer keeps its last ones."""
-        await asyncio.gather(*(self._gather(slot) for slot in self._slots))
+        """Copy the counts of all workers into the metrics. A worker that does not respond keeps its last ones."""
+        await asyncio.gather(*(self._gather(*worker) for worker in self.serving().items()))
 
-    async def ask(self, method: str) -> Sequence[bytes]:
-        """Return what the workers answer; one that does not is left out."""
-        answers = await asyncio.gather(*(self._ask(slot, method) for slot in self._slots))
-        return [answer for answer in answers if answer is not None]
+    async def _gather(self, connection: FramedConnection, slot: _Slot) -> None:
+        """Not a broadcast: counts that wait for a slow worker could overwrite those of a later scrape."""
+        with suppress(ObjstoreError):
+            counts = await COUNTS.call(connection, None)
+            if slot.serving is connection:
+                self._metrics.take(str(slot.number), counts)
+
+    def serving(self) -> dict[FramedConnection, _Slot]:
+        """Return the workers that serve, by their connection."""
+        return {slot.serving: slot for slot in self._slots if slot.serving is not None}
 
     def reload_certificates(self) -> None:
         """See `objstore.server.serve.Workers`."""
-        for slot in self._slots:
-            if slot.serving is not None:
-                self._spawn(self._tell(slot.serving, RELOAD))
+        self._reload.set()
 
     async def drain(self, deadline_s: float) -> int:
         """See `objstore.server.serve.Workers`."""
         self._ending.set()
-        return sum(await asyncio.gather(*(self._drain(slot, deadline_s) for slot in self._slots)))
+        workers = self.serving()
+        results = await DRAIN.broadcast(workers, deadline_s, timeout_s=deadline_s + DRAIN.timeout_s)
+        for connection in results.errors:
+            _log.warning("worker_not_drained", worker=workers[connection].number)
+        return sum(results.responses.values())
 
     # --- one worker
 
     async def _keep(self, slot: _Slot) -> None:
         """Keep a worker running until the group ends."""
         while not self._ending.is_set():
-            if await self._is_replaced(slot):
+            if await self._is_replaced(slot) or self._ending.is_set():
                 continue
             self._starts += 1
             slot.start = self._starts
@@ -247,116 +256,71 @@ class WorkerGroup:
                     )
             except OSError as error:
                 return str(error)
-            await self._serve(ours, slot.process)
+            await self._serve(slot, ours, slot.process)
             return str(await slot.process.wait())
 
-    async def _serve(self, ours: socket.socket, process: asyncio.subprocess.Process) -> None:
-        """Answer a process until it ends; one that does not say who it is gets no time to think about it."""
+    async def _serve(
+        self, slot: _Slot, ours: socket.socket, process: asyncio.subprocess.Process
+    ) -> None:
+        """Serve a worker until it exits. Kill it if the handshake fails."""
+
+        async def assignment(_request: None) -> Assignment:
+            return self._assignment(slot.start)
+
+        async def directories(_request: None) -> list[PublishedDirectory]:
+            return self._setup.directories()
+
+        router = self.router.copy()
+        router.register(ASSIGNMENT, assignment)
+        router.register(GET_DIRECTORIES, directories)
         try:
             async with connect(
                 ours,
-                self._handle,
+                router.handle,
                 cluster_id=self._setup.cluster_id,
                 name="owner",
                 limits=TransportLimits(handshake_s=START_S),
-            ):
+            ) as connection:
+                router.register(SERVING, lambda _: self._admit(slot, connection, process.pid))
                 await process.wait()
         except ObjstoreError:
             if process.returncode is None:
                 process.kill()
 
-    async def _gather(self, slot: _Slot) -> None:
-        connection = slot.serving
-        if connection is None:
-            return
-        with suppress(Unavailable):
-            counts = await connection.call(COUNTS, deadline_s=COUNTS_S)
-            if slot.serving is connection:
-                decoded = msgspec.msgpack.decode(counts, type=ProcessCounts)
-                self._metrics.take(str(slot.number), decoded)
+    async def _forward_reloads(self) -> None:
+        """Errors are ignored: a worker that is gone reads the certificate when it restarts."""
+        while True:
+            await self._reload.wait()
+            self._reload.clear()
+            await RELOAD.broadcast(self.serving(), None)
 
-    async def _ask(self, slot: _Slot, method: str) -> bytes | None:
-        connection = slot.serving
-        if connection is None:
-            return None
-        try:
-            return await connection.call(method, deadline_s=ANSWER_S)
-        except Unavailable:
-            return None
-
-    async def _drain(self, slot: _Slot, deadline_s: float) -> int:
-        connection = slot.serving
-        if connection is None:
-            return 0
-        body = msgspec.msgpack.encode(deadline_s)
-        try:
-            answer = await connection.call(DRAIN, body, deadline_s=deadline_s + ANSWER_S)
-        except Unavailable:
-            _log.warning("worker_not_drained", worker=slot.number)
-            return 0
-        return msgspec.msgpack.decode(answer, type=int)
-
-    async def _tell(self, connection: FramedConnection, method: str) -> None:
-        with suppress(Unavailable):  # one that is gone reads everything anew when it starts again
-            await connection.call(method, deadline_s=ANSWER_S)
-
-    async def _tell_sites(self, sites: Callable[[], bytes]) -> None:
-        """Tell every worker what became of the drives; end one that does not take it."""
-        told: dict[FramedConnection, bytes] = {}
+    async def _publish_directories(self) -> None:
+        """Send each change of the drives to every worker. Kill a worker that does not respond."""
+        applied: dict[FramedConnection, list[PublishedDirectory]] = {}
         while not self._ending.is_set():
-            news = sites()
-            behind = [
-                (slot, slot.serving)
-                for slot in self._slots
-                if slot.serving is not None and told.get(slot.serving) != news
-            ]
-            await asyncio.gather(*(self._tell_news(*who, news, told) for who in behind))
+            current, workers = self._setup.directories(), self.serving()
+            applied = {one: current for one in workers if applied.get(one) == current}
+            responses, errors = await SET_DIRECTORIES.broadcast(workers.keys() - applied, current)
+            applied |= {one: current for one, is_complete in responses.items() if is_complete}
+            for connection in errors:
+                slot = workers[connection]
+                if slot.connection is connection and slot.process is not None:
+                    _log.warning("worker_does_not_follow", worker=slot.number)
+                    with suppress(ProcessLookupError):
+                        slot.process.kill()
             await self._pause(LOOK_EVERY_S)
 
-    async def _tell_news(
-        self,
-        slot: _Slot,
-        connection: FramedConnection,
-        news: bytes,
-        told: dict[FramedConnection, bytes],
-    ) -> None:
-        for gone in [known for known in told if known.closed.is_set()]:
-            del told[gone]
-        try:
-            answer = await connection.call(SITES, news, deadline_s=ANSWER_S)
-        except Unavailable:
-            if slot.connection is connection and slot.process is not None:
-                _log.warning("worker_does_not_follow", worker=slot.number)
-                with suppress(ProcessLookupError):
-                    slot.process.kill()
-            return
-        if msgspec.msgpack.decode(answer, type=bool):
-            told[connection] = news
+    # --- RPC handlers
 
-    # --- what workers ask
-
-    async def _handle(self, connection: FramedConnection, method: str, body: bytes) -> bytes:
-        call = self.methods.get(method)
-        if call is not None:
-            return await call(body)
-        slot = next((slot for slot in self._slots if slot.name == connection.peer), None)
-        if slot is None:
-            raise Unavailable("this worker is not one of ours", peer=connection.peer)
-        if method == SITES:
-            return self._setup.sites()
-        if method == ASSIGNMENT:
-            return encode_assignment(self._assignment(slot.start))
-        if method == SERVING:
-            replaced_by = await asyncio.to_thread(replacement)
-            if replaced_by:
-                raise Unavailable("the program was replaced", by=replaced_by)
-        if method == SERVING and not self._ending.is_set():
-            slot.connection = connection
-            process_id = None if slot.process is None else slot.process.pid
-            _log.info("worker_serves", worker=slot.number, pid=process_id)
-            self._news.set()
-            return b""
-        raise Unavailable("this cannot be asked now", method=method)
+    async def _admit(self, slot: _Slot, connection: FramedConnection, pid: int) -> None:
+        """Count a worker as serving. An error makes it exit."""
+        if replaced_by := await asyncio.to_thread(replacement):
+            raise Unavailable("the program was replaced", by=replaced_by)
+        if self._ending.is_set():
+            raise Unavailable("the server is shutting down")
+        slot.connection = connection
+        _log.info("worker_serves", worker=slot.number, pid=pid)
+        self._news.set()
 
     def _assignment(self, start: int) -> Assignment:
         """Return what a worker is told. Request ids begin with the first bytes of its host id: no two starts share them."""
@@ -384,7 +348,7 @@ class WorkerGroup:
             await self._news.wait()
 
     async def _end(self) -> None:
-        """End what is left of the workers: one that loses its owner ends by itself."""
+        """Stop the remaining workers. One that serves exits by itself when its connection closes."""
         self._ending.set()
         for slot in self._slots:
             if (
@@ -395,15 +359,11 @@ class WorkerGroup:
                 slot.process.kill()
             if slot.connection is not None:
                 slot.connection.close()
-        _, late = await asyncio.wait(self._tasks, timeout=ANSWER_S) if self._tasks else ((), ())
-        for slot in self._slots:
-            if slot.process is not None and slot.process.returncode is None:
-                slot.process.kill()
-        for task in late:
-            task.cancel()
-
-    def _spawn(self, work: Coroutine[None, None, None]) -> None:
-        """Start work that ends with the group."""
-        task = asyncio.get_running_loop().create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        processes = [slot.process for slot in self._slots if slot.process is not None]
+        with suppress(TimeoutError):
+            async with asyncio.timeout(EXIT_S):
+                for process in processes:
+                    await process.wait()
+        for process in processes:
+            if process.returncode is None:
+                process.kill()

@@ -14,13 +14,12 @@ import os
 import signal
 import socket
 import sys
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Callable
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-import msgspec
 import structlog
 
 from objstore.api.app import NodeApp
@@ -31,13 +30,12 @@ from objstore.jobs.runner import JobRunner
 from objstore.jobs.share_counters import ShareCounterJob
 from objstore.lazy_imports import preload_lazy_imports
 from objstore.model.digests import load_native
-from objstore.model.errors import Unavailable
 from objstore.observability.health import Readiness, health_app
 from objstore.observability.logs import configure_logs
-from objstore.observability.metrics import Metrics
+from objstore.observability.metrics import Metrics, ProcessCounts
 from objstore.rpc.framed_transport import FramedConnection, connect
+from objstore.rpc.router import Router
 from objstore.rpc.shared_page import PageReader
-from objstore.server.gateway.build import Gateway
 from objstore.server.http.listener import Listener
 from objstore.server.http.tls import load_tls
 from objstore.server.process.allocator import keep_freed_memory, settle_objects
@@ -46,24 +44,14 @@ from objstore.server.request_path import Process, new_ids, open_request_path
 from objstore.server.serve import reload_certificate
 from objstore.server.workers.announcements import AnnouncedWrites
 from objstore.server.workers.damage_reports import DamageReports
-from objstore.server.workers.denials import ask_owner
+from objstore.server.workers.denials import gather_from_main
+from objstore.server.workers.drive_updates import SET_DIRECTORIES
 from objstore.server.workers.endpoints import NodeEndpoints
-from objstore.server.workers.messages import (
-    ASSIGNMENT,
-    COUNTS,
-    DRAIN,
-    REFUSED,
-    RELOAD,
-    SERVING,
-    SITES,
-    Assignment,
-    decode_assignment,
-)
+from objstore.server.workers.messages import ASSIGNMENT, COUNTS, DRAIN, RELOAD, SERVING, Assignment
 from objstore.server.workers.stores import WorkerContext, WorkerStores, open_worker_stores
 
 __all__ = ["main"]
 
-CALL_S: Final = 20.0
 EXIT_OWNER_GONE: Final = 4
 
 _log = structlog.get_logger("objstore.worker-process")
@@ -75,7 +63,6 @@ class _Worker:
     readiness: Readiness
     metrics: Metrics
     stores: WorkerStores
-    gateway: Gateway
 
 
 def main() -> None:
@@ -92,18 +79,20 @@ def main() -> None:
 
 
 async def _run(connected: socket.socket, page: PageReader, *, cluster_id: str, name: str) -> None:
-    handlers = _Handlers()
+    router, drained = Router(), asyncio.Event()
     connected.setblocking(False)
     async with (
-        connect(connected, handlers.handle, cluster_id=cluster_id, name=name) as link,
+        connect(connected, router.handle, cluster_id=cluster_id, name=name) as link,
         AsyncExitStack() as stack,
     ):
-        assignment = decode_assignment(await link.call(ASSIGNMENT, deadline_s=CALL_S))
+        assignment = await ASSIGNMENT.call(link, None)
         settings = assignment.settings
         configure_logs(settings.log)
         process = Process(stack, SystemClock(), Metrics(), Readiness())
         await process.start(partial(_exit_with, link))
-        worker = await _open(process, assignment, WorkerContext(link, page, cluster_id, name))
+        worker = await _open(
+            process, assignment, WorkerContext(link, page, cluster_id, name), router
+        )
         listen = settings.listen
         tls = (
             load_tls(listen.tls_cert, listen.tls_key)
@@ -112,13 +101,13 @@ async def _run(connected: socket.socket, page: PageReader, *, cluster_id: str, n
         )
         listener = Listener(worker.app, listen, tls=tls)
         await listener.start(bind(parse_address(listen.address), is_shared=True))
-        handlers.begin(worker, listener, lambda: reload_certificate(tls, settings))
+        _register(router, worker, listener, lambda: reload_certificate(tls, settings), drained)
         settle_objects()
         process.readiness.become_ready()
-        await link.call(SERVING, deadline_s=CALL_S)
+        await SERVING.call(link, None)
         asyncio.get_running_loop().run_in_executor(None, preload_lazy_imports)
         await process.start(listener.sweep)
-        await handlers.done.wait()
+        await drained.wait()
 
 
 async def _exit_with(main_process: FramedConnection) -> None:
@@ -128,7 +117,9 @@ async def _exit_with(main_process: FramedConnection) -> None:
     os._exit(EXIT_OWNER_GONE)
 
 
-async def _open(process: Process, assignment: Assignment, context: WorkerContext) -> _Worker:
+async def _open(
+    process: Process, assignment: Assignment, context: WorkerContext, router: Router
+) -> _Worker:
     _, clock, metrics, readiness = process
     if assignment.place is None:
         stores = await open_worker_stores(process, assignment, context)
@@ -142,58 +133,37 @@ async def _open(process: Process, assignment: Assignment, context: WorkerContext
     *_, gateway = await open_request_path(
         process, stores, ids=ids, on_damage=reports.report, host_id=assignment.host_id
     )
-    ask_owner(gateway.refused, context.main)
+    gather_from_main(router, gateway.refused, context.main)
     gateway.quotas.under_way = AnnouncedWrites(context.main, context.name)
     await process.start(JobRunner([ShareCounterJob(gateway.fetches)]).run)
     local = health_app(readiness=readiness, metrics=metrics, clock=clock, cluster=dict)
     app = gateway.application(stores.settings, NodeEndpoints(local, context.main))
-    return _Worker(app, readiness, metrics, stores, gateway)
+    return _Worker(app, readiness, metrics, stores)
 
 
-class _Handlers:
-    """The RPC methods that the main process calls on a worker."""
+def _register(
+    router: Router,
+    worker: _Worker,
+    listener: Listener,
+    reload: Callable[[], None],
+    drained: asyncio.Event,
+) -> None:
+    async def counts(_request: None) -> ProcessCounts:
+        return worker.metrics.counts()
 
-    def __init__(self) -> None:
-        self.done = asyncio.Event()
-        self._methods: Mapping[str, Callable[[bytes], Awaitable[bytes]]] = {}
+    async def reload_files(_request: None) -> None:
+        reload()
 
-    def begin(self, worker: _Worker, listener: Listener, reload: Callable[[], None]) -> None:
-        """Have something to answer with."""
+    async def drain(deadline_s: float) -> int:
+        worker.readiness.begin_drain()
+        aborted = await listener.drain(deadline_s)
+        drained.set()
+        return aborted
 
-        async def tell_counts(_body: bytes) -> bytes:
-            return msgspec.msgpack.encode(worker.metrics.counts())
-
-        async def reload_files(_body: bytes) -> bytes:
-            reload()
-            return b""
-
-        async def drain(body: bytes) -> bytes:
-            worker.readiness.begin_drain()
-            cut = await listener.drain(msgspec.msgpack.decode(body, type=float))
-            self.done.set()
-            return msgspec.msgpack.encode(cut)
-
-        async def take_sites(body: bytes) -> bytes:
-            is_whole = await worker.stores.directories.take(body)
-            return msgspec.msgpack.encode(is_whole)
-
-        async def tell_refused(_body: bytes) -> bytes:
-            return msgspec.msgpack.encode(worker.gateway.refused.own())
-
-        self._methods = {
-            COUNTS: tell_counts,
-            REFUSED: tell_refused,
-            RELOAD: reload_files,
-            DRAIN: drain,
-            SITES: take_sites,
-        }
-
-    async def handle(self, _owner: FramedConnection, method: str, body: bytes) -> bytes:
-        """Carry out one request of the owner."""
-        call = self._methods.get(method)
-        if call is None:
-            raise Unavailable("the worker cannot be asked that now", method=method)
-        return await call(body)
+    router.register(COUNTS, counts)
+    router.register(RELOAD, reload_files)
+    router.register(DRAIN, drain)
+    router.register(SET_DIRECTORIES, worker.stores.directories.take)
 
 
 if __name__ == "__main__":

@@ -26,12 +26,10 @@ from objstore.replication.data_rings import read_rings
 from objstore.rpc.framed_transport import FramedConnection
 from objstore.rpc.shared_page import PageReader
 from objstore.server.request_path import Process, Stores
-from objstore.server.workers.drive_updates import FollowedDirectories
-from objstore.server.workers.messages import SITES, Assignment
+from objstore.server.workers.drive_updates import GET_DIRECTORIES, FollowedDirectories
+from objstore.server.workers.messages import Assignment
 
 __all__ = ["WorkerContext", "WorkerStores", "open_directories", "open_worker_stores"]
-
-CALL_S = 20.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,7 +81,7 @@ async def open_directories(
         settings=drive_settings(assignment.settings),
     )
     process.stack.callback(directories.close)
-    await directories.take(await context.main.call(SITES, deadline_s=CALL_S))
+    await directories.take(await GET_DIRECTORIES.call(context.main, None))
     if assignment.is_replicated:
         await process.start(partial(directories.watch, context.main))
     return directories

@@ -16,17 +16,19 @@ from objstore.cluster.rings import METADATA_RINGS, publish_ring
 from objstore.consensus import ReplicaId
 from objstore.metadata import partitioning
 from objstore.metadata.coordinator import driver
-from objstore.metadata.nodes import coordination as stewardship
+from objstore.metadata.nodes import coordination
 from objstore.metadata.nodes.catalog import ClusterCatalog
 from objstore.metadata.nodes.host import NodeHost
 from objstore.metadata.nodes.node import CatalogNode
-from objstore.metadata.nodes.remote_node import RemoteNode
 from objstore.metadata.replicas import leader_assignments as leader_names
 from objstore.metadata.replicas.store import ReplicaStore
 from objstore.model.errors import Unavailable
 from objstore.model.names import DriveId, NodeId, Zone
 from objstore.placement import Member, Ring, assign
+from objstore.rpc.client import Buffer, RemoteNode
+from objstore.rpc.router import Router
 from tests.kit.fakes.memory_etcd import MemoryEtcd
+from tests.kit.fakes.router_client import router_with
 
 __all__ = ["PARTITIONS", "GroupNode", "NodeGroup", "make_small", "open_nodes"]
 
@@ -35,11 +37,11 @@ PAUSE_S = 0.02
 
 
 def make_small(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let groups have few partitions, and a steward who makes no long pauses: `open_nodes` wants the first."""
+    """Let groups have few partitions, and a coordinator who makes no long pauses: `open_nodes` wants the first."""
     for module in (partitioning, leader_names):
         monkeypatch.setattr(module, "PARTITIONS_COUNT", PARTITIONS)
     monkeypatch.setattr(driver, "TICK_S", PAUSE_S)
-    monkeypatch.setattr(stewardship, "REPORT_S", PAUSE_S)
+    monkeypatch.setattr(coordination, "REPORT_S", PAUSE_S)
 
 
 class Link:
@@ -47,6 +49,7 @@ class Link:
 
     def __init__(self, target: GroupNode) -> None:
         self._target = target
+        self.address = target.name
         self.is_cut = False
         self.calls: list[str] = []
 
@@ -62,28 +65,28 @@ class Link:
 
     async def call(self, method: str, body: bytes = b"", *, deadline_s: float) -> bytes:
         """See `RemoteNode`."""
-        node = self._node()
+        router = self._router()
         self.calls.append(method)
         async with asyncio.timeout(deadline_s):
-            answer = await node.methods[method](body)
-        self._node()
-        return answer
+            response = await router.handle(method, body)
+        self._router()
+        return response
 
     async def exchange(
-        self, method: str, body: bytes, payload: Sequence[bytes] = (), *, deadline_s: float
+        self, method: str, body: bytes, payload: Sequence[Buffer] = (), *, deadline_s: float
     ) -> tuple[bytes, memoryview]:
         """See `RemoteNode`."""
-        node = self._node()
+        router = self._router()
         self.calls.append(method)
         async with asyncio.timeout(deadline_s):
-            answer, parts = await node.bulk_methods[method](body, memoryview(b"".join(payload)))
-        self._node()
-        return answer, memoryview(b"".join(parts))
+            response, parts = await router.handle_bulk(method, body, memoryview(b"".join(payload)))
+        self._router()
+        return response, memoryview(b"".join(parts))
 
-    def _node(self) -> CatalogNode:
+    def _router(self) -> Router:
         if self.is_cut or self._target.node is None:
             raise Unavailable("the link is cut")
-        return self._target.node
+        return self._target.router
 
 
 class Ear:
@@ -118,6 +121,7 @@ class GroupNode:
         self.links: dict[NodeId, Link] = {}
         self.etcd = Ear(group.etcd)
         self.node: CatalogNode | None = None
+        self.router = Router()
         self.control: ControlStore | None = None
         """Its view of etcd, while it runs."""
         self._group = group
@@ -156,7 +160,8 @@ class GroupNode:
         peers: Sequence[RemoteNode] = list(self.links.values())
         node = CatalogNode(control, self.name, peers, self._is_down, kept_bytes=64 * 1024)
         node.catalog.retry_timeout_s = 600.0
-        self.node = node
+        self.node, self.router = node, router_with(node.register)
+        stack.push_async_callback(node.close)
         store = ReplicaStore(
             self._path / "catalog.sqlite",
             self.replica,
@@ -204,7 +209,7 @@ class NodeGroup:
             node.links = {other.name: Link(other) for other in self.nodes if other is not node}
 
     async def publish(self, control: ControlStore) -> None:
-        """Publish the ring of the members: a duty of the steward."""
+        """Publish the ring of the members: a duty of the coordinator."""
         members = tuple(
             Member(DriveId(node.replica), node.name, Zone("zone")) for node in self.members
         )

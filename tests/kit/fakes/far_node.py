@@ -12,7 +12,8 @@ from objstore.cluster.peers.bulk_pool import BulkPool
 from objstore.model.names import DriveId
 from objstore.replication.drive_service import DriveService
 from objstore.storage import Drive
-from tests.kit.fakes.peer_nodes import node, open_door
+from tests.kit.fakes.peer_nodes import listening, node
+from tests.kit.fakes.router_client import router_with
 
 __all__ = ["RemoteNode"]
 
@@ -50,7 +51,7 @@ class RemoteNode:
         return BulkPool(self.address, node("near"))
 
     async def _serve(self) -> None:
-        methods = DriveService(self.drives).methods
-        async with open_door(node("far"), bulk_methods=methods) as (address, _):
+        router = router_with(DriveService(self.drives).register)
+        async with listening(node("far"), router) as (address, _):
             self._address.set_result(address)
             await asyncio.wrap_future(self._end)

@@ -2,28 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from objstore.rpc.framed_transport import FramedConnection, FramedServer, connect
+from objstore.rpc.framed_transport import FramedConnection, connect
+from objstore.rpc.router import Router
+from tests.kit.fakes.framed_server import FramedServer
 from tests.kit.fakes.unix_socket import connect_unix, listen_unix
 
 __all__ = ["beside"]
 
 
 @asynccontextmanager
-async def beside(
-    directory: Path, methods: Mapping[str, Callable[[bytes], Awaitable[bytes]]]
-) -> AsyncIterator[FramedConnection]:
-    """Serve methods on a socket in the directory and give the connection of one that asks."""
+async def beside(directory: Path, router: Router) -> AsyncIterator[FramedConnection]:
+    """Serve a router on a socket in the directory, and yield a connection to it."""
     path = directory / "pair.sock"
 
-    async def handle(_connection: FramedConnection, method: str, body: bytes) -> bytes:
-        return await methods[method](body)
-
     async with (
-        FramedServer(listen_unix(path), handle, cluster_id="test", name="owner"),
-        connect(connect_unix(path), handle, cluster_id="test", name="worker") as connection,
+        FramedServer(listen_unix(path), router.handle, cluster_id="test", name="owner"),
+        connect(connect_unix(path), router.handle, cluster_id="test", name="worker") as connection,
     ):
         yield connection

@@ -1,23 +1,25 @@
-"""Nodes of a cluster in one event loop, each with a door on a loopback address: for tests of what talks between them."""
+"""Cluster nodes in one event loop, each with a peer listener on a loopback address."""
 
 from __future__ import annotations
 
 import asyncio
 import socket
 from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager
 from functools import cache
 
-from objstore.cluster.peers.bulk_service import BulkMethods, BulkService
+from objstore.cluster.peers.bulk_service import BulkService
 from objstore.cluster.peers.credentials import Credentials, credentials_of
 from objstore.cluster.peers.handshake import Handshake
-from objstore.cluster.peers.listener import Methods, PeerListener
+from objstore.cluster.peers.listener import PeerListener
 from objstore.cluster.peers.local_node import LocalNode
 from objstore.cluster.peers.secret import new_secret
 from objstore.model.instant import Instant
+from objstore.rpc.router import Router
+from tests.kit.fakes.router_client import RawBulkHandlers, RawHandlers, raw_router
 from tests.kit.machines.etcd_nodes import ports_apart
 
-__all__ = ["SetClock", "node", "open_door", "silent_address"]
+__all__ = ["SetClock", "listening", "node", "open_door", "silent_address"]
 
 
 class SetClock:
@@ -53,26 +55,33 @@ def node(
     name: str, *, secrets: tuple[int, ...] = (1,), now_ms: int = 0, **about: object
 ) -> LocalNode:
     """Return a node that has secrets by their number, and says of itself what a test wants."""
-    greeting = Handshake(
+    handshake = Handshake(
         **{"node_id": name, "session": 1, "address": f"{name}:9002", "version": "1", **about}  # type: ignore[arg-type]
     )
     clock = SetClock(now_ms) if now_ms else SetClock()
-    return LocalNode([_credentials(number) for number in secrets], greeting, clock)
+    return LocalNode([_credentials(number) for number in secrets], handshake, clock)
+
+
+def open_door(
+    local: LocalNode,
+    methods: RawHandlers | None = None,
+    bulk_methods: RawBulkHandlers | None = None,
+) -> AbstractAsyncContextManager[tuple[str, PeerListener]]:
+    """Like `listening`, with handlers that take and return bytes."""
+    return listening(local, raw_router(methods or {}, bulk_methods or {}))
 
 
 @asynccontextmanager
-async def open_door(
-    own: LocalNode, methods: Methods | None = None, bulk_methods: BulkMethods | None = None
-) -> AsyncIterator[tuple[str, PeerListener]]:
-    """Let a node listen on a free port; give its address and its door."""
-    listening = socket.create_server(("127.0.0.1", 0))
-    service = BulkService(own, bulk_methods or {})
-    door = PeerListener([listening], own, methods or {}, service.take)
-    serving = asyncio.get_running_loop().create_task(door.run())
+async def listening(local: LocalNode, router: Router) -> AsyncIterator[tuple[str, PeerListener]]:
+    """Serve a router on a free port. Yields the address and the listener."""
+    bound = socket.create_server(("127.0.0.1", 0))
+    service = BulkService(local, router)
+    listener = PeerListener([bound], local, router, service.take)
+    serving = asyncio.get_running_loop().create_task(listener.run())
     try:
-        yield f"127.0.0.1:{listening.getsockname()[1]}", door
+        yield f"127.0.0.1:{bound.getsockname()[1]}", listener
     finally:
         serving.cancel()
         await asyncio.wait([serving])
         await service.close()
-        listening.close()
+        bound.close()

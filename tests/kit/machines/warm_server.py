@@ -28,6 +28,7 @@ import ctypes
 import importlib
 import json
 import os
+import pkgutil
 import select
 import signal
 import socket
@@ -103,10 +104,10 @@ def tune(constants: Mapping[str, Any]) -> None:
     """Change constants in this process, for good."""
     for path, value in constants.items():
         name, _, constant = path.rpartition(".")
-        module = importlib.import_module(name)
-        if not hasattr(module, constant):
+        scope = pkgutil.resolve_name(name)
+        if not hasattr(scope, constant):
             raise AttributeError(path)
-        setattr(module, constant, value)
+        setattr(scope, constant, value)
 
 
 class WarmServer(S3Server):

@@ -9,7 +9,7 @@ import pytest
 
 from objstore.cluster.failure_detector import Health
 from objstore.drives import cluster_drives as module
-from objstore.drives.cluster_drives import SITES, ClusterDrives
+from objstore.drives.cluster_drives import DIRECTORIES, ClusterDrives
 from objstore.drives.published import PublishedDirectory
 from objstore.model.errors import DriveUnavailable, Unavailable
 from objstore.model.names import DriveId, NodeId
@@ -35,7 +35,7 @@ class FakePeer:
     async def call(self, method, body=b"", *, deadline_s):
         if not self.is_connected:
             raise Unavailable
-        assert (method, body) == (SITES, STORE.encode())
+        assert (method, body) == (DIRECTORIES.name, STORE.encode())
         return msgspec.msgpack.encode(self.sites)
 
 

@@ -10,6 +10,7 @@ from objstore.jobs.activity import JobActivity
 from objstore.jobs.job import Job, JobStatus, Scope
 from objstore.jobs.runner import JobRunner
 from objstore.model.errors import Unavailable
+from tests.kit.fakes.router_client import router_with
 
 
 class Fixed(Job):
@@ -41,7 +42,7 @@ class Peer:
             raise Unavailable("not connected")
         if isinstance(self._response, bytes):
             return self._response
-        return await self._response.methods[method](body)
+        return await router_with(self._response.register).handle(method, body)
 
 
 def test_queues_add_up_and_coordinator_jobs_count_once():

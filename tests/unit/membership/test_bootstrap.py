@@ -23,8 +23,10 @@ from objstore.membership.bootstrap import (
 from objstore.membership.local_drives import name_without_disks
 from objstore.model.errors import Unavailable
 from objstore.model.startup import StartupError
+from objstore.rpc.router import Router
 from tests.kit.fakes.followed import following
 from tests.kit.fakes.memory_etcd import MemoryEtcd
+from tests.kit.fakes.router_client import RouterClient
 
 STORE, OTHER = "5" * 32, "6" * 32
 
@@ -50,8 +52,8 @@ class Peer:
         self._known = known
         self._calls = 0
 
-    async def call(self, method, *, deadline_s):
-        assert method == KNOWN
+    async def call(self, method, _body, *, deadline_s):
+        assert method == KNOWN.name
         self._calls += 1
         if self._calls < 3 or self._known is None:
             raise Unavailable("not yet")
@@ -85,12 +87,12 @@ async def begun(folder, etcd, own, *, first="", may_found=True):
     others = [
         Neighbour(f"{name}:9002", first if name == "a" else name) for name in "abc" if name != own
     ]
-    peers = SimpleNamespace(others=others, methods={})
+    peers = SimpleNamespace(others=others, router=Router())
     founder = Bootstrapper(None, new_secret(bytes(32))) if may_found else None
     folder.mkdir()
     async with following(folder, etcd) as control:
         await begin_cluster(control, peers, cluster(own), founder)
-        assert (await peers.methods[KNOWN](b"")).decode() == control.cluster
+        assert await KNOWN.call(RouterClient(peers.router), None) == control.cluster
         return control.cluster
 
 
@@ -101,7 +103,7 @@ class Neighbour:
         self.address = address
         self.node_id = node_id
 
-    async def call(self, _method, *, deadline_s):
+    async def call(self, _method, _body, *, deadline_s):
         return b""
 
 

@@ -13,6 +13,7 @@ from objstore.config.settings import ClusterSettings
 from objstore.membership.join import joined, nodes_notice
 from objstore.model.names import NodeId
 from objstore.model.startup import StartupError
+from objstore.rpc.method import BulkMethod
 from objstore.storage.aligned import is_aligned
 from tests.kit.fakes.peer_nodes import silent_address
 
@@ -59,7 +60,7 @@ def test_shards_from_other_nodes_land_where_a_drive_writes_from(secret_file) -> 
             return joined(settings, NodeId(str(number)), SystemClock())
 
         async with entered(0) as writer, entered(1) as owner:
-            owner.bulk_methods["store"] = store
+            owner.router.register_bulk(BulkMethod[bytes, bytes]("store", 600.0), store)
             answer = await writer.others[0].exchange("store", b"", [b"1" * 9000], deadline_s=600.0)
             assert is_aligned(answer.payload)
             assert answer.payload == b"1" * 9000 + b"\1"

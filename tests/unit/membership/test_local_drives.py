@@ -5,9 +5,7 @@ from __future__ import annotations
 import asyncio
 import shutil
 from contextlib import asynccontextmanager
-from types import SimpleNamespace
 
-import msgspec
 import pytest
 
 from objstore.clock import SystemClock
@@ -15,7 +13,7 @@ from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME, SqliteContr
 from objstore.cluster.drive_records import DRIVES, records_in
 from objstore.cluster.nodes import GATEWAY, NEW, list_nodes
 from objstore.config.settings import build_settings
-from objstore.drives.cluster_drives import SITES
+from objstore.drives.cluster_drives import DIRECTORIES, register_drives
 from objstore.membership.local_drives import (
     DriveOwner,
     had_catalog_replica,
@@ -28,8 +26,8 @@ from objstore.membership.local_drives import (
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.names import NodeId
 from objstore.model.startup import StartupError
-from objstore.server.backends.cluster import _serve_drives
 from objstore.storage.system import SYSTEM
+from tests.kit.fakes.router_client import RouterClient, router_with
 from tests.unit.membership.conftest import add_node
 
 STORE = "5" * 32
@@ -196,10 +194,8 @@ def test_drives_are_told_to_nodes_of_the_same_store_alone(settings) -> None:
 
     async def scenario(start):
         async with start.opened() as sites:
-            peers = SimpleNamespace(methods={}, bulk_methods={})
-            _serve_drives(peers, sites)
+            peer = RouterClient(router_with(register_drives, sites))
             for store, count in ((STORE, 2), ("6" * 32, 0)):
-                answer = await peers.methods[SITES](store.encode())
-                assert len(msgspec.msgpack.decode(answer)) == count
+                assert len(await DIRECTORIES.call(peer, store)) == count
 
     serve(settings, scenario)

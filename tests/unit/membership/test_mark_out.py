@@ -28,7 +28,7 @@ class FakePeer:
         self.misses = misses
         self.is_there = True
 
-    async def call(self, _method, *, deadline_s):
+    async def call(self, _method, _body, *, deadline_s):
         if not self.is_there:
             raise Unavailable
         return msgspec.msgpack.encode(views(self.misses))

@@ -22,6 +22,7 @@ from objstore.model.names import NodeId
 from objstore.replication.data_rings import open_rings
 from objstore.storage.drive import DriveUsage
 from objstore.storage.offline_drive import OfflineDrive
+from tests.kit.fakes.router_client import RouterClient, router_with
 
 
 class Room:
@@ -37,8 +38,8 @@ class Room:
 def desk(control, surviving, drives=None, **how):
     """The desk of a node of a cluster with ten partitions, of which some survive."""
 
-    async def count(*, is_own=False):
-        return 1 if is_own else surviving
+    async def count(*, is_local=False):
+        return 1 if is_local else surviving
 
     catalogue = SimpleNamespace(partitions_count=10, surviving=count)
     return RedundancyHandler(control, catalogue, drives or {}, **how)
@@ -48,10 +49,9 @@ def test_the_catalogue_is_as_safe_as_its_replicas(play):
     """An older node asks each for its own part, and adds that up."""
 
     async def scenario(control):
-        methods = desk(control, 9).methods
-        answer = await methods[SAFETY](b"")
-        assert msgspec.msgpack.decode(answer, type=Redundancy).catalogue == 0.9
-        assert await methods["catalogue.surviving"](b"") == b"1"
+        node = RouterClient(router_with(desk(control, 9).register))
+        assert (await SAFETY.call(node, None)).catalogue == 0.9
+        assert await node.call("catalogue.surviving", deadline_s=1) == b"1"
 
     play(scenario, 3)
 

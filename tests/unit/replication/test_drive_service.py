@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import anyio
-import msgspec
 import pytest
 
 from objstore.model.errors import CorruptRecord, DriveUnavailable
@@ -14,6 +13,7 @@ from objstore.replication.drive_calls import PING, WRITE, OfDrive, Shards
 from objstore.replication.drive_service import DriveService
 from objstore.storage import ShardHeader, ShardId
 from tests.kit.fakes.memory_drive import MemoryDrive
+from tests.kit.fakes.router_client import RouterClient, router_with
 
 
 class Clock:
@@ -21,9 +21,9 @@ class Clock:
         return Instant(1)
 
 
-def ask(drives, method, question, payload=b""):
-    service = DriveService(drives)
-    return anyio.run(service.methods[method], msgspec.msgpack.encode(question), memoryview(payload))
+def ask(drives, method, request, payload=b""):
+    client = RouterClient(router_with(DriveService(drives).register))
+    return anyio.run(method.call, client, request, [payload])
 
 
 def test_a_drive_that_took_the_place_of_another_is_not_taken_for_it():

@@ -14,15 +14,16 @@ from objstore.model.errors import (
     Unavailable,
     UnknownFormat,
 )
-from objstore.rpc.framed_transport import FramedServer, TransportLimits, connect
+from objstore.rpc.framed_transport import TransportLimits, connect
 from objstore.rpc.frames import PROTOCOL_VERSION, Hello, Request, encode_frame
+from tests.kit.fakes.framed_server import FramedServer
 from tests.kit.fakes.unix_socket import connect_unix, listen_unix
 
 LONG_S = 600.0
 USUAL = TransportLimits()
 
 
-async def refuse(_connection, method, _body):
+async def refuse(method, _body):
     raise AssertionError(method)
 
 
@@ -53,7 +54,7 @@ class Gate:
         self.began = asyncio.Queue()
         self.cancelled = asyncio.Queue()
 
-    async def __call__(self, _connection, method, body):
+    async def __call__(self, method, body):
         self.began.put_nowait(body)
         try:
             await self.open.wait()
@@ -67,16 +68,16 @@ def test_many_requests_share_a_stream(tmp_path) -> None:
     """Every answer belongs to its own question, whatever their order, also for bodies larger than any buffer."""
 
     async def scenario():
-        async def handle(connection, method, body):
+        async def handle(method, body):
             await asyncio.sleep(0 if len(body) % 2 else 0.001)
-            return connection.peer.encode() + method.encode() + body
+            return method.encode() + body
 
         async with served(tmp_path, handle) as path, connected(path) as connection:
             bodies = [bytes([n]) * (n * 3_001) for n in range(200)]
             answers = await asyncio.gather(
                 *(connection.call("m", body, deadline_s=LONG_S) for body in bodies)
             )
-            assert answers == [b"worker-1m" + body for body in bodies]
+            assert answers == [b"m" + body for body in bodies]
             assert connection.peer == "owner"
 
     asyncio.run(scenario())
@@ -86,7 +87,7 @@ def test_errors_arrive_as_they_were_raised(tmp_path) -> None:
     """A refusal of the catalogue must be the same refusal in every process; a bug must not look like one."""
 
     async def scenario():
-        async def handle(_connection, method, _body):
+        async def handle(method, _body):
             if method == "refuse":
                 raise NoSuchUpload("gone", upload_id="u")
             raise ZeroDivisionError
@@ -105,13 +106,17 @@ def test_both_sides_may_ask(tmp_path) -> None:
     """The owner gathers counters over the connection that the worker opened, also while it answers that worker."""
 
     async def scenario():
-        async def ask_back(connection, _method, body):
-            return await connection.call("back", body, deadline_s=LONG_S)
+        async def ask_back(_method, body):
+            (worker,) = server.connections
+            assert worker.peer == "worker-1"
+            return await worker.call("back", body, deadline_s=LONG_S)
 
-        async def answer(_connection, method, body):
+        async def answer(method, body):
             return method.encode() + body
 
-        async with served(tmp_path, ask_back) as path, connected(path, answer) as connection:
+        path = tmp_path / "s.sock"
+        server = FramedServer(listen_unix(path), ask_back, cluster_id="c", name="owner")
+        async with server, connected(path, answer) as connection:
             assert await connection.call("there", b"!", deadline_s=LONG_S) == b"back!"
 
     asyncio.run(scenario())
@@ -282,7 +287,7 @@ def test_a_stranger_is_shown_the_door(tmp_path, opening) -> None:
     """What does not speak the protocol is cut off, and the server goes on."""
 
     async def scenario():
-        async def echo(_connection, _method, body):
+        async def echo(_method, body):
             return body
 
         async with served(tmp_path, echo) as path:
@@ -312,7 +317,7 @@ def test_requests_that_come_with_the_hello_are_not_lost(tmp_path) -> None:
         gone = asyncio.Event()
         seen = asyncio.Queue()
 
-        async def handle(_connection, method, body):
+        async def handle(method, body):
             seen.put_nowait((method, body))
             return b""
 

@@ -15,9 +15,10 @@ from objstore.model.errors import QuotaExceeded, Unavailable
 from objstore.model.objects import BucketRecord, Quota, Usage
 from objstore.service import writes_in_flight as writes_under_way
 from objstore.service.account_quota import AccountQuotas
-from objstore.service.quota_writes import WRITES, count_on_all_nodes
+from objstore.service.quota_writes import WRITES, register_quota_writes
 from tests.kit.catalogues.commands import OWNER, bucket_record
 from tests.kit.fakes.peer_nodes import SetClock
+from tests.kit.fakes.router_client import router_with
 
 LIMIT = 1_000
 
@@ -27,6 +28,11 @@ class _Call(msgspec.Struct):
 
     bucket: BucketRecord
     body: object
+
+
+class _Peer:
+    def __init__(self, call):
+        self.call = call
 
 
 class Nodes:
@@ -40,7 +46,7 @@ class Nodes:
         self.held = Counter()
         self.questions = 0
         self.is_cut = False
-        self.answers = {}
+        self.routers = {}
         self.quotas = [self._open(number) for number in range(count)]
 
     def _open(self, own):
@@ -49,11 +55,11 @@ class Nodes:
         catalog = SimpleNamespace(usage=self._usage)
         quotas = AccountQuotas(lambda _: self.quota, registry, catalog, self.clock)
         others = [
-            SimpleNamespace(call=lambda *question, to=to, **_: self._call(to, *question))
+            _Peer(lambda *question, to=to, **_: self._call(to, *question))
             for to in range(len(self.buckets))
             if to != own
         ]
-        self.answers[own] = count_on_all_nodes(quotas, str(own), others)
+        self.routers[own] = router_with(register_quota_writes, quotas, str(own), others)
         return quotas
 
     async def pause(self):
@@ -65,7 +71,7 @@ class Nodes:
         if self.is_cut:
             raise Unavailable("cut off")
         await self.pause()
-        answer = await self.answers[to][method](question)
+        answer = await self.routers[to].handle(method, question)
         await self.pause()
         return answer
 
@@ -171,6 +177,6 @@ def test_questions_are_understood_by_other_versions():
         nodes = Nodes(2)
         await nodes.quotas[1].own_writes.begin(OWNER, "w", 5)
         asked = msgspec.msgpack.encode([OWNER, [2**62, "0"], False])
-        assert msgspec.msgpack.decode(await nodes.answers[1][WRITES](asked)) == [5, 1]
+        assert msgspec.msgpack.decode(await nodes.routers[1].handle(WRITES.name, asked)) == [5, 1]
 
     anyio.run(story)

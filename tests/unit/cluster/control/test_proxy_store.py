@@ -5,26 +5,21 @@ from __future__ import annotations
 import asyncio
 
 from objstore.cluster.control import proxy_store as asked_store
-from objstore.cluster.control.proxy_store import STATE_WORD, ControlStoreProxy, ProxyEndpoint
+from objstore.cluster.control.proxy_store import (
+    STATE_WORD,
+    ControlStoreProxy,
+    register_control_reads,
+)
 from objstore.cluster.control.sqlite_store import SqliteControlStore
-from tests.kit.fakes.framed_pair import beside
+from tests.kit.fakes.router_client import RouterClient, router_with
 
 
 def run(tmp_path, scenario):
     async def play():
-        asked, words = [], {STATE_WORD: 1}
+        words = {STATE_WORD: 1}
         async with SqliteControlStore.open(tmp_path / "control.sqlite") as owned:
-            methods = ProxyEndpoint(owned).methods
-
-            def counted(name):
-                async def answer(body):
-                    asked.append(name)
-                    return await methods[name](body)
-
-                return answer
-
-            async with beside(tmp_path, {name: counted(name) for name in methods}) as owner:
-                await scenario(ControlStoreProxy(owner, words), owned, words, asked)
+            main = RouterClient(router_with(register_control_reads, owned))
+            await scenario(ControlStoreProxy(main, words), owned, words, main.transports)
 
     asyncio.run(play())
 

@@ -29,11 +29,11 @@ def test_a_node_with_the_secret_is_answered() -> None:
         async with open_door(node("b", zone="cellar"), {"echo": echo}) as (address, door):
             called = []
             door.on_call = called.append
-            async with dial(address, node("a")) as answered:
-                call = answered.connection.call
+            async with dial(address, node("a")) as dialed:
+                call = dialed.connection.call
                 assert await call("echo", b"hello", deadline_s=LONG_S) == b"hello"
-                assert (answered.greeting.node_id, answered.greeting.zone) == ("b", "cellar")
-                assert [greeting.node_id for greeting in called] == ["a"]
+                assert (dialed.handshake.node_id, dialed.handshake.zone) == ("b", "cellar")
+                assert [handshake.node_id for handshake in called] == ["a"]
                 with pytest.raises(Unavailable, match="or not yet"):
                     await call("of the next version", deadline_s=LONG_S)
 
@@ -49,9 +49,9 @@ def test_large_messages_are_refused_and_the_connection_stays() -> None:
 
         async with (
             open_door(node("b"), {"echo": echo, "large": large}) as (address, _),
-            dial(address, node("a")) as answered,
+            dial(address, node("a")) as dialed,
         ):
-            call = answered.connection.call
+            call = dialed.connection.call
             with pytest.raises(CorruptRecord):
                 await call("echo", bytes(RPC_BYTES_MAX), deadline_s=LONG_S)
             with pytest.raises(InvariantError, match="large"):
@@ -89,9 +89,9 @@ def test_one_common_secret_is_enough(caller, called) -> None:
     async def scenario():
         async with (
             open_door(node("b", secrets=called), {"echo": echo}) as (address, _),
-            dial(address, node("a", secrets=caller)) as answered,
+            dial(address, node("a", secrets=caller)) as dialed,
         ):
-            assert await answered.connection.call("echo", b"!", deadline_s=LONG_S) == b"!"
+            assert await dialed.connection.call("echo", b"!", deadline_s=LONG_S) == b"!"
 
     asyncio.run(scenario())
 

@@ -7,15 +7,15 @@ import socket
 from contextlib import AsyncExitStack, closing
 from dataclasses import replace
 
-import msgspec
 import pytest
 
 from objstore.clock import SystemClock
 from objstore.cluster.peers.dial import dial
 from objstore.cluster.peers.handshake import CLOCK_ALARM_MS, lists_differ
-from objstore.cluster.peers.peer import NodeView, Peer
+from objstore.cluster.peers.peer import Peer
 from objstore.cluster.peers.peers import VIEWS, Peers
 from objstore.model.errors import Unavailable
+from objstore.rpc.method import BulkMethod, Method
 from tests.kit.fakes.peer_nodes import node, silent_address
 
 LONG_S = 600.0
@@ -83,8 +83,8 @@ def test_requests_go_over_both_kinds_of_connections() -> None:
         cluster = Cluster("ab")
         async with cluster.node("a") as a, cluster.node("b") as b:
             await a.first_contact(LONG_S)
-            b.methods["small"] = small
-            b.bulk_methods["large"] = large
+            b.router.register(Method[bytes, bytes]("small", LONG_S), small)
+            b.router.register_bulk(BulkMethod[bytes, bytes]("large", LONG_S), large)
             (peer,) = a.others
             assert await peer.call("small", b"1", deadline_s=LONG_S) == b"1!"
             answer = await peer.exchange("large", b"2", [b"3"], deadline_s=LONG_S)
@@ -143,8 +143,7 @@ def test_a_command_asks_for_the_list_and_is_no_node() -> None:
             async with cluster.node("a") as a:
                 command = replace(node("", address="", nodes=()), clock=SystemClock())
                 async with dial(cluster.addresses["a"], command) as answered:
-                    answer = await answered.connection.call(VIEWS, deadline_s=LONG_S)
-                views = msgspec.msgpack.decode(answer, type=list[NodeView])
+                    views = await VIEWS.call(answered.connection, None, timeout_s=LONG_S)
                 assert [view.address for view in views] == list(cluster.addresses.values())
                 assert len(a.others) == 1
 

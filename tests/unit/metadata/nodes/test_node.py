@@ -63,9 +63,11 @@ def test_whoever_is_asked_finds_what_any_other_was_given(tmp_path):
             found, _ = await node.catalog.readable(partition, None, limit=9)
             assert [(each.extent, each.key) for each in found] == [(extent, b"large")]
         leader = group.leader(partitioning.partition_of(BUCKET.bucket_id, BUCKET.spread, b"key-00"))
-        asked = [call for link in leader.links.values() for call in link.calls].count(READ)
+        asked = [call for link in leader.links.values() for call in link.calls].count(READ.name)
         await leader.catalog.find(BUCKET, b"key-00")
-        assert [call for link in leader.links.values() for call in link.calls].count(READ) == asked
+        assert [call for link in leader.links.values() for call in link.calls].count(
+            READ.name
+        ) == asked
 
     run(tmp_path, scenario)
 
@@ -96,7 +98,7 @@ def test_any_node_may_end_and_comes_back_with_what_it_missed(tmp_path):
             await writing
             await gone.start()
             await until(
-                lambda gone=gone: all(REJOINED in link.calls for link in gone.links.values())
+                lambda gone=gone: all(REJOINED.name in link.calls for link in gone.links.values())
             )
             for key, data in written.items():
                 found = (await gone.catalog.find(BUCKET, key)).version

@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 
 from objstore.metadata.nodes import quorum_read as leader_proof
-from objstore.metadata.nodes.quorum_read import CONFIRM, Claim, QuorumReadCheck
+from objstore.metadata.nodes.quorum_read import Claim, QuorumReadCheck
 from objstore.model.errors import Unavailable
+from tests.kit.fakes.router_client import router_with
 
 CLAIM = Claim(3, 5, "a")
 VOTERS = ("a", "b", "c")
@@ -33,7 +34,7 @@ class Node:
             await self.waits_for.wait()
         if self.is_late:
             raise Unavailable("no answer in time")
-        return await self.proof.methods[method](body)
+        return await router_with(self.proof.register).handle(method, body)
 
 
 def proof_with(nodes, own=(5, "a")):
@@ -48,7 +49,6 @@ def test_reads_of_a_moment_share_a_question_to_one_node():
         proof = proof_with(nodes)
         assert all(await asyncio.gather(*(proof.prove(CLAIM, VOTERS) for _ in range(50))))
         assert [node.asked for node in nodes.values()] == [1, 0]
-        assert CONFIRM in proof.methods
 
     asyncio.run(scenario())
 
@@ -114,7 +114,7 @@ def test_nobody_waits_for_the_late_when_another_leader_was_named():
 
 def test_an_answer_counts_that_comes_when_others_are_to_be_asked(monkeypatch):
     """Of two things at one moment the later one is the answer, or a leader that was confirmed would refuse a read."""
-    monkeypatch.setattr(leader_proof, "ANSWER_S", 0.0)
+    monkeypatch.setattr(leader_proof, "HEDGE_S", 0.0)
 
     async def scenario(turns):
         node = Node("b", (5, "a"))
@@ -130,3 +130,16 @@ def test_an_answer_counts_that_comes_when_others_are_to_be_asked(monkeypatch):
 
     for turns in range(5):
         asyncio.run(scenario(turns))
+
+
+def test_a_response_of_the_wrong_length_confirms_nothing():
+    """The read must fail instead of waiting for ever."""
+
+    class Garbled(Node):
+        async def call(self, method, body, *, deadline_s):
+            return b"\x01\x01"
+
+    async def scenario():
+        assert not await proof_with({"b": Garbled("b", (5, "a"))}).prove(CLAIM, VOTERS)
+
+    asyncio.run(scenario())

@@ -66,11 +66,17 @@ def test_nodes_tell_each_other_who_has_what(tmp_path, monkeypatch):
     async def scenario():
         async with open_nodes(tmp_path) as group:
             first, second, _ = group.nodes
-            holdings = first.node.holdings
-            assert await holdings.can_do_without(first.replica, retry_timeout_s=300.0)
-            assert await holdings.surviving() == holdings.partitions_count
-            assert 0 < await holdings.surviving(is_own=True) < holdings.partitions_count
+            replication_status = first.node.replication_status
+            assert await replication_status.can_do_without(first.replica, retry_timeout_s=300.0)
+            assert await replication_status.surviving() == replication_status.partitions_count
+            assert (
+                0
+                < await replication_status.surviving(is_local=True)
+                < replication_status.partitions_count
+            )
             second.cut()
-            assert not await first.node.holdings.can_do_without(first.replica, retry_timeout_s=0.0)
+            assert not await first.node.replication_status.can_do_without(
+                first.replica, retry_timeout_s=0.0
+            )
 
     asyncio.run(scenario())

@@ -18,12 +18,13 @@ from objstore.metadata.sqlite.file import identity_of
 from objstore.metadata.state_machine.commands import OpenShard
 from objstore.metadata.workers.replicas import FollowedReplicas
 from objstore.metadata.workers.serving_board import SERVING_WORD, ServingBoard
-from objstore.metadata.workers.writer import WriterEndpoint
+from objstore.metadata.workers.writer import register_writer
 from objstore.model.errors import CorruptRecord, DriveUnavailable
 from objstore.rpc.shared_page import PageReader, SharedPage
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 from tests.kit.catalogues.replica_group import open_group
 from tests.kit.fakes.framed_pair import beside
+from tests.kit.fakes.router_client import router_with
 
 BUCKET = bucket_record()
 (PARTITION,) = partitions_of(BUCKET.bucket_id, BUCKET.spread)
@@ -37,8 +38,9 @@ async def opened(directory):
     async with open_group(directory) as group:
         board = ServingBoard(page, group.keeper.suspect)
         group.keeper.publish_to(board.show)
-        methods = {**board.methods, **WriterEndpoint(group.catalog.submit_to).methods}
-        async with beside(directory, methods) as owner:
+        router = router_with(board.register)
+        register_writer(router, group.catalog.submit_to)
+        async with beside(directory, router) as owner:
             followed = FollowedReplicas(reader, owner)
             catalog = ReplicatedCatalog(followed)
             kit = CommandKit(BUCKET.bucket_id)

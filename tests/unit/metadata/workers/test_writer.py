@@ -8,20 +8,11 @@ import typing
 import pytest
 
 from objstore.metadata.state_machine.commands import AnyCommand, Command, Done, OpenShard
-from objstore.metadata.workers.writer import RemoteWriter, WriterEndpoint
+from objstore.metadata.workers.writer import RemoteWriter, register_writer
 from objstore.model.errors import PreconditionFailed
 from objstore.model.names import BucketId
 from tests.kit.catalogues.commands import CommandKit, bucket_record
-
-
-class Straight:
-    """A connection without a socket: what is asked is answered by the endpoint."""
-
-    def __init__(self, methods):
-        self._methods = methods
-
-    async def call(self, method, body=b"", *, deadline_s):
-        return await self._methods[method](body)
+from tests.kit.fakes.router_client import RouterClient, router_with
 
 
 class Recording:
@@ -59,7 +50,7 @@ def test_commands_and_results_arrive_as_they_were() -> None:
             kit.complete(upload, [kit.put_part(upload, 1, 7).part]),
         ]
         writer = Recording(Done())
-        remote = RemoteWriter(Straight(WriterEndpoint(writer.submit).methods))
+        remote = RemoteWriter(RouterClient(router_with(register_writer, writer.submit)))
         for number, command in enumerate(commands):
             assert await remote.submit(number, command) == Done()
         assert writer.got == list(enumerate(commands))
@@ -72,7 +63,7 @@ def test_a_refusal_stays_one() -> None:
 
     async def scenario():
         writer = Recording(PreconditionFailed(condition="If-Match"))
-        remote = RemoteWriter(Straight(WriterEndpoint(writer.submit).methods))
+        remote = RemoteWriter(RouterClient(router_with(register_writer, writer.submit)))
         with pytest.raises(PreconditionFailed):
             await remote.submit(0, CommandKit(BucketId(bytes(16))).put(b"k"))
 

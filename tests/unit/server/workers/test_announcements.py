@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-
 import anyio
 
 from objstore.model.names import CanonicalId
-from objstore.server.workers.announcements import AnnouncedWrites, AnnouncementEndpoint
+from objstore.server.workers.announcements import AnnouncedWrites, register_announcements
 from objstore.service.writes_in_flight import WritesInFlight
+from tests.kit.fakes.router_client import RouterClient, router_with
 
 ANN = CanonicalId("a" * 64)
 
@@ -18,12 +17,8 @@ def test_each_process_counts_what_the_others_have_begun() -> None:
 
     async def story() -> None:
         owned = WritesInFlight()
-        methods = AnnouncementEndpoint(owned).methods
-
-        async def call(method, body, *, deadline_s):
-            return await methods[method](body)
-
-        one, two = (AnnouncedWrites(SimpleNamespace(call=call), name) for name in ("w-1", "w-10"))
+        main = RouterClient(router_with(register_announcements, owned))
+        one, two = (AnnouncedWrites(main, name) for name in ("w-1", "w-10"))
         assert await owned.begin(ANN, "1", 5) == (0, 0)
         assert await one.begin(ANN, "1", 10) == (5, 1)
         assert await two.begin(ANN, "1", 20) == (15, 2)

@@ -6,25 +6,30 @@ import asyncio
 from contextlib import suppress
 
 from objstore.model.errors import CorruptShard, Unavailable
-from objstore.server.workers.damage_reports import REPORTS_MAX, DamageEndpoint, DamageReports
+from objstore.server.workers.damage_reports import (
+    REPORTS_MAX,
+    DamageReports,
+    register_damage_reports,
+)
 from tests.kit.catalogues.commands import CommandKit, bucket_record
+from tests.kit.fakes.router_client import router_with
 
 EXTENT = CommandKit(bucket_record().bucket_id).extent(5_000, lost=True)
 ERROR = CorruptShard("bad chunk", shard="s", offset=3)
 
 
-class Owner:
+class MainProcess:
     """The owner's end of the connection; may be away for a while."""
 
-    def __init__(self, methods, *, away=0):
-        self._methods = methods
+    def __init__(self, router, *, away=0):
+        self._router = router
         self._away = away
 
     async def call(self, method, body=b"", *, deadline_s):
         if self._away:
             self._away -= 1
             raise Unavailable
-        return await self._methods[method](body)
+        return await self._router.handle(method, body)
 
 
 def reported(reports_count, *, away=0):
@@ -39,7 +44,9 @@ def reported(reports_count, *, away=0):
             if len(heard) + away >= min(reports_count, REPORTS_MAX):
                 everything.set()
 
-        reports = DamageReports(Owner(DamageEndpoint(report).methods, away=away))
+        reports = DamageReports(
+            MainProcess(router_with(register_damage_reports, report), away=away)
+        )
         for block in range(reports_count):
             reports.report(EXTENT, block, 1, ERROR)
         sending = asyncio.get_running_loop().create_task(reports.send())

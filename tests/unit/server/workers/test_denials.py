@@ -2,20 +2,13 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-
 import anyio
-import msgspec
 
-from objstore.model.errors import Unavailable
 from objstore.model.instant import Instant
-from objstore.server.workers.denials import (
-    DenialEndpoint,
-    ask_owner,
-    gather_from_nodes,
-    gather_from_workers,
-)
+from objstore.rpc.router import Router
+from objstore.server.workers.denials import gather_from_main, gather_from_nodes, gather_from_workers
 from objstore.service.iam.denials import DenialLog, Refused
+from tests.kit.fakes.router_client import RouterClient, router_with
 
 
 def remembers(times: int) -> DenialLog:
@@ -28,35 +21,19 @@ def remembers(times: int) -> DenialLog:
 
 def test_whichever_process_is_asked_tells_of_all() -> None:
     """Whoever looks for a refusal does not know which process answered; while the owner is away there is the own list."""
-    owner, worker = remembers(1), remembers(2)
-    is_away = False
-
-    async def ask_workers(_method):
-        return [msgspec.msgpack.encode(worker.own())]
-
-    async def call(method, body, *, deadline_s):
-        if is_away:
-            raise Unavailable("gone")
-        return await DenialEndpoint(owner).methods[method](body)
-
-    gather_from_workers(owner, SimpleNamespace(ask=ask_workers))
-    ask_owner(worker, SimpleNamespace(call=call))
-    for one in (owner, worker):
+    main, worker = remembers(1), remembers(2)
+    to_main, to_worker = RouterClient(Router()), RouterClient(Router())
+    gather_from_workers(to_main.router, main, lambda: [to_worker])
+    gather_from_main(to_worker.router, worker, to_main)
+    for one in (main, worker):
         assert sorted(found.times for found in anyio.run(one.gather)) == [1, 2]
-    is_away = True
+    to_main.is_connected = False
     assert [found.times for found in anyio.run(worker.gather)] == [2]
 
 
 def test_whichever_node_is_asked_tells_of_those_that_answer() -> None:
     """Behind a load balancer nobody knows which machine refused him; one that is away must not hide what the others know."""
     asked, other = remembers(1), remembers(2)
-    methods = gather_from_nodes(other, [])
-
-    async def call(method, body, *, deadline_s):
-        return await methods[method](body)
-
-    async def fail(*_, **__):
-        raise Unavailable("gone")
-
-    gather_from_nodes(asked, [SimpleNamespace(call=call), SimpleNamespace(call=fail)])
+    online = RouterClient(router_with(gather_from_nodes, other, []))
+    gather_from_nodes(Router(), asked, [online, RouterClient(Router())])
     assert [found.times for found in anyio.run(asked.gather)] == [1, 2]

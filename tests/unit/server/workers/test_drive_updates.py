@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import asyncio
 
-import msgspec
-
 from objstore.drives.directories import DataDirectories
-from objstore.drives.published import PublishedDirectory, encode_directories
+from objstore.drives.published import PublishedDirectory, published_directories
 from objstore.model.instant import Instant
-from objstore.server.workers.drive_updates import DirectoryEndpoint, FollowedDirectories
+from objstore.server.workers.drive_updates import FollowedDirectories, register_drive_failures
 from objstore.storage.offline_drive import OfflineDrive
 from objstore.storage.posix_drive import DriveSettings, PosixDrive
 from objstore.storage.system import SYSTEM
+from tests.kit.fakes.router_client import router_with
 
 
 class Clock:
@@ -39,17 +38,17 @@ def test_a_worker_has_the_drives_that_the_owner_has(tmp_path) -> None:
 
     async def scenario():
         followed = FollowedDirectories(cluster_id=sites.cluster_id, clock=clock, settings=settings)
-        assert await followed.take(encode_directories(sites))
+        assert await followed.take(published_directories(sites))
         assert {type(drive) for drive in followed.drives.values()} == {PosixDrive}
         kept = dict(followed.drives)
         sites.take_out(first, "wiped")
-        assert await followed.take(encode_directories(sites))
+        assert await followed.take(published_directories(sites))
         assert isinstance(followed.drives[first.slot], OfflineDrive)
         others = [site.slot for site in sites.sites[1:]]
         assert all(followed.drives[slot] is kept[slot] for slot in others)
         sites.reopen(first)
         sites.put_into_service(first)
-        assert await followed.take(encode_directories(sites))
+        assert await followed.take(published_directories(sites))
         assert followed.drives[first.slot].drive_id == first.drive_id
         assert followed.drives[first.slot] is not kept[first.slot]
         followed.close()
@@ -66,20 +65,21 @@ def test_a_drive_that_fails_under_a_worker_is_retired_for_all(tmp_path) -> None:
     (site,) = sites.sites
     site.slot = site.drive_id
     sites.drives[site.slot] = site.drive
-    endpoint = DirectoryEndpoint(sites)
+    router = router_with(register_drive_failures, sites)
 
     class Owner:
         """Answers at once."""
 
         async def call(self, method, body=b"", *, deadline_s):
-            await endpoint.methods[method](body)
+            await router.handle(method, body)
             reported.set()
+            return b""
 
     reported = asyncio.Event()
 
     async def scenario():
         followed = FollowedDirectories(cluster_id=sites.cluster_id, clock=clock, settings=settings)
-        await followed.take(encode_directories(sites))
+        await followed.take(published_directories(sites))
         (drive,) = followed.in_service()
         drive.retire("a sync failed")
         assert not site.drive.failure
@@ -95,7 +95,7 @@ def test_a_drive_that_fails_under_a_worker_is_retired_for_all(tmp_path) -> None:
 
 def test_a_drive_that_cannot_be_opened_is_tried_again(tmp_path) -> None:
     """The owner must hear that a worker has not all drives, or it would do with fewer for ever."""
-    news = msgspec.msgpack.encode([PublishedDirectory("s", "d", str(tmp_path / "none"), "")])
+    news = [PublishedDirectory("s", "d", str(tmp_path / "none"), "")]
 
     async def scenario():
         followed = FollowedDirectories(cluster_id="c", clock=Clock(), settings=DriveSettings())

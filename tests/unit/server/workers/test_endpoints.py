@@ -8,22 +8,13 @@ from objstore.clock import SystemClock
 from objstore.model.errors import Unavailable
 from objstore.observability.health import Readiness, health_app
 from objstore.observability.metrics import Metrics
-from objstore.server.workers.endpoints import NodeEndpoints, PageEndpoint
+from objstore.server.workers.endpoints import NodeEndpoints, register_endpoints
+from tests.kit.fakes.router_client import RouterClient, router_with
 
 
 def pages_of(readiness):
     """Return the pages of one process."""
     return health_app(readiness=readiness, metrics=Metrics(), clock=SystemClock(), cluster=dict)
-
-
-class Owner:
-    """The owner's end of the connection, without a socket."""
-
-    def __init__(self, pages):
-        self._methods = PageEndpoint(pages).methods
-
-    async def call(self, method, body=b"", *, deadline_s):
-        return await self._methods[method](body)
 
 
 class Nobody:
@@ -59,7 +50,9 @@ def ask(app, path, method="GET"):
 def test_a_worker_answers_what_the_owner_answers() -> None:
     """A worker that is well in a node that is not must not attract requests, and the other way round."""
     owners = Readiness()
-    app = NodeEndpoints(pages_of(Readiness()), Owner(pages_of(owners)))
+    app = NodeEndpoints(
+        pages_of(Readiness()), RouterClient(router_with(register_endpoints, pages_of(owners)))
+    )
     assert ask(app, "/_/health/ready")[0] == 503
     owners.become_ready()
     status, headers, body = ask(app, "/_/health/ready")

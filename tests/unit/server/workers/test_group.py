@@ -10,6 +10,7 @@ from objstore.config.root_keys import KeyOrigin, RootKeys
 from objstore.config.settings import Secret, build_settings
 from objstore.model.startup import StartupError
 from objstore.observability.metrics import Metrics
+from objstore.rpc.router import Router
 from objstore.rpc.shared_page import SharedPage
 from objstore.server.node import _process_gauges
 from objstore.server.workers import group as workers
@@ -19,14 +20,14 @@ from objstore.server.workers.group import WorkerGroup, WorkerSetup
 def crew_of(directory, workers=3):
     settings = build_settings({"dirs": (directory,), "workers": workers})
     return WorkerSetup(
-        settings, RootKeys("root", Secret("secret-key"), KeyOrigin.GIVEN), bytes(24), "c", bytes
+        settings, RootKeys("root", Secret("secret-key"), KeyOrigin.GIVEN), bytes(24), "c", list
     )
 
 
 def test_no_worker_is_started_from_a_program_that_was_replaced(tmp_path, monkeypatch) -> None:
     """It would not understand its owner. The others go on, somebody is told, and what was put back counts."""
     metrics = Metrics()
-    group = WorkerGroup(crew_of(tmp_path, 2), {}, metrics, None)
+    group = WorkerGroup(crew_of(tmp_path, 2), Router(), metrics, None)
     (slot,) = group._slots
     looks = iter(["objstore 9 instead of 8", ""])
     monkeypatch.setattr(workers, "replacement", lambda: next(looks))
@@ -54,7 +55,7 @@ def test_workers_that_cannot_start_refuse_the_start(tmp_path, monkeypatch) -> No
     async def scenario():
         # Nobody has the directory in service, so that real workers end as soon as they start.
         page = SharedPage()
-        group = WorkerGroup(crew_of(tmp_path), {}, Metrics(), page)
+        group = WorkerGroup(crew_of(tmp_path), Router(), Metrics(), page)
         assert group.problem() == "1 of 3 processes serve"
         with pytest.raises(StartupError, match="ends as soon as it starts"):
             async with group:
@@ -63,3 +64,16 @@ def test_workers_that_cannot_start_refuse_the_start(tmp_path, monkeypatch) -> No
         page.close()
 
     asyncio.run(scenario())
+
+
+def test_a_bug_in_a_supervisor_is_not_swallowed(tmp_path, monkeypatch) -> None:
+    """Its worker would never be started again."""
+    monkeypatch.setattr(workers, "replacement", lambda: 1 / 0)
+
+    async def scenario():
+        async with WorkerGroup(crew_of(tmp_path, 2), Router(), Metrics(), None):
+            raise AssertionError
+
+    with pytest.raises(ExceptionGroup) as raised:
+        asyncio.run(scenario())
+    assert raised.group_contains(ZeroDivisionError)

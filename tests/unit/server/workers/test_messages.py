@@ -6,7 +6,7 @@ from pathlib import Path
 
 from objstore.config.root_keys import KeyOrigin, RootKeys
 from objstore.config.settings import Secret, UserSettings, build_settings
-from objstore.server.workers.messages import Assignment, decode_assignment, encode_assignment
+from objstore.server.workers.messages import ASSIGNMENT, Assignment
 
 
 def test_settings_and_keys_arrive_as_they_were() -> None:
@@ -25,7 +25,7 @@ def test_settings_and_keys_arrive_as_they_were() -> None:
     )
     keys = RootKeys("root", Secret("hidden-key"), KeyOrigin.STORED, Path("/a/root-keys.toml"))
     sent = Assignment(settings, keys, b"h" * 24)
-    received = decode_assignment(encode_assignment(sent))
+    received = ASSIGNMENT.response.decode(ASSIGNMENT.response.encode(sent))
     assert received == sent
     assert received.root_keys.secret_key.reveal() == "hidden-key"
     assert "hidden-key" not in repr(received)

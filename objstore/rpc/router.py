@@ -1,0 +1,77 @@
+"""The RPC router: decodes a request, runs the handler that is registered for its method, and encodes the response."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any, TypeAlias, TypeVar
+
+from objstore.model.errors import InvariantError, Unavailable
+from objstore.rpc.client import Buffer
+from objstore.rpc.method import BulkMethod, Codec, Method, SizedMethod
+
+__all__ = ["Router"]
+
+Request = TypeVar("Request")
+Response = TypeVar("Response")
+
+_Route: TypeAlias = tuple[Codec[Any], Callable[..., Awaitable[Any]], Codec[Any]]
+
+
+class Router:
+    """The methods that one process serves. Methods can be registered while it serves."""
+
+    def __init__(self) -> None:
+        self._framed: dict[str, _Route] = {}
+        self._bulk: dict[str, _Route] = {}
+        self._sized: set[str] = set()
+
+    def register(
+        self,
+        method: Method[Request, Response] | SizedMethod[Request, Response],
+        handler: Callable[[Request], Awaitable[Response]],
+    ) -> None:
+        """Raises `InvariantError` if the name is taken."""
+        self._require_free(method.name)
+        self._framed[method.name] = method.request, handler, method.response
+        if isinstance(method, SizedMethod):
+            self._sized.add(method.name)
+
+    def register_bulk(
+        self,
+        method: BulkMethod[Request, Response],
+        handler: Callable[[Request, memoryview], Awaitable[tuple[Response, Sequence[Buffer]]]],
+    ) -> None:
+        """Like `register`. The handler also receives and returns a payload."""
+        self._require_free(method.name)
+        self._bulk[method.name] = method.request, handler, method.response
+
+    def copy(self) -> Router:
+        """Return a router with the same handlers, to which those of a single connection can be added."""
+        copy = Router()
+        copy._framed, copy._bulk = self._framed.copy(), self._bulk.copy()
+        copy._sized = self._sized.copy()
+        return copy
+
+    async def handle(self, name: str, body: Buffer) -> bytes:
+        """Serve a request of a framed connection. The transport turns any exception into an error response."""
+        request, handler, response = self._framed.get(name) or _unknown(name)
+        return response.encode(await handler(request.decode(body)))
+
+    async def handle_bulk(
+        self, name: str, body: bytes, payload: memoryview
+    ) -> tuple[bytes, Sequence[Buffer]]:
+        """Serve a request of a bulk connection."""
+        if name in self._sized:
+            return b"", [await self.handle(name, payload)]
+        request, handler, response = self._bulk.get(name) or _unknown(name)
+        value, parts = await handler(request.decode(body), payload)
+        return response.encode(value), parts
+
+    def _require_free(self, name: str) -> None:
+        if name in self._framed or name in self._bulk:
+            raise InvariantError(f"the RPC method {name} is registered twice")
+
+
+def _unknown(name: str) -> _Route:
+    """Raise the error of an older node, or of one that is still starting."""
+    raise Unavailable("the node does not offer this, or not yet", method=name)

@@ -1,0 +1,116 @@
+"""The transport and the body encodings of every RPC method, checked against the bytes of the release fadf873.
+
+`tests/samples/write_rpc_methods.py` generates the released rows. Add the row of a new method to `ADDED`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+
+import msgspec
+import pytest
+
+from objstore.rpc.method import BulkMethod, Method, SizedMethod
+from objstore.rpc.router import Router
+from tests.compatibility import discovery
+from tests.compatibility.released import differences, load_sample
+from tests.kit.fakes.router_client import RouterClient
+
+KINDS = {"framed": Method, "bulk": BulkMethod, "either": SizedMethod}
+pack = msgspec.msgpack.encode
+
+WARNING = {"kind": "bucket", "account_id": "1", "arn": "a", "policy_name": "", "unsupported": ["x"]}
+OUTDATED = {"node_id": "n", "address": "a", "level": 1, "is_removed": False}
+ADDED = {
+    "cluster.feature_level": (
+        Method,
+        [b""],
+        [pack({"level": 1, "supported": 2, "outdated": [OUTDATED]})],
+    ),
+    "cluster.policy_warnings": (Method, [b""], [pack([WARNING])]),
+}
+"""Methods that fadf873 lacks: kind, requests, responses."""
+ROWS = ADDED | {
+    name: (KINDS[transport], *([*map(base64.b64decode, side)] for side in sides))
+    for transport, rows in load_sample("rpc_methods.json").items()
+    for name, sides in rows.items()
+}
+RAW_VALUES = {
+    ("catalogue.surviving", "response"): [12],
+    ("cluster.known", "response"): ["c1", ""],
+    ("control.get", "request"): ["key"],
+    ("led.read", "response"): [b"see catalog_calls"],
+    ("replicas.confirm", "response"): [b"\x01\x00"],
+    ("replicas.digest", "response"): [b"digest"],
+    ("replicas.stage", "response"): [True, False],
+    ("steward.down", "request"): ["n1"],
+    ("steward.down", "response"): [True, False],
+    ("store.sites", "request"): ["c1"],
+}
+"""The meaning of the bodies that are neither empty nor MessagePack."""
+SAME_BUILD = {"worker.assignment"}
+"""Contains the settings tree, and only goes from a main process to its workers."""
+
+
+def declared():
+    """Return every method that a module or class declares."""
+    scopes = (*discovery.modules(), *discovery.classes())
+    values = (value for scope in scopes for value in vars(scope).values())
+    return {value for value in values if isinstance(value, tuple(KINDS.values()))}
+
+
+def problems(method, row):
+    """Yield what a node that sends and expects the bytes of a row would notice."""
+    kind, requests, responses = ROWS[row]
+    if type(method) is not kind:
+        yield f"the transport is not that of a {kind.__name__}"
+    for side, bodies in (("request", requests), ("response", responses)):
+        codec = getattr(method, side)
+        try:
+            values = [codec.decode(body) for body in bodies]
+        except ValueError as error:
+            yield f"the {side} is not decoded: {error}"
+            continue
+        again = [codec.encode(value) for value in values]
+        if (row, side) in RAW_VALUES or bodies == [b""]:
+            if (values, again) != (RAW_VALUES.get((row, side), [None]), bodies):
+                yield f"the {side} {bodies} is decoded as {values} and encoded as {again}"
+        elif any(isinstance(value, bytes) for value in values) or b"" in again:
+            yield f"the {side} is not MessagePack"
+        else:
+            yield from differences(
+                *([*map(msgspec.msgpack.decode, one)] for one in (bodies, again))
+            )
+
+
+@pytest.mark.parametrize("row", ROWS)
+def test_each_row_matches_a_declared_method(row):
+    found = [[*problems(method, row)] for method in declared() if method.name == row.split()[0]]
+    assert min(found, key=len, default="not declared") == []
+
+
+def test_each_declared_method_matches_a_row():
+    unpinned = [
+        method.name
+        for method in declared()
+        if method.name not in SAME_BUILD
+        and all([*problems(method, row)] for row in ROWS if row.split()[0] == method.name)
+    ]
+    assert unpinned == []
+
+
+def test_a_large_message_is_the_payload_of_a_bulk_request_with_an_empty_body():
+    method, router = SizedMethod[bytes, bytes]("large", 1.0), Router()
+
+    async def reverse(request):
+        return request[::-1]
+
+    class Released(RouterClient):
+        async def exchange(self, method, body, payload=(), *, deadline_s):
+            assert (body, payload) == (b"", [b"ab"])
+            return b"", memoryview(b"ba")
+
+    router.register(method, reverse)
+    assert asyncio.run(router.handle_bulk("large", b"", memoryview(b"ab"))) == (b"", [b"ba"])
+    assert asyncio.run(method.call(Released(router), b"ab", framed_bytes_max=1)) == b"ba"
