@@ -17,8 +17,8 @@ import sys
 __all__ = ["main"]
 
 _SIGNALLED = 128
-_YOUNG_OBJECTS_MAX = 100_000
-"""Imports make many objects and leave nothing to collect; looking for it takes a tenth of a start."""
+_YOUNG_OBJECTS_MAX = 300_000
+"""A start creates about 100,000 objects and almost no garbage. One collection would add 10% to its time."""
 
 
 def main() -> None:

@@ -19,7 +19,6 @@ from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-import aiofiles.os
 import apsw
 import structlog
 from msgspec.structs import replace
@@ -156,7 +155,7 @@ async def adopt_store_key(control: ControlStore, directories: Sequence[Path], ke
     repaired = [await asyncio.to_thread(_repair, copy, wanted) for copy in bad]
     for directory in directories:
         with suppress(OSError):
-            await aiofiles.os.unlink(directory / RESET_FILE)
+            await asyncio.to_thread((directory / RESET_FILE).unlink)
     return len(bad) < len(copies) or any(repaired)
 
 

@@ -18,7 +18,6 @@ from objstore.drives.directories import DataDirectories
 from objstore.metadata.lookups import CatalogStore, SqlCatalog
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.metadata.version_cache import VERSION_CACHE_BYTES, VersionCache
-from objstore.metadata.workers.writer import register_writer
 from objstore.model.errors import ObjstoreError
 from objstore.model.limits import INLINE_BYTES_ALONE
 from objstore.model.startup import StartupError
@@ -48,6 +47,8 @@ class SingleBackend(Backend):
         return [self.store.stats]
 
     def share_with_workers(self, router: Router, _page: SharedPage) -> None:
+        from objstore.metadata.workers.writer import register_writer  # noqa: PLC0415 - only workers need it
+
         register_writer(router, self.store.writer.submit)
 
     def availability(self) -> Availability:
