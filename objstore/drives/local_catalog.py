@@ -52,10 +52,10 @@ class NodeReplicas(ReplicaStores):
         self._clock = clock
         self._unnamed = unnamed
         self._ring: Ring | None = None
-        self.keeper = LocalCoordinator(control, {})
-        self.keeper.away = frozenset(map(ReplicaId, unnamed))
-        self.catalog = ReplicatedCatalog(self.keeper, kept_bytes=VERSION_CACHE_BYTES)
-        super().__init__(self.keeper, self.catalog, LocalTransport())
+        self.coordinator = LocalCoordinator(control, {})
+        self.coordinator.away = frozenset(map(ReplicaId, unnamed))
+        self.catalog = ReplicatedCatalog(self.coordinator, kept_bytes=VERSION_CACHE_BYTES)
+        super().__init__(self.coordinator, self.catalog, LocalTransport())
 
     async def open(self, sites: Sequence[DataDirectory], *, fresh: Collection[DriveId]) -> None:
         """Open the stores of the sites that are in service, and name leaders; `fresh` are drives without a past."""
@@ -68,8 +68,8 @@ class NodeReplicas(ReplicaStores):
         }
         await self._found(sites, stores)
         for store in stores.values():
-            self.keeper.add(store)
-        await self.keeper.open()
+            self.coordinator.add(store)
+        await self.coordinator.open()
 
     async def place(self, drives: Sequence[DriveId]) -> None:
         """Publish the ring of these drives and those of other nodes, if it is not the one that there is.
@@ -81,15 +81,17 @@ class NodeReplicas(ReplicaStores):
         decide = partial(local_metadata_ring, self._control, node=self._node, drives=drives)
         rings = await publish_ring(self._control, METADATA_RINGS, decide)
         self._ring = rings[max(rings)]
-        self.keeper.want(_replicas(self._ring))
+        self.coordinator.want(_replicas(self._ring))
         has_others = len(self._ring.members) > len(drives)
         self.stamp = self._clock if has_others else None
-        for store in self.keeper.stores:
+        for store in self.coordinator.stores:
             store.stamp_by(self.stamp)
 
     async def can_do_without(self, drive: DriveId, *, retry_timeout_s: float) -> bool:
         """Tell whether the others hold all that is committed; waits so long for that."""
-        return await can_do_without(self.keeper, ReplicaId(drive), retry_timeout_s=retry_timeout_s)
+        return await can_do_without(
+            self.coordinator, ReplicaId(drive), retry_timeout_s=retry_timeout_s
+        )
 
     async def close(self) -> None:
         """Close all stores."""

@@ -1,4 +1,4 @@
-"""What the control store of a cluster holds, as one file: a backup that needs no etcd to be read, nor a version of it.
+"""The backup file of a cluster's control store. Reading it needs no etcd.
 
 It has what people made (buckets, users, keys, settings) and what nodes have to agree on (drives, rings, leaders). Secrets are in
 it as they are in the store: sealed.
@@ -86,7 +86,7 @@ def restored_content(saved: SavedControl) -> dict[str, bytes]:
 def recovered_content(content: Mapping[str, bytes]) -> dict[str, bytes]:
     """Return what a new etcd is given, all but the name of the cluster, which comes last. Pure.
 
-    There is no steward: whoever was it must not go on writing by the revisions of the old one.
+    The coordinator item is left out: the old coordinator must not keep writing with revisions of the old store.
     """
     left_out = {BEGUN_KEY, CLUSTER_KEY, COORDINATOR_KEY, RESTORED_KEY, RECOVERIES_KEY}
     recoveries = int(content.get(RECOVERIES_KEY, b"0")) + 1

@@ -1,4 +1,4 @@
-"""Finds the other nodes at the start, before anything is formatted: who must not join is told so, and leaves no trace."""
+"""Joining a cluster: connects to the peers before anything is formatted, so that a rejected node leaves no trace."""
 
 from __future__ import annotations
 

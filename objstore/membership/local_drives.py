@@ -1,4 +1,4 @@
-"""The directories of a node of several, as drives of the store that all serve.
+"""Registration of a cluster node's directories as drives of the cluster.
 
 What a node remembers of its drives is in the control store of the cluster. With that its start decides about directories as
 any start does (`objstore.drives.startup_plan`): a missing mount is no new drive, and an emptied one is filled again.

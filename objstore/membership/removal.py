@@ -1,4 +1,4 @@
-"""Nodes that were taken away for good: who they are, and how their etcd ends counting.
+"""Permanently removed nodes, and the removal of their etcd members.
 
 What somebody has said stands in the records of the nodes (`objstore.cluster.nodes`), so that every node knows it, and the one
 that was removed finds it out when it comes back.

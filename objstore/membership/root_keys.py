@@ -1,4 +1,4 @@
-"""The root keys of a cluster: whoever is first makes them, all others take them over.
+"""The root keys of a cluster. The first node creates them, and the others adopt them.
 
 They are in the control store, sealed with the cluster secret: whoever has that is a node, and finds them on any drive anyway.
 That item is authenticated, so it decides which store key is right, and the copies in a node's directories are repaired from it.

@@ -1,8 +1,8 @@
-"""A store that a machine had alone, on its way into a cluster.
+"""Migration of a standalone store into a new cluster.
 
 Its control store is opened by the rules of every start, and says all that the nodes have to agree on from now on: buckets, users,
 drives, rings, keys. Its catalogue stays in its files: the first ring of the cluster has all partitions where they are, and
-the steward brings them to other nodes from there.
+the coordinator moves them to other nodes from there.
 
 Until `end` nothing of the store is changed, and it goes on alone whenever somebody starts it so. From then on its control store
 says what it has become, and a start without the cluster is refused.

@@ -1,4 +1,4 @@
-"""A drive of another node, as `objstore.storage.drive.Drive`.
+"""The `Drive` interface for a drive on another node, over RPC.
 
 Every transport failure is raised as `DriveUnavailable`: the node is down, hangs or is overloaded, or its response is lost.
 A write may then have happened. Repeating it is safe, because shard names are never reused.

@@ -1,4 +1,4 @@
-"""Frames on a pair of asyncio streams, whatever carries them: a socket between processes, or TLS between machines."""
+"""Frame I/O on a pair of asyncio streams: a socket between processes, or TLS between nodes."""
 
 from __future__ import annotations
 

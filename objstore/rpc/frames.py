@@ -1,4 +1,4 @@
-"""Frames: what two processes of the store say to each other, cut out of a stream of bytes. Pure.
+"""The RPC frame format and its incremental decoder. Pure.
 
     offset  bytes  content
     0       4      number of bytes that follow, big endian, 1 to `FRAME_BYTES_MAX`

@@ -1,4 +1,4 @@
-"""A page of numbers that one process writes and its children read: what must be known at once, without asking.
+"""A shared memory page of counters, which the main process writes and its workers read without an RPC.
 
 The page is anonymous memory. A child gets its descriptor when it is started, and maps it; nothing has a name in a file
 system, and nothing is left behind. A number is one aligned word of 64 bits, so that a reader sees the old one or the new

@@ -1,4 +1,4 @@
-"""Opens TCP connections, with TLS or without, so that giving up does no harm."""
+"""Cancellation-safe opening of TCP and TLS connections."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Writes that have begun and not ended, by the account whose quota they count for.
+"""Tracking of writes in flight, for account quotas.
 
 Whoever looks for room for a write counts those before it. Several nodes agree on what is before what without a common clock
 (Lamport, "Time, Clocks, and the Ordering of Events in a Distributed System"): a write gets a number above all that its node has

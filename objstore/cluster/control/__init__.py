@@ -1,1 +1,1 @@
-"""The control store: the little that all must agree on."""
+"""The control store: a small linearizable key-value store, and its implementations."""

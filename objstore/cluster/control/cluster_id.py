@@ -1,4 +1,4 @@
-"""Which cluster a node belongs to: the one that whoever came first has founded."""
+"""The cluster ID in the control store. The first node to write it decides."""
 
 from __future__ import annotations
 

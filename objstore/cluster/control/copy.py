@@ -1,4 +1,4 @@
-"""One copy of a control store that is kept on several drives: a file and a thread.
+"""One replica of a replicated control store: a SQLite file and its writer thread.
 
 The file has the format of `SqliteControlStore`. Nothing is decided here: changes come with their revision. A copy that
 missed a change is out of service until it is given the whole state again. A drive that somebody else filled does not fail a

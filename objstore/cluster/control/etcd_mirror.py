@@ -1,4 +1,4 @@
-"""The control store as a node of a cluster has it: a file that follows etcd, and changes that go to etcd.
+"""The control store of a cluster node: reads come from a local SQLite mirror of etcd, and writes go to etcd.
 
 Promises
     * What the file holds is found in a few microseconds, without waiting for anybody; with etcd away, and after a restart

@@ -1,4 +1,4 @@
-"""Reading the control store's file: from the process that owns it, or from any other of the machine.
+"""Read access to the control store's file, for any process on the machine.
 
 Every read is one statement, sees what is durable, and verifies the checksums of what it returns. A look-up takes a few
 microseconds, so that nobody needs a cache of it.

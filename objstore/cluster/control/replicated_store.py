@@ -1,4 +1,4 @@
-"""The control store of one machine with several drives: a copy on each of a few, one process that writes them all.
+"""The control store of a standalone node with several drives: replicas on a few of them, written by one process.
 
 Promises
     * A change counts, and is answered, when a majority of the copies has it on stable storage; reads come from memory and

@@ -1,4 +1,4 @@
-"""A control store for starts: what cannot be written at the moment is written again, for as long as it takes.
+"""A control store wrapper for startup, which retries writes for as long as the store is unavailable.
 
 A member of etcd that died takes its majority away for a second or two, and a node that starts just then would end. Whoever
 changes an item by compare-and-set, and is told no although its first try succeeded, looks what is there, as it does where

@@ -1,4 +1,4 @@
-"""The control store of one machine: a SQLite file. See `objstore.cluster.control.store` for the port.
+"""The control store in a single SQLite file. `objstore.cluster.control.store` defines the interface.
 
 Promises
     * A change is answered after its fsync; an error of the drive takes the store out of service for good (`on_fatal`),

@@ -1,5 +1,4 @@
-"""The control store: the little state that all must agree on. A port with an adapter for one machine (SQLite) and one for
-several (etcd).
+"""The `ControlStore` interface, implemented on SQLite for a standalone node and on etcd for a cluster.
 
 Stored keys are paths of ASCII text, values are small byte strings. Reads and deletes accept any text, because they carry names
 from clients: such a key is simply absent. Every change makes a new revision of the whole store.

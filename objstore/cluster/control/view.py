@@ -1,4 +1,4 @@
-"""What a node knows of a part of the control store: kept in memory, kept up to date, and kept when the store is away.
+"""An in-memory cache of one prefix of the control store, kept current by a watch and retained during an outage.
 
 The data plane asks a view, never the store: looking something up is a dictionary access, and with the store stopped what
 was named before keeps working (trap T14). A view follows the store for as long as `follow` runs:

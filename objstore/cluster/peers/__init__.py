@@ -1,1 +1,1 @@
-"""Nodes that know each other by one secret: who may talk, the connections between them, and who is alive."""
+"""Peer connections between cluster nodes: authentication, RPC and bulk transports, and liveness."""

@@ -1,4 +1,4 @@
-"""What a node proves itself with: certificates that follow from the cluster secret alone.
+"""TLS certificates for peer connections, derived from the cluster secret alone.
 
 Every node derives the same authority from the secret (HKDF to an Ed25519 key) and signs a certificate for itself, anew at each
 start. Both sides of a connection verify the other's against that authority and nothing else. No certificate expires: it goes

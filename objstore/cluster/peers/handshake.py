@@ -1,4 +1,4 @@
-"""What two nodes tell each other first, and whether they may go on. Pure.
+"""The peer handshake: its messages, and the checks that decide whether two nodes may connect. Pure.
 
     opening, 16 bytes in the clear     "objpeer", `t` for talk or `b` for bulk, 8 bytes that name the secret
     TLS 1.3                            both sides verify (`credentials`)

@@ -1,4 +1,4 @@
-"""Drives the failure detector: tells it what is heard and how late this process is, and passes on its verdicts."""
+"""Peer liveness: feeds heartbeats and scheduling lag to the failure detector, and publishes its verdicts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The cluster secret: one small text that makes a machine a node of a cluster.
+"""The cluster secret, which authenticates a machine as a node of the cluster.
 
     objstore-cluster-<64 hex digits: 32 random bytes><8 hex digits: beginning of their SHA-256>
 

@@ -1,1 +1,1 @@
-"""The catalogue on several nodes: each has replicas, and every node finds the leader of a partition wherever it is."""
+"""The catalog of a cluster: replicas on each node, and the routing of requests to partition leaders."""

@@ -1,4 +1,4 @@
-"""How the partitions of a cluster come to be, once: every node makes its replicas, then the steward says that all are there.
+"""Bootstrap of the metadata partitions: every node creates its replicas, then the coordinator records completion.
 
 Nobody leads before that. A store that comes later is blank, and gets what it is to hold from the leaders: one that founded
 again after it lost everything would have forgotten what it promised.
@@ -43,7 +43,7 @@ async def found_replicas(
 
 
 async def end_founding(control: ControlStore, ring: Ring) -> bool:
-    """Tell whether the partitions are there; the steward notes it when the last node has made its replicas."""
+    """Return whether the partitions exist. The coordinator records that after the last node has created its replicas."""
     if await control.get(FOUNDED) is not None:
         return True
     ready = {item.key.removeprefix(FOUNDERS) for item in await control.list(FOUNDERS)}

@@ -1,4 +1,4 @@
-"""Pages of a listing, each of some partitions, put together to the page of all. Pure.
+"""Merging of listing pages from several partitions into one page. Pure.
 
 A key is in one partition, so pages meet in common prefixes only. Together they are whole up to the smallest key at which one
 of them was cut off: behind that, others may have keys that it did not reach.

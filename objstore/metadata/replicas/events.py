@@ -212,7 +212,7 @@ class Outlet(Protocol):
         ...
 
     def report(self, report: Report) -> None:
-        """Tell the keeper."""
+        """Send reports to the replica host."""
         ...
 
     def changing(self, changes: Sequence[Change]) -> AbstractContextManager[None]:

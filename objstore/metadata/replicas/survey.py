@@ -44,7 +44,7 @@ def holds_everything(before: ReplicaProgress, now: ReplicaProgress, *, without: 
 
 
 async def can_do_without(
-    keeper: ReplicaHost, replica: ReplicaId, *, retry_timeout_s: float = 0.0
+    host: ReplicaHost, replica: ReplicaId, *, retry_timeout_s: float = 0.0
 ) -> bool:
     """Tell whether nothing that is committed would lack a majority if that store's file were gone.
 
@@ -52,9 +52,9 @@ async def can_do_without(
     store the answer is no at once.
     """
     until = monotonic() + retry_timeout_s
-    while keeper.can_spare(replica, at_need=True):
+    while host.can_spare(replica, at_need=True):
         # Asked last, and at once before the answer: meanwhile another one may have been given up for the same reason.
-        if await _others_hold_everything(keeper, replica) and keeper.can_spare(replica):
+        if await _others_hold_everything(host, replica) and host.can_spare(replica):
             return True
         if monotonic() >= until:
             return False
@@ -62,13 +62,13 @@ async def can_do_without(
     return False
 
 
-async def _others_hold_everything(keeper: ReplicaHost, replica: ReplicaId) -> bool:
-    partitions = keeper.voted_by(replica)
-    before = await standings(keeper, partitions)
+async def _others_hold_everything(host: ReplicaHost, replica: ReplicaId) -> bool:
+    partitions = host.voted_by(replica)
+    before = await standings(host, partitions)
     if before is None:
         return False
     await asyncio.sleep(ON_THE_WAY_S)
-    now = await standings(keeper, partitions)
+    now = await standings(host, partitions)
     return now is not None and all(
         holds_everything(before[partition], now[partition], without=replica)
         for partition in partitions
@@ -76,12 +76,12 @@ async def _others_hold_everything(keeper: ReplicaHost, replica: ReplicaId) -> bo
 
 
 async def standings(
-    keeper: ReplicaHost, partitions: Iterable[PartitionId]
+    host: ReplicaHost, partitions: Iterable[PartitionId]
 ) -> dict[PartitionId, ReplicaProgress] | None:
     """Return how the partitions stand, as those tell who serve them; None where nobody serves one, or does not answer."""
     found: dict[PartitionId, ReplicaProgress] = {}
-    for store in keeper.stores:
-        served = [p for p in partitions if keeper.is_serving(p) and keeper.at(p) is store]
+    for store in host.stores:
+        served = [p for p in partitions if host.is_serving(p) and host.at(p) is store]
         if served:
             try:
                 async with asyncio.timeout(ANSWER_S):

@@ -1,1 +1,1 @@
-"""The catalogue as processes see it that do not own its files."""
+"""Catalog access for worker processes, which do not own its files."""

@@ -4,7 +4,7 @@ Each partition has a word of the shared page: the number of the store that serve
 one opened store for ever; a file that is opened again has another one.
 
 Why a process that looks at the word, and then reads that file, is right
-    * The keeper takes a partition off the board before it names another leader, and puts it on again when the new leader has
+    * The coordinator takes a partition off the board before it names another leader, and puts it on again when the new leader has
       applied all that was acknowledged before it. So whatever was acknowledged before the look is in that file at the look.
     * A file only gains. What becomes of the leadership between the look and the read makes the answer older than others
       that are being made, and never older than the request.
@@ -74,7 +74,7 @@ class WritableWords(Protocol):
 
 
 class ServingBoard:
-    """Follows a keeper. Use from its event loop."""
+    """Follows the local coordinator. Use from its event loop."""
 
     def __init__(self, page: WritableWords, suspect: Suspect) -> None:
         self._page = page

@@ -83,7 +83,7 @@ async def open_multidrive(
     )
     process.stack.push_async_callback(replicas.close)
     await replicas.open(directories.sites, fresh=fresh)
-    await process.start(replicas.keeper.run, replicas.catalog.run)
+    await process.start(replicas.coordinator.run, replicas.catalog.run)
     rings = await open_rings(control, directories.drives)
     directories.end_founding()
     root_keys = await load_root_keys(settings, control, directories)
@@ -101,7 +101,7 @@ async def open_multidrive(
         rings=rings,
         root_keys=root_keys,
         notices=await startup_notices(control, rings, directories),
-        host=replicas.keeper,
+        host=replicas.coordinator,
     )
     add_health_checks(process.readiness, backend, backend.availability)
     return backend

@@ -1,1 +1,1 @@
-"""Processes that serve S3 beside the one that owns the files."""
+"""Worker processes, which serve S3 next to the main process."""

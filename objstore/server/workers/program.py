@@ -1,4 +1,4 @@
-"""Whether the program that is installed is still the one that runs: an upgrade replaces its files under a running server.
+"""Detection of an in-place upgrade, which replaces the installed program under a running server.
 
 What was loaded goes on as it was. A process that is started now would get other code than the one that it has to work with.
 """

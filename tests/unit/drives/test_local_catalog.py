@@ -45,11 +45,11 @@ async def opened(sites, *, fresh=()):
     """The stores of a node, kept by their keeper."""
     async with SqliteControlStore.open(sites[0].directory.parent / "control.sqlite") as control:
         replicas = NodeReplicas(control)
-        replicas.keeper.retry_timeout_s = replicas.catalog.retry_timeout_s = (
+        replicas.coordinator.retry_timeout_s = replicas.catalog.retry_timeout_s = (
             600.0  # every store looks slow on a busy machine
         )
         await replicas.open(sites, fresh=fresh)
-        keeping = asyncio.create_task(replicas.keeper.run())  # noqa: TID251 - ended below, whatever happens
+        keeping = asyncio.create_task(replicas.coordinator.run())  # noqa: TID251 - ended below, whatever happens
         try:
             yield replicas, control
         finally:
@@ -90,8 +90,10 @@ def test_a_store_is_founded_once_and_found_again(sites):
         await first_life(sites)
         async with opened(sites) as (replicas, control):
             assert await found(replicas) == b"1"
-            await until(lambda: replicas.keeper.statistics().states["leader"] == PARTITIONS_COUNT)
-            assert replicas.keeper.statistics().states["offline"] == 0
+            await until(
+                lambda: replicas.coordinator.statistics().states["leader"] == PARTITIONS_COUNT
+            )
+            assert replicas.coordinator.statistics().states["offline"] == 0
             assert len(await control.list("rings/metadata/")) == 1
 
     asyncio.run(scenario())
@@ -148,7 +150,7 @@ def test_the_catalogue_of_one_directory_becomes_the_first_replica(sites):
         await writer.close()
         async with opened(sites) as (replicas, _):
             assert await found(replicas) == b"old"
-            await until(lambda: not replicas.keeper.unaligned())
+            await until(lambda: not replicas.coordinator.unaligned())
             replicas.leave(sites[0].drive_id, DriveUnavailable("gone"))
             assert await found(replicas) == b"old"
 
