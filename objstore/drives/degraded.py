@@ -13,7 +13,7 @@ from typing import NamedTuple
 from objstore.model.objects import Scheme
 from objstore.replication.scheme import SMALL_BYTES_MAX, scheme_of_class, scheme_of_small
 
-__all__ = ["Availability", "degraded_state", "why_none"]
+__all__ = ["Availability", "degraded_state", "offline_count", "why_none"]
 
 
 class Availability(NamedTuple):
@@ -32,7 +32,7 @@ def why_none(reach: Availability) -> str:
     if not reach.readable:
         return "no part of the catalogue can be reached"
     if not reach.writable:
-        return f"nothing can be stored: {_away(reach)}"
+        return f"nothing can be stored: {offline_count(reach.away, reach.directories)}"
     return ""
 
 
@@ -46,7 +46,10 @@ def degraded_state(
     if not reach.away and reach.readable == reach.writable == reach.partitions:
         return ""
     return "; ".join(
-        [_away(reach), *_failing(reach, scheme, inline_limit_bytes, is_reduced=is_reduced)]
+        [
+            offline_count(reach.away, reach.directories),
+            *_failing(reach, scheme, inline_limit_bytes, is_reduced=is_reduced),
+        ]
     )
 
 
@@ -67,8 +70,8 @@ def _failing(
         yield f"some objects above {inline_limit_bytes} bytes cannot be read"
 
 
-def _away(reach: Availability) -> str:
-    return f"{reach.away} of {reach.directories} directories are away"
+def offline_count(offline: int, total: int) -> str:
+    return f"{offline} of {total} directories are away"
 
 
 def _percent(partitions: int, reach: Availability) -> int:

@@ -128,8 +128,10 @@ class RingChanges:
         drained = _named(request.drain, records)
         if request.is_gone:
             self._refuse_alive(drained)
+        added = _named(request.add, records)
+        self._require_listed([record for record in records if record.node_id in added])
         out = REMOVED if request.is_gone else DRAINED
-        change = partial(_changed, added=_named(request.add, records), drained=drained, out=out)
+        change = partial(_changed, added=added, drained=drained, out=out)
         holding = [record for record in records if STORAGE in record.roles]
         if all(change(record).out for record in holding):
             raise InvalidArgument("no node would be left that holds data")
@@ -181,6 +183,16 @@ class RingChanges:
             shards=f"{scheme.k}+{scheme.m}",
             losses_max=await self._losses_max(rings, nodes),
         )
+
+    def _require_listed(self, records: Sequence[NodeRecord]) -> None:
+        """A node connects only to the nodes in its `--join` list, so it could not move data to any other."""
+        listed = {view.address for view in self._views()}
+        for record in records:
+            if record.address not in listed:
+                raise InvalidArgument(
+                    f"{record.address} is not in the --join list of this node: add it to the list of every node, "
+                    "and restart them one at a time"
+                )
 
     def _refuse_alive(self, nodes: Collection[NodeId]) -> None:
         for view in self._views():

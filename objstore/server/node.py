@@ -194,7 +194,7 @@ def _process_gauges(fast_path: FastPath | None, workers: WorkerGroup | None) -> 
     )
     yield Gauge(
         "objstore_restart_wanted",
-        "1 if an upgrade replaced the program, so that workers that exit are not restarted.",
+        "1 if a worker exited and is not restarted, because an upgrade replaced the program.",
         lambda: float(workers is not None and bool(workers.notice())),
     )
 

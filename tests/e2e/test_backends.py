@@ -92,6 +92,8 @@ def test_backend(backend, workers, code):
         check_jobs(store)
         check_failing_job(store, code / "fail")
         check_bucket_recovery(store, code, options)
+        if backend != "single":
+            check_offline_drive(store)
         if backend == "cluster":
             check_offline_replicas(store)
 
@@ -228,6 +230,21 @@ def check_bucket_recovery(store, code, options):
         store.client(0).delete_bucket(Bucket="metrics")
     eventually(lambda s3: s3.put_bucket_tagging(Bucket="metrics", Tagging=TAGS))
     assert store.client(0).list_objects_v2(Bucket="metrics")["KeyCount"] == 6
+
+
+def check_offline_drive(store):
+    """Every node reports a problem while a drive is offline, and stops when it is back."""
+    drive = store.directories(store.nodes[-1])[-1]
+    elsewhere = drive.with_name("unmounted")
+
+    def reported():
+        return {"directories" in store.admin(node, "cluster")["problems"] for node in store.nodes}
+
+    assert reported() == {False}
+    drive.rename(elsewhere)
+    wait_until(lambda: reported() == {True}, "the problem to appear")
+    elsewhere.rename(drive)
+    wait_until(lambda: reported() == {False}, "the problem to disappear")
 
 
 def check_offline_replicas(store):

@@ -31,6 +31,7 @@ from objstore.config.settings import Secret, Settings
 from objstore.consensus import ReplicaId
 from objstore.drives.cluster_drives import ClusterDrives, register_drives
 from objstore.drives.control_mirror import FOLDER
+from objstore.drives.degraded import offline_count
 from objstore.drives.directories import DataDirectories, DataDirectory
 from objstore.drives.monitor import DriveMonitor
 from objstore.drives.published import PublishedDirectory
@@ -194,6 +195,7 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
     monitor = DriveMonitor(directories, etcd.home, replicas, on_return=on_return)
     await process.start(drives.follow, monitor.run)
     other_key = await other_root_key(retrying, directories.node_id, root_keys.access_key)
+    process.readiness.add_notice("directories", partial(_offline_notice, directories, drives))
     return ClusterBackend(
         settings=with_inline_limit(settings, INLINE_BYTES_REPLICATED),
         control=control,
@@ -269,6 +271,14 @@ async def _open_directories(
     process.stack.callback(directories.record_clean_shutdown)
     await asyncio.to_thread(forget_control, in_service(directories))
     return directories
+
+
+def _offline_notice(directories: DataDirectories, drives: ClusterDrives) -> str:
+    """Count the offline drives of all nodes. The text is served without authentication, so it names none."""
+    remote = drives.others()
+    offline = len(directories.away) + sum(bool(site.cause) for site in remote)
+    total = len(directories.sites) + len(directories.unnamed) + len(remote)
+    return offline_count(offline, total) if offline else ""
 
 
 def _notices(directories: DataDirectories, other_key: str, removed: str) -> list[str]:

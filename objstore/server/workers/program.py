@@ -56,7 +56,11 @@ def replacement() -> str:
         return ""
     if found.version != before.version:
         return f"objstore {found.version} instead of {before.version}"
-    return "other files of the same version" if found.code != before.code else "other libraries"
+    return (
+        "another build of the same version"
+        if found.code != before.code
+        else "another set of libraries"
+    )
 
 
 def _version(name: str) -> str:

@@ -57,6 +57,19 @@ def test_a_plan_says_what_would_move_and_changes_nothing(play) -> None:
     play(scenario, 4)
 
 
+def test_a_node_outside_the_join_list_cannot_be_added(play) -> None:
+    """The other nodes have no connection to it, so the rebalance would never finish."""
+
+    async def scenario(control):
+        await add_node(control, 4, out=NEW)
+        before = await control.revision()
+        with pytest.raises(InvalidArgument, match="not in the --join list"):
+            await changes(control, count=4).carry_out(ChangeRequest(add="10.0.0.4"))
+        assert await control.revision() == before
+
+    play(scenario, 4)
+
+
 def test_a_plan_counts_what_reduced_data_takes(play) -> None:
     """Half of what three copies would: in time, and in losses that are left."""
 

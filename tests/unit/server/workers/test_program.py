@@ -30,8 +30,8 @@ def test_what_has_replaced_the_program_is_named(monkeypatch) -> None:
     own = program.running()
     for found, told in (
         (own._replace(version="9.1", code="x"), "objstore 9.1 instead of"),
-        (own._replace(code="x"), "other files"),
-        (own._replace(libraries=()), "other libraries"),
+        (own._replace(code="x"), "another build"),
+        (own._replace(libraries=()), "another set of libraries"),
     ):
         monkeypatch.setattr(program, "installed", lambda found=found: found)
         assert told in replacement()
