@@ -22,7 +22,7 @@ _YOUNG_OBJECTS_MAX = 300_000
 
 
 def main() -> None:
-    """Run the command line; whoever ends it early ends nothing but imports."""
+    """Run the command line. A signal during the imports ends the process at once."""
     _fill_streams()
     gc.set_threshold(_YOUNG_OBJECTS_MAX)
     is_first = os.getpid() == 1

@@ -100,7 +100,7 @@ _ELSEWHERE = {
 
 
 class _Commands(click.Group):
-    """The commands, each loaded when somebody names it."""
+    """A command group that imports each command on first use."""
 
     def list_commands(self, _context: click.Context) -> list[str]:
         """Return all names."""

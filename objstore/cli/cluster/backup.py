@@ -118,7 +118,7 @@ async def _write(path: Path, items: Mapping[str, Item], revision: int) -> None:
 def ask_for_recovery(
     given: Given, environ: Mapping[str, str], config: Path | None, lost: Sequence[str]
 ) -> Recovered:
-    """Have the node with these settings begin etcd anew. Raises `StartupError`."""
+    """Ask the node with these settings to rebuild etcd. Raises `StartupError`."""
     return call_node(given, environ, config, RECOVER, list(lost))
 
 
