@@ -13,6 +13,7 @@ from objstore.server.workers.announcements import register_announcements
 from objstore.server.workers.damage_reports import register_damage_reports
 from objstore.server.workers.denials import gather_from_workers
 from objstore.server.workers.group import WorkerGroup, WorkerSetup
+from objstore.server.workers.iam_changes import propagate_to_workers
 
 __all__ = ["make_workers"]
 
@@ -41,6 +42,7 @@ def make_workers(
     )
     workers = WorkerGroup(setup, router, process.metrics, page)
     gather_from_workers(router, gateway.refused, workers.serving)
+    propagate_to_workers(router, gateway.directory, workers.serving)
     process.readiness.add_check("workers", workers.problem)
     process.readiness.add_notice("workers", workers.notice)
     return workers

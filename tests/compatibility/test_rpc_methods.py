@@ -29,6 +29,8 @@ ADDED = {
         [pack({"level": 1, "supported": 2, "outdated": [OUTDATED]})],
     ),
     "cluster.policy_warnings": (Method, [b""], [pack([WARNING])]),
+    "worker.await-iam-write": (Method, [pack(["iam/key", 7, True])], [b""]),
+    "worker.propagate-iam-write": (Method, [pack(["iam/key", 7, False])], [b""]),
 }
 """Methods that fadf873 lacks: kind, requests, responses."""
 ROWS = ADDED | {

@@ -16,6 +16,7 @@ import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 from prometheus_client.parser import text_string_to_metric_families
 
+from tests.kit.clients.processes import scatter
 from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster, http_get, wait_until
 from tests.needs import TMPFS, require
 from tests.tiers import system_rows
@@ -36,9 +37,10 @@ NODE_JOBS = {
 }
 
 FAULTS = """
-import os, signal
+import asyncio, os, signal
 from objstore.jobs import bucket_recovery, gc
 from objstore.model.errors import DriveUnavailable
+from objstore.service.iam import directory
 from objstore.service.registry import BucketRegistry
 
 bucket_recovery.ABANDONED_S = 1.0
@@ -55,9 +57,21 @@ async def fail(self):
         raise DriveUnavailable("injected fault")
     return await purge(self)
 
+class SlowWatch:
+    def __init__(self, store):
+        self.store, self.revision, self.list = store, store.revision, store.list
+
+    async def watch(self, prefix, *, after_revision):
+        async for change in self.store.watch(prefix, after_revision=after_revision):
+            await asyncio.sleep(0.2)
+            yield change
+
+view = directory.ControlView
+directory.ControlView = lambda store, *args, **more: view(SlowWatch(store), *args, **more)
 BucketRegistry._finish_removal, gc.TrashPurger.work = crash, fail
 """
-"""Runs in every server process. DeleteBucket kills its process after it marks the bucket, and one job fails on request."""
+"""Runs in every server process. DeleteBucket kills its process after it marks the bucket, one job fails on request, and
+watches deliver IAM changes late."""
 
 
 @pytest.fixture(params=system_rows(BACKENDS, "cluster"))
@@ -88,6 +102,7 @@ def test_backend(backend, workers, code):
         store.start_all(code, options)
         check_warnings(store, workers)
         check_request_metrics(store)
+        check_iam_changes(store)
         check_catalog_metrics(store, is_replicated=backend != "single")
         check_jobs(store)
         check_failing_job(store, code / "fail")
@@ -158,6 +173,33 @@ def check_request_metrics(store):
     documented = set(re.findall(r"`(objstore_\w+)`", (CURRENT / "docs" / "metrics.md").read_text()))
     page = http_get(f"{store.url(0)}/_/metrics").decode()
     assert set(re.findall(r"^# TYPE (objstore_\w+)", page, re.MULTILINE)) == documented
+
+
+def check_iam_changes(store):
+    """Every process of a node applies an IAM change before the response leaves, whichever of them received it."""
+    iam = scatter(store.client(0, "iam"))
+    iam.create_user(UserName="ann")
+    key = iam.create_access_key(UserName="ann")["AccessKey"]
+    s3 = scatter(store.client(0, keys=(key["AccessKeyId"], key["SecretAccessKey"])))
+
+    def outcome():
+        try:
+            s3.list_buckets()
+        except ClientError as error:
+            return error.response["Error"]["Code"]
+        return "allowed"
+
+    def outcomes():
+        return {outcome() for _ in range(12)}
+
+    policy = {"UserName": "ann", "PolicyArn": "arn:aws:iam::aws:policy/AmazonS3ReadOnlyAccess"}
+    assert outcomes() == {"AccessDenied"}
+    iam.attach_user_policy(**policy)
+    assert outcomes() == {"allowed"}
+    iam.detach_user_policy(**policy)
+    assert outcomes() == {"AccessDenied"}
+    iam.delete_access_key(UserName="ann", AccessKeyId=key["AccessKeyId"])
+    assert outcomes() == {"InvalidAccessKeyId"}
 
 
 def replicas(store):

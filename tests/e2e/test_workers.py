@@ -184,16 +184,6 @@ def refusals_on(server, bucket):
     return sum(int(one.findtext("Times")) for one in found)
 
 
-def everywhere(ask):
-    """Tell whether enough requests in a row succeed to have met every process."""
-    try:
-        for _ in range(40):
-            ask()
-    except ClientError:
-        return False
-    return True
-
-
 def test_a_right_comes_and_goes_in_every_process(crew, scattered, bucket):
     """A key that was taken away must not live on in the memory of one of them; policies of buckets hold at once."""
     iam = boto3.client("iam", **crew.client_arguments())
@@ -221,7 +211,7 @@ def test_a_right_comes_and_goes_in_every_process(crew, scattered, bucket):
                 return False
         return True
 
-    wait_for(lambda: ends_everywhere(""), "the new key is known")
+    assert ends_everywhere("")
     denies = {"Effect": "Deny", "Principal": "*", "Action": "s3:ListBucket"}
     policy = json.dumps({"Statement": {**denies, "Resource": f"arn:aws:s3:::{bucket}"}})
     scattered.put_bucket_policy(Bucket=bucket, Policy=policy)
@@ -231,7 +221,7 @@ def test_a_right_comes_and_goes_in_every_process(crew, scattered, bucket):
     scattered.delete_bucket_policy(Bucket=bucket)
     assert ends_everywhere("")
     iam.delete_access_key(UserName=name, AccessKeyId=pair["AccessKeyId"])
-    wait_for(lambda: ends_everywhere("InvalidAccessKeyId"), "the key is refused")
+    assert ends_everywhere("InvalidAccessKeyId")
 
 
 def test_processes_keep_the_quota_of_an_account_together(crew):
@@ -261,13 +251,11 @@ def test_processes_keep_the_quota_of_an_account_together(crew):
             return error.response["Error"]["Code"]
         return ""
 
-    wait_for(lambda: everywhere(tenant.list_buckets), "the key is known")
     for number in range(2):
         tenant.create_bucket(Bucket=f"tenant-{number}")
     tenant.put_object(Bucket="tenant-0", Key="source", Body=b"x" * 30)
     as_root("PutAccountQuota", Bytes="200")
-    wait_for(lambda: all(write(1, size=171) for _ in range(40)), "the quota is known")
-    tenant.delete_object(Bucket="tenant-1", Key="1")
+    assert {write(1, size=171) for _ in range(40)} == {"QuotaExceeded"}
     with ThreadPoolExecutor(16) as pool:
         assert Counter(pool.map(write, range(32))) == {"": 5, "QuotaExceeded": 27}
     assert as_root("GetAccountQuota").findtext(".//UsedBytes") == "180"

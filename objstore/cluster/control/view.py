@@ -17,13 +17,24 @@ import random
 from collections.abc import Callable, Sequence
 from typing import Final
 
+import msgspec
+
 from objstore.cluster.control.store import Change, ControlStore, Item
 from objstore.model.errors import HistoryForgotten, Unavailable
 
-__all__ = ["ControlView"]
+__all__ = ["ControlView", "Write"]
 
 RETRY_MIN_S: Final = 0.2
 RETRY_MAX_S: Final = 5.0
+
+
+class Write(msgspec.Struct, frozen=True, array_like=True):
+    """A committed write that views can wait for."""
+
+    key: str
+    revision: int
+    """The revision of the item that was written or deleted."""
+    is_delete: bool = False
 
 
 class ControlView:
@@ -43,6 +54,7 @@ class ControlView:
         self._on_change = on_change
         self._items: dict[str, Item] = {}
         self._revision = 0
+        self._advanced = asyncio.Event()
         self.loaded = asyncio.Event()
         """Set when the store was read for the first time."""
         self.is_following = False
@@ -57,8 +69,20 @@ class ControlView:
         return [self._items[key] for key in sorted(self._items)]
 
     def learn(self, change: Change) -> None:
-        """Take a change that this process has made, without waiting to hear of it."""
-        self._take(change)
+        """Apply a change that this process has made, without waiting for the watch."""
+        # A put that the watch has passed is known already. Applying it again could undo a later delete.
+        if change.value is None or change.revision > self._revision:
+            self._take(change)
+
+    async def wait_for(self, write: Write) -> None:
+        """Return when the watch has delivered a write below this view's prefix. The caller sets the timeout."""
+        while not self._has(write):
+            await self._advanced.wait()
+
+    def _has(self, write: Write) -> bool:
+        item = self._items.get(write.key)
+        is_pending = write.is_delete and item is not None and item.revision == write.revision
+        return self._revision >= write.revision and not is_pending
 
     async def follow(self) -> None:
         """Keep up with the store until cancelled. An error that is not `Unavailable` ends it."""
@@ -86,15 +110,19 @@ class ControlView:
             self._take(Change(key, None, revision))
         for item in found.values():
             self._take(Change(item.key, item.value, item.revision))
-        self._revision = revision
-        self.is_following = True
+        self._advance(revision)
         self.loaded.set()
 
     async def _keep_up(self) -> None:
         async for change in self._store.watch(self._prefix, after_revision=self._revision):
             self._take(change)
-            self._revision = change.revision
-            self.is_following = True
+            self._advance(change.revision)
+
+    def _advance(self, revision: int) -> None:
+        self._revision = revision
+        self.is_following = True
+        advanced, self._advanced = self._advanced, asyncio.Event()
+        advanced.set()
 
     def _take(self, change: Change) -> None:
         """Apply a change unless it is known: the listing may have shown it already."""

@@ -47,6 +47,7 @@ from objstore.server.workers.damage_reports import DamageReports
 from objstore.server.workers.denials import gather_from_main
 from objstore.server.workers.drive_updates import SET_DIRECTORIES
 from objstore.server.workers.endpoints import NodeEndpoints
+from objstore.server.workers.iam_changes import propagate_through_main
 from objstore.server.workers.messages import ASSIGNMENT, COUNTS, DRAIN, RELOAD, SERVING, Assignment
 from objstore.server.workers.stores import WorkerContext, WorkerStores, open_worker_stores
 
@@ -134,6 +135,7 @@ async def _open(
         process, stores, ids=ids, on_damage=reports.report, host_id=assignment.host_id
     )
     gather_from_main(router, gateway.refused, context.main)
+    propagate_through_main(router, gateway.directory, context.main)
     gateway.quotas.under_way = AnnouncedWrites(context.main, context.name)
     await process.start(JobRunner([ShareCounterJob(gateway.fetches)]).run)
     local = health_app(readiness=readiness, metrics=metrics, clock=clock, cluster=dict)

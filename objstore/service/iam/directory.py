@@ -1,8 +1,8 @@
 """The IAM directory: an in-memory view of access keys and permissions, kept up to date from the control store.
 
-Requests are served from memory. Every process watches the control store, so a revoked key is rejected everywhere within moments,
-and immediately in the process that revoked it. Actions that change IAM records read and write the control store itself (`load`,
-`save`), never this cache.
+Requests are served from memory. Every process watches the control store. A change returns when all processes of the node have
+applied it (`propagate`), and other nodes follow through their watches. Actions that change IAM records read and write the control
+store itself (`load`, `save`), never this cache.
 """
 
 from __future__ import annotations
@@ -11,14 +11,14 @@ import json
 import random
 import re
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, Final, Generic, NamedTuple, TypeAlias, TypeVar
 
 import msgspec
 
 from objstore.cluster.control.store import VALUE_BYTES_MAX, Change, ControlStore, Item
-from objstore.cluster.control.view import ControlView
+from objstore.cluster.control.view import ControlView, Write
 from objstore.cluster.feature_level import FeatureGate
 from objstore.model.errors import CorruptRecord
 from objstore.model.names import AccountId, CanonicalId
@@ -127,6 +127,8 @@ class Directory:
         """Returns root or a user of the settings by name; set where they are known."""
         self.fixed_secret: Callable[[str], str | None] = lambda _: None
         """Returns the secret of one of their access keys; set in the same place."""
+        self.propagate: Callable[[Write], Awaitable[None]] | None = None
+        """Waits until all processes of this node have applied a write. Set on nodes with workers."""
 
     # --- what requests ask
 
@@ -333,6 +335,10 @@ class Directory:
         """Return when the store was read for the first time."""
         await self._view.loaded.wait()
 
+    async def wait_for(self, write: Write) -> None:
+        """Return when this process has applied a write."""
+        await self._view.wait_for(write)
+
     def _take(self, change: Change) -> None:
         """Note one change. Rights may follow from any of them, so all are worked out anew when they are asked for."""
         account, kind = kind_of(change.key)
@@ -470,6 +476,8 @@ class Directory:
         if written is None:
             raise _changed(record.name)
         self._view.learn(Change(key, value, written))
+        if self.propagate is not None:
+            await self.propagate(Write(key, written))
 
     async def remove(self, account: CanonicalId, kind: Kind, name: str, revision: int) -> None:
         """Remove a record whose last revision was this one. Raises `ConcurrentModification`."""
@@ -477,6 +485,8 @@ class Directory:
         if not await self._control.delete(key, expected_revision=revision):
             raise _changed(name)
         self._view.learn(Change(key, None, revision + 1))
+        if self.propagate is not None:
+            await self.propagate(Write(key, revision, is_delete=True))
 
     async def rename(
         self, account: CanonicalId, kind: Kind, held: LoadedEntity[Entity], changed: Entity

@@ -10,7 +10,7 @@ __all__ = ["scatter", "workers_of"]
 
 def scatter(client: Any) -> Any:
     """Have a boto3 client open a connection for every request: the kernel spreads them over the processes."""
-    client.meta.events.register("before-send.s3", _close_after_answer)
+    client.meta.events.register("before-send", _close_after_answer)
     return client
 
 

@@ -11,7 +11,7 @@ import pytest
 from objstore.cluster.control import sqlite_store as sqlite_control_store
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.cluster.control.store import Change
-from objstore.cluster.control.view import ControlView
+from objstore.cluster.control.view import ControlView, Write
 from objstore.model.errors import CorruptRecord, HistoryForgotten, Unavailable
 
 
@@ -184,6 +184,46 @@ def test_a_store_put_back_to_an_earlier_state_counts(tmp_path):
                 await backup.put("w/a", b"newer")
                 assert (await told.get()).value == b"newer"
                 assert view.get("w/a").value == b"newer"
+
+    asyncio.run(scenario())
+
+
+def test_wait_for_returns_only_when_the_write_is_visible(tmp_path):
+    async def scenario():
+        async with following(tmp_path) as (store, _, view, _):
+            await view.loaded.wait()
+
+            async def assert_pending(write):
+                with pytest.raises(TimeoutError):
+                    await asyncio.wait_for(view.wait_for(write), 0.01)
+
+            revision = await store.revision() + 1
+            await assert_pending(Write("w/a", revision))
+            await assert_pending(Write("w/a", revision, is_delete=True))
+            assert await store.put("w/a", b"1") == revision
+            await view.wait_for(Write("w/a", revision))
+            assert view.get("w/a").value == b"1"
+
+            await view.wait_for(Write("w/b", await store.put("w/b", b"")))
+            await assert_pending(Write("w/a", revision, is_delete=True))
+            await store.delete("w/a")
+            await view.wait_for(Write("w/a", revision, is_delete=True))
+            assert view.get("w/a") is None
+
+    asyncio.run(scenario())
+
+
+def test_a_late_response_to_a_put_does_not_undo_a_delete(tmp_path):
+    """Another process can delete the item before this one resumes after its put."""
+
+    async def scenario():
+        async with following(tmp_path) as (store, _, view, told):
+            await view.loaded.wait()
+            revision = await store.put("w/a", b"1")
+            await store.delete("w/a")
+            assert [(await told.get()).value, (await told.get()).value] == [b"1", None]
+            view.learn(Change("w/a", b"1", revision))
+            assert view.get("w/a") is None
 
     asyncio.run(scenario())
 
