@@ -26,7 +26,7 @@ import structlog
 from objstore.cluster.control.store import ControlStore
 from objstore.consensus import ReplicaId
 from objstore.metadata.replicas.decisions import Picture, missing_leaders, next_steps
-from objstore.metadata.replicas.events import Align, HandOver, Lead, Told
+from objstore.metadata.replicas.events import Align, HandOver, Lead, Serving, Told
 from objstore.metadata.replicas.host import ReplicaHost
 from objstore.metadata.replicas.leader_assignments import LeaderAssignments
 from objstore.metadata.replicas.leader_balance import LeaderBalance
@@ -39,7 +39,9 @@ __all__ = ["LocalCoordinator"]
 
 TICK_S: Final = 0.1
 TAKEOVER_S: Final = 1.5
-"""How long a named leader may take before another one is named."""
+"""How long an assigned leader may take to start serving before it is replaced."""
+TAKEOVER_S_MAX: Final = 24.0
+"""Each replacement gets twice the time, up to this limit. With a fixed timeout, no takeover on slow drives would ever finish."""
 
 _log = structlog.get_logger("objstore.replicas")
 
@@ -58,6 +60,8 @@ class LocalCoordinator(ReplicaHost):
         self._told = ""
         """The last trouble with naming, told once."""
         self._naming = asyncio.Lock()
+        self._takeover_s: dict[PartitionId, float] = {}
+        """The timeout of each takeover in progress."""
 
     # --- naming
 
@@ -108,9 +112,16 @@ class LocalCoordinator(ReplicaHost):
             return {}
         return missing_leaders(
             self._picture(lambda p, voters: self._trust.eligible(p, voters, usable, answering)),
-            is_late=lambda p: now - self._named_at.get(p, 0.0) > TAKEOVER_S,
+            is_late=lambda p: (
+                p not in self._named_at or now - self._named_at[p] > self._takeover_s.get(p, 0.0)
+            ),
             full=full,
         )
+
+    def _on_serving(self, store: ReplicaStore, report: Serving) -> None:
+        super()._on_serving(store, report)
+        if self.is_serving(report.partition):
+            self._takeover_s.pop(report.partition, None)
 
     def _picture(
         self,
@@ -146,6 +157,8 @@ class LocalCoordinator(ReplicaHost):
             now = monotonic()
             for partition, name in fresh.items():
                 self._named_at[partition] = now
+                doubled_s = 2 * self._takeover_s.get(partition, 0.0)
+                self._takeover_s[partition] = min(max(TAKEOVER_S, doubled_s), TAKEOVER_S_MAX)
                 for replica, store in self._stores.items():
                     if replica == name.leader:
                         store.post(Lead(partition, name.epoch))
