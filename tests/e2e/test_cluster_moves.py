@@ -102,9 +102,15 @@ def change(cluster, word):
 def await_moved(cluster, beside):
     """Do something again and again until all data is where it shall be."""
     until = time.monotonic() + DEADLINE_S
-    while not json.loads(cluster.ask("plan", "--json").stdout)["is_in_place"]:
+    while not read_plan(cluster)["is_in_place"]:
         assert time.monotonic() < until
         beside()
+
+
+def read_plan(cluster):
+    done = cluster.ask("plan", "--json")
+    assert done.returncode == 0, done.stderr
+    return json.loads(done.stdout)
 
 
 def begun_s(log):

@@ -188,8 +188,8 @@ class TrialCluster:
         return self.ask("status").stdout
 
     def ask(self, *words: str) -> subprocess.CompletedProcess[str]:
-        """Run a command of `objstore-node cluster` that asks the first node that runs."""
-        asked = f"{self.places.address(min(self.processes))}:9002"
+        """Run an `objstore-node cluster` command against the longest-running node: a restarted one may not listen yet."""
+        asked = f"{self.places.address(next(iter(self.processes)))}:9002"
         command = (_BINARY, "cluster", *words, "--peer-address", asked)
         return subprocess.run(
             [*command, "--cluster-secret-file", str(self.secret)],
