@@ -27,6 +27,22 @@ def test_a_link_from_a_colleague_leads_there_after_signing_in(stranger, console,
     stranger.get_by_role("heading", name="2026").wait_for()
 
 
+def test_navigation_right_after_sign_in_is_not_lost(stranger, console, bucket):
+    """The URL changes after the frame renders, but before its effects subscribe to the router."""
+    stranger.goto(console.console_url)
+    stranger.evaluate(
+        """hash => new MutationObserver((_, observer) => {
+            if (!document.querySelector("nav")) return;
+            observer.disconnect();
+            location.hash = hash;
+            dispatchEvent(new HashChangeEvent("hashchange"));
+        }).observe(document.body, { childList: true, subtree: true })""",
+        f"#/browse/{bucket}",
+    )
+    sign_in(stranger, console)
+    stranger.get_by_role("heading", name=bucket).wait_for()
+
+
 def test_a_name_on_plain_http_is_enough(stranger, console, bucket):
     """Labs have no certificates: there browsers lack half of what pages take for granted, the clipboard among it."""
     address = console.console_url.replace("127.0.0.1", NAME)

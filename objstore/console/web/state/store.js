@@ -1,6 +1,6 @@
 // A value that several parts of the page show, and that any of them may change.
 
-import { useEffect, useState } from "../preact.js";
+import { useLayoutEffect, useState } from "../preact.js";
 
 /**
  * @template T
@@ -39,6 +39,7 @@ export function createStore(value) {
  */
 export function useStore(store) {
   const [, redraw] = useState(0);
-  useEffect(() => store.watch(() => redraw((count) => count + 1)), [store]);
+  // A layout effect subscribes at once. `useEffect` runs after the next paint and would miss changes until then.
+  useLayoutEffect(() => store.watch(() => redraw((count) => count + 1)), [store]);
   return store.get();
 }
