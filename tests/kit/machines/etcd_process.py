@@ -22,6 +22,7 @@ from typing import Final, Self
 from objstore.cluster.etcd.versions import check_server_version
 from objstore.model.errors import ControlStoreUnfit, check
 from objstore.testing.ports import free_port
+from tests.kit.machines.signals import pause
 
 __all__ = ["EtcdProcess", "find_etcd"]
 
@@ -151,7 +152,7 @@ class EtcdProcess:
 
     def pause(self) -> None:
         """Let the process hang: its connections stay, nothing is answered."""
-        self._running().send_signal(signal.SIGSTOP)
+        pause(self._running().pid)
 
     def resume(self) -> None:
         """Let a paused process go on."""

@@ -21,6 +21,7 @@ from objstore.replication import block_reader
 from objstore.replication.remote_drive import RemoteDrive
 from tests.kit.fakes.peer_nodes import node
 from tests.kit.machines.drive_process import drive_process
+from tests.kit.machines.signals import pause
 
 
 def test_a_node_that_hangs_or_dies_costs_no_byte(
@@ -37,7 +38,7 @@ def test_a_node_that_hangs_or_dies_costs_no_byte(
         async with store_world.store(grace_s=600) as store:
             whole = await store.write(data_id, 0, body(payload))
             assert whole.misplaced == ()
-            process.send_signal(signal.SIGSTOP)
+            pause(process.pid)
             assert await read_all(store, whole) == payload
         async with store_world.store(grace_s=0.05) as store:
             short = await store.write(data_id, 1, body(payload))
