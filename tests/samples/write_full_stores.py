@@ -10,7 +10,6 @@ the archives protect nothing else. `tests/compatibility/test_stores.py` opens th
 The cluster sample of fadf873 contains data directories of etcd 3.4.23.
 """
 
-import fcntl
 import io
 import json
 import sys
@@ -23,7 +22,7 @@ from pathlib import Path
 from unittest import mock
 
 import objstore
-from tests.kit.machines.mixed_cluster import MixedCluster, are_ports_free, wait_until
+from tests.kit.machines.mixed_cluster import MixedCluster
 from tests.samples.write_stores import LARGE, contents_of, fill
 
 DEPLOYMENTS = {
@@ -43,33 +42,18 @@ BUCKET_READS = (
 @contextmanager
 def deployment(name, folder, now):
     """Return the stopped nodes of a deployment. Their clocks, and those of boto3 clients, start at `now`."""
-    arguments = DEPLOYMENTS[name]
-    with _reserved_ports(arguments.get("first_port"), arguments["nodes"]):
-        offset_s = round(now.timestamp() - time.time())  # noqa: TID251 - the real time is needed
+    offset_s = round(now.timestamp() - time.time())  # noqa: TID251 - the real time is needed
 
-        def shifted_now(remove_tzinfo=True):
-            moment = datetime.now(UTC) + timedelta(seconds=offset_s)  # noqa: TID251
-            return moment.replace(tzinfo=None) if remove_tzinfo else moment
+    def shifted_now(remove_tzinfo=True):
+        moment = datetime.now(UTC) + timedelta(seconds=offset_s)  # noqa: TID251
+        return moment.replace(tzinfo=None) if remove_tzinfo else moment
 
-        with (
-            mock.patch("botocore.auth.get_current_datetime", shifted_now),
-            mock.patch("botocore.crt.auth.get_current_datetime", shifted_now),
-            MixedCluster(folder, clock_offset_s=offset_s, **arguments) as cluster,
-        ):
-            yield cluster
-
-
-@contextmanager
-def _reserved_ports(first_port, nodes):
-    """Serialize concurrent test runs that need the same fixed ports."""
-    if first_port is None:
-        yield
-        return
-    lock_path = Path(tempfile.gettempdir()) / f"objstore-ports-{first_port}.lock"
-    with lock_path.open("r" if lock_path.exists() else "a") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        wait_until(lambda: are_ports_free(first_port, nodes), f"free ports from {first_port} on")
-        yield
+    with (
+        MixedCluster(folder, clock_offset_s=offset_s, **DEPLOYMENTS[name]) as cluster,
+        mock.patch("botocore.auth.get_current_datetime", shifted_now),
+        mock.patch("botocore.crt.auth.get_current_datetime", shifted_now),
+    ):
+        yield cluster
 
 
 def policy(*statements):

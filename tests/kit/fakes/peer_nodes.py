@@ -17,7 +17,8 @@ from objstore.cluster.peers.secret import new_secret
 from objstore.model.instant import Instant
 from objstore.rpc.router import Router
 from tests.kit.fakes.router_client import RawBulkHandlers, RawHandlers, raw_router
-from tests.kit.machines.etcd_nodes import ports_apart
+from tests.kit.machines.etcd_nodes import NODE_PORTS
+from tests.kit.machines.ports import reserved_ports
 
 __all__ = ["SetClock", "listening", "node", "open_door", "silent_address"]
 
@@ -40,10 +41,10 @@ class SetClock:
 @contextmanager
 def silent_address(host: str = "127.0.0.1") -> Iterator[str]:
     """Keep an address for this test: it refuses every connection, until a server of the test listens there."""
-    with socket.socket() as taken:
+    with reserved_ports(NODE_PORTS) as port, socket.socket() as taken:
         taken.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        taken.bind((host, *ports_apart(1)))  # nobody takes the next ones, which etcd wants
-        yield f"{host}:{taken.getsockname()[1]}"
+        taken.bind((host, port))
+        yield f"{host}:{port}"
 
 
 @cache

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import ExitStack
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Final, Self
 
 from objstore.cluster.etcd.store import EtcdControlStore
 from objstore.model.errors import Unavailable
-from tests.kit.machines.etcd_nodes import ports_apart
 from tests.kit.machines.etcd_process import EtcdProcess
+from tests.kit.machines.ports import reserved_ports
 
 __all__ = ["EtcdMembers", "Shaken"]
 
@@ -22,7 +23,9 @@ class EtcdMembers:
     """The members; a context manager that starts them and ends them."""
 
     def __init__(self, program: Path, directory: Path) -> None:
-        peers = {f"m{number}": port for number, port in enumerate(ports_apart(3))}
+        self._reservation = ExitStack()
+        first = self._reservation.enter_context(reserved_ports(3))
+        peers = {f"m{number}": first + number for number in range(3)}
         self.servers = [
             EtcdProcess(program, directory / name, peers=peers, name=name) for name in sorted(peers)
         ]
@@ -49,6 +52,7 @@ class EtcdMembers:
     ) -> None:
         for each in self.servers:
             each.__exit__(kind, error, trace)
+        self._reservation.close()
 
     async def lose_another(self, store: EtcdControlStore) -> None:
         """Bring back who is dead, kill the next one, and return when the others serve."""

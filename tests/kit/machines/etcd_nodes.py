@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import os
-import random
 import shutil
 import signal
 from collections.abc import Collection, Sequence
+from contextlib import ExitStack
 from pathlib import Path
 from types import TracebackType
 from typing import Final, Self
@@ -19,11 +19,13 @@ from objstore.cluster.etcd.program import EtcdProgram
 from objstore.cluster.peers.credentials import files_for, program_caller
 from objstore.cluster.peers.secret import new_secret
 from objstore.model.errors import Unavailable
+from tests.kit.machines.ports import reserved_ports
 
-__all__ = ["EtcdNodes", "ports_apart"]
+__all__ = ["NODE_PORTS", "EtcdNodes"]
 
 _HOST: Final = "127.0.0.1"
-_PORTS: Final = range(10_000, 19_996, 4)
+NODE_PORTS: Final = 3
+"""A node's peer port and the two ports after it, which its etcd member uses."""
 _BRISK: Final = (
     "--heartbeat-interval=50",
     "--election-timeout=500",
@@ -51,19 +53,13 @@ class _Known:
         return 0
 
 
-def ports_apart(count: int) -> list[int]:
-    """Return ports of which the next two are free, too: a node has its etcd there.
-
-    No other server of a test takes them while a node is down: those have ports above.
-    """
-    return random.SystemRandom().sample(_PORTS, count)
-
-
 class EtcdNodes:
     """The nodes of one list; an async context manager that ends what runs."""
 
     def __init__(self, program: EtcdProgram, directory: Path, count: int) -> None:
-        self.nodes = [NodeAddress(_HOST, port) for port in ports_apart(count)]
+        self._reservation = ExitStack()
+        ports = [self._reservation.enter_context(reserved_ports(NODE_PORTS)) for _ in range(count)]
+        self.nodes = [NodeAddress(_HOST, port) for port in ports]
         self.removed: set[NodeAddress] = set()
         """What all of them know of nodes that were taken away for good."""
         self._program = EtcdProgram(program.path, program.version, *_BRISK)
@@ -81,8 +77,9 @@ class EtcdNodes:
         _error: BaseException | None,
         _trace: TracebackType | None,
     ) -> None:
-        for node in self.nodes:
-            await self.kill(node)
+        with self._reservation:
+            for node in self.nodes:
+                await self.kill(node)
 
     @property
     def settings(self) -> EtcdSettings:

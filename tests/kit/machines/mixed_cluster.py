@@ -14,16 +14,14 @@ from __future__ import annotations
 
 import json
 import os
-import random
 import signal
-import socket
 import subprocess
 import sys
 import time
 import urllib.error
 import urllib.request
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any, Final, Self
 
@@ -34,13 +32,13 @@ from botocore.config import Config
 from botocore.credentials import Credentials
 
 from tests.kit.machines.etcd_process import find_etcd
+from tests.kit.machines.ports import reserved_ports
 
 __all__ = [
     "CURRENT",
     "RELEASE",
     "ROOT_KEYS",
     "MixedCluster",
-    "are_ports_free",
     "extract_release",
     "http_get",
     "wait_until",
@@ -97,18 +95,6 @@ def http_get(request: str | urllib.request.Request) -> bytes:
         raise
 
 
-def are_ports_free(first_port: int, nodes: int) -> bool:
-    """Return whether all loopback ports that so many nodes need can be bound."""
-    for port in range(first_port, first_port + nodes * _PORTS_PER_NODE):
-        with socket.socket() as probe:
-            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            try:
-                probe.bind(("127.0.0.1", port))
-            except OSError:
-                return False
-    return True
-
-
 class MixedCluster:
     """Nodes numbered from 0, each with its own etcd member. Leaving the block kills the nodes that still run.
 
@@ -133,8 +119,10 @@ class MixedCluster:
         self._clock_offset_s = clock_offset_s
         self._secret = folder / "cluster.key"
         self._session = boto3.Session()
-        candidates = (random.SystemRandom().randrange(12_000, 19_000) for _ in range(100))
-        self._first_port = first_port or next(p for p in candidates if are_ports_free(p, nodes))
+        self._reservation = ExitStack()
+        self._first_port = self._reservation.enter_context(
+            reserved_ports(nodes * _PORTS_PER_NODE, first=first_port)
+        )
 
     def __enter__(self) -> Self:
         self.folder.mkdir(parents=True, exist_ok=True)
@@ -146,6 +134,7 @@ class MixedCluster:
                 os.killpg(process.pid, signal.SIGKILL)
             process.wait()
         self.processes.clear()
+        self._reservation.close()
 
     def url(self, node: int) -> str:
         """Return a node's S3 endpoint URL."""
