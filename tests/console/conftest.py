@@ -12,6 +12,7 @@ import pytest
 
 from objstore.testing import S3Server
 from objstore.testing.ports import free_port, give_back
+from tests.kit.machines.hosts import stable_network
 from tests.needs import BROWSERS, PLAYWRIGHT, require
 
 WAIT_MS = 60_000
@@ -63,13 +64,10 @@ def browser():
 @pytest.fixture(scope="module")
 def cookies(browser, console):
     """Sign in as root, once for all tests that are about other things."""
-    context = browser.new_context()
-    page = context.new_page()
-    sign_in(page, console)
-    page.get_by_role("navigation", name="Menu").wait_for()
-    state = context.storage_state()
-    context.close()
-    return state
+    with watched(browser) as page:
+        sign_in(page, console)
+        page.get_by_role("navigation", name="Menu").wait_for()
+        return page.context.storage_state()
 
 
 @contextmanager
@@ -83,7 +81,8 @@ def watched(browser, **options):
     page.on(
         "console", lambda line: faults.append(line.text) if "Security Policy" in line.text else None
     )
-    yield page
+    with stable_network():
+        yield page
     context.close()
     assert faults == []
 

@@ -11,19 +11,46 @@ The real host is also on the bridge, so clients can reach all of them. Addresses
 
 from __future__ import annotations
 
+import fcntl
 import os
 import shutil
 import subprocess
-from collections.abc import Sequence
+import tempfile
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager
+from pathlib import Path
 from types import TracebackType
 from typing import Any, Final, Self
 
-__all__ = ["Hosts", "why_not"]
+__all__ = ["Hosts", "stable_network", "why_not"]
 
 _NOBODY: Final = "02:00:00:00:00:fe"
 """A hardware address that no machine has: what is sent to it is lost, and the sender is told nothing."""
 _OWN: Final = 254
 """This machine's number on the bridge."""
+_NOTIFICATION_S: Final = 1.0
+"""Time for browsers to receive the kernel's notification of an address change."""
+
+
+def stable_network() -> AbstractContextManager[None]:
+    """Keep other tests from changing this machine's addresses: Chromium aborts all requests with `ERR_NETWORK_CHANGED`."""
+    return _network_lock(fcntl.LOCK_SH)
+
+
+@contextmanager
+def _changing_network() -> Iterator[None]:
+    with _network_lock(fcntl.LOCK_EX):
+        yield
+        time.sleep(_NOTIFICATION_S)
+
+
+@contextmanager
+def _network_lock(mode: int) -> Iterator[None]:
+    path = Path(tempfile.gettempdir()) / "objstore-test-network.lock"
+    with path.open("r" if path.exists() else "a") as lock:  # Another user may own the file.
+        fcntl.flock(lock, mode)
+        yield
 
 
 def why_not() -> str:
@@ -54,18 +81,24 @@ class Hosts:
         """Return the address of a machine."""
         return f"{self._network}.{number + 1}"
 
+    @_changing_network()
+    def _create(self) -> None:
+        _ip("link", "add", self._bridge, "type", "bridge")
+        _disable_ipv6_address(self._bridge)
+        _ip("address", "add", f"{self._network}.{_OWN}/24", "dev", self._bridge)
+        _ip("link", "set", self._bridge, "up")
+        for number, name in enumerate(self._names):
+            _ip("netns", "add", name)
+            _ip("link", "add", name, "type", "veth", "peer", "name", "eth0", "netns", name)
+            _disable_ipv6_address(name)
+            _ip("link", "set", name, "master", self._bridge, "up")
+            _ip("-n", name, "address", "add", f"{self.address(number)}/24", "dev", "eth0")
+            _ip("-n", name, "link", "set", "eth0", "up")
+            _ip("-n", name, "link", "set", "lo", "up")
+
     def __enter__(self) -> Self:
         try:
-            _ip("link", "add", self._bridge, "type", "bridge")
-            _ip("address", "add", f"{self._network}.{_OWN}/24", "dev", self._bridge)
-            _ip("link", "set", self._bridge, "up")
-            for number, name in enumerate(self._names):
-                _ip("netns", "add", name)
-                _ip("link", "add", name, "type", "veth", "peer", "name", "eth0", "netns", name)
-                _ip("link", "set", name, "master", self._bridge, "up")
-                _ip("-n", name, "address", "add", f"{self.address(number)}/24", "dev", "eth0")
-                _ip("-n", name, "link", "set", "eth0", "up")
-                _ip("-n", name, "link", "set", "lo", "up")
+            self._create()
         except BaseException:
             self._remove()
             raise
@@ -79,6 +112,7 @@ class Hosts:
     ) -> None:
         self._remove()
 
+    @_changing_network()
     def _remove(self) -> None:
         for name in self._names:
             _ip("netns", "delete", name, is_sure=False)
@@ -120,6 +154,11 @@ class Hosts:
             _run("tc", "-n", self._names[number], "qdisc", "delete", "dev", "eth0", "root")
         self._is_cut.clear()
         self._is_slow.clear()
+
+
+def _disable_ipv6_address(interface: str) -> None:
+    """The kernel would add a link-local address seconds later, outside the lock. The command fails without IPv6."""
+    _ip("link", "set", interface, "addrgenmode", "none", is_sure=False)
 
 
 def _ip(*words: str, is_sure: bool = True) -> None:
