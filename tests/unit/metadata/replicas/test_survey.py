@@ -7,6 +7,7 @@ import asyncio
 import pytest
 
 from objstore.metadata.replicas import host as replica_host
+from objstore.metadata.replicas import local_coordinator
 from objstore.metadata.replicas.survey import ReplicaProgress, can_do_without, holds_everything
 from objstore.metadata.state_machine.commands import OpenShard
 from tests.kit.catalogues.commands import CommandKit, bucket_record
@@ -41,8 +42,13 @@ async def write(group, kit, count):
         await group.catalog.submit(BUCKET, b"k", kit.put(b"k", b"%d" % number))
 
 
-def test_a_store_that_came_back_does_not_count_before_it_has_caught_up(tmp_path) -> None:
+def test_a_store_that_came_back_does_not_count_before_it_has_caught_up(
+    tmp_path, monkeypatch
+) -> None:
     """It is usable at once, and may lack everything that was written while it was away."""
+    # The store that is cut off must not lead the bucket, so a slow start must not reassign the leaders.
+    monkeypatch.setattr(local_coordinator, "TAKEOVER_S", RETRY_TIMEOUT_S)
+    monkeypatch.setattr(local_coordinator, "TAKEOVER_S_MAX", RETRY_TIMEOUT_S)
 
     async def scenario():
         async with open_group(tmp_path) as group:
