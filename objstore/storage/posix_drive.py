@@ -111,7 +111,13 @@ class PosixDrive:
 
     @classmethod
     def join(
-        cls, directory: Path, *, cluster_id: str, clock: Clock, settings: DriveSettings
+        cls,
+        directory: Path,
+        *,
+        cluster_id: str,
+        clock: Clock,
+        settings: DriveSettings,
+        system: System = SYSTEM,
     ) -> PosixDrive:
         """Use a directory that another process of this node has in service; blocks for a moment.
 
@@ -121,7 +127,7 @@ class PosixDrive:
         identity = _identity_within(directory, cluster_id)
         if not _is_locked(directory):
             raise DriveUnavailable("drive is served by nobody", drive=str(directory))
-        shards = _shards_of(directory, identity, settings, SYSTEM)
+        shards = _shards_of(directory, identity, settings, system)
         return cls(identity, shards, clock=clock, lock_fd=-1, threads=settings.threads)
 
     def close(self, *, cancels: bool = True) -> None:

@@ -153,9 +153,11 @@ def check_warnings(store, workers):
 def check_request_metrics(store):
     store.client(0).create_bucket(Bucket="metrics")
     for number in range(6):  # Each client has a new connection, which can reach any process.
+        flushes = totals(store)["objstore_flush_seconds_count"]
         store.client(number % len(store.nodes)).put_object(
             Bucket="metrics", Key=str(number), Body=bytes(200_000)
         )
+        assert totals(store)["objstore_flush_seconds_count"] > flushes
     wait_until(
         lambda: totals(store)["objstore_requests_total", "PutObject", "200"] == 6,
         "the request count",
@@ -163,12 +165,7 @@ def check_request_metrics(store):
     found = totals(store)
     assert found["objstore_received_bytes_total", "PutObject"] >= 6 * 200_000
     assert found["objstore_drive_up"] == len(store.nodes) * len(store.directories(0))
-    for name in (
-        "commit_seconds_count",
-        "flush_seconds_count",
-        "catalogue_wal_bytes",
-        "drive_free_bytes",
-    ):
+    for name in ("commit_seconds_count", "catalogue_wal_bytes", "drive_free_bytes"):
         assert found[f"objstore_{name}"] > 0, name
     documented = set(re.findall(r"`(objstore_\w+)`", (CURRENT / "docs" / "metrics.md").read_text()))
     page = http_get(f"{store.url(0)}/_/metrics").decode()

@@ -28,6 +28,7 @@ from objstore.rpc.router import Router
 from objstore.storage.drive import Drive
 from objstore.storage.offline_drive import OfflineDrive
 from objstore.storage.posix_drive import DriveSettings, PosixDrive
+from objstore.storage.system import System
 
 __all__ = ["GET_DIRECTORIES", "SET_DIRECTORIES", "FollowedDirectories", "register_drive_failures"]
 
@@ -60,9 +61,13 @@ def register_drive_failures(router: Router, directories: DataDirectories) -> Non
 class FollowedDirectories:
     """The drives as a worker has them; `drives` follows what becomes of them."""
 
-    def __init__(self, *, cluster_id: str, clock: Clock, settings: DriveSettings) -> None:
+    def __init__(
+        self, *, cluster_id: str, clock: Clock, settings: DriveSettings, system: System
+    ) -> None:
         self.drives: dict[DriveId, Drive] = {}
-        self._join = partial(PosixDrive.join, cluster_id=cluster_id, clock=clock, settings=settings)
+        self._join = partial(
+            PosixDrive.join, cluster_id=cluster_id, clock=clock, settings=settings, system=system
+        )
         self._known: dict[DriveId, PublishedDirectory] = {}
         self._taking = asyncio.Lock()
 

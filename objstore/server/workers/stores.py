@@ -28,6 +28,7 @@ from objstore.rpc.shared_page import PageReader
 from objstore.server.request_path import Process, Stores
 from objstore.server.workers.drive_updates import GET_DIRECTORIES, FollowedDirectories
 from objstore.server.workers.messages import Assignment
+from objstore.storage.timed_system import TimedSystem
 
 __all__ = ["WorkerContext", "WorkerStores", "open_directories", "open_worker_stores"]
 
@@ -79,6 +80,7 @@ async def open_directories(
         cluster_id=context.cluster_id,
         clock=process.clock,
         settings=drive_settings(assignment.settings),
+        system=TimedSystem(process.metrics.flush_seconds),
     )
     process.stack.callback(directories.close)
     await directories.take(await GET_DIRECTORIES.call(context.main, None))

@@ -37,7 +37,9 @@ def test_a_worker_has_the_drives_that_the_owner_has(tmp_path) -> None:
     first = sites.sites[0]
 
     async def scenario():
-        followed = FollowedDirectories(cluster_id=sites.cluster_id, clock=clock, settings=settings)
+        followed = FollowedDirectories(
+            cluster_id=sites.cluster_id, clock=clock, settings=settings, system=SYSTEM
+        )
         assert await followed.take(published_directories(sites))
         assert {type(drive) for drive in followed.drives.values()} == {PosixDrive}
         kept = dict(followed.drives)
@@ -78,7 +80,9 @@ def test_a_drive_that_fails_under_a_worker_is_retired_for_all(tmp_path) -> None:
     reported = asyncio.Event()
 
     async def scenario():
-        followed = FollowedDirectories(cluster_id=sites.cluster_id, clock=clock, settings=settings)
+        followed = FollowedDirectories(
+            cluster_id=sites.cluster_id, clock=clock, settings=settings, system=SYSTEM
+        )
         await followed.take(published_directories(sites))
         (drive,) = followed.in_service()
         drive.retire("a sync failed")
@@ -98,7 +102,9 @@ def test_a_drive_that_cannot_be_opened_is_tried_again(tmp_path) -> None:
     news = [PublishedDirectory("s", "d", str(tmp_path / "none"), "")]
 
     async def scenario():
-        followed = FollowedDirectories(cluster_id="c", clock=Clock(), settings=DriveSettings())
+        followed = FollowedDirectories(
+            cluster_id="c", clock=Clock(), settings=DriveSettings(), system=SYSTEM
+        )
         for _ in range(2):
             assert not await followed.take(news)
             assert isinstance(followed.drives["s"], OfflineDrive)
