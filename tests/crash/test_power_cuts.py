@@ -24,6 +24,7 @@ import pytest
 from objstore.storage.layout import read_identity
 from objstore.storage.store_mark import read_mark, write_mark
 from objstore.testing.raw_client import RawCall, RawClient
+from tests.kit.machines.files import read_if_present
 from tests.kit.machines.power_cut import Disk, lasting_points, read_events
 from tests.kit.machines.store_look import Question, StoreLook, digest_of
 from tests.kit.machines.warm_server import SMALL, WarmServer
@@ -149,7 +150,7 @@ class Session:
     def wait_for_upkeep(self, server, damaged):
         """Wait until a damaged shard was made anew, and what nobody refers to is gone."""
         deadline = time.monotonic() + UPKEEP_S
-        while any(path.exists() and path.read_bytes() == bad for path, bad in damaged.items()):
+        while any(read_if_present(path) == bad for path, bad in damaged.items()):
             for path in self.known:  # who reads it finds it
                 read(self.client, path)
             assert time.monotonic() < deadline, f"never repaired: {list(damaged)}"

@@ -33,6 +33,7 @@ from objstore.testing.own_client import OwnClient
 from objstore.testing.raw_client import RawCall
 from tests.kit.clients.certificates import make_certificates
 from tests.kit.clients.processes import scatter, workers_of
+from tests.kit.machines.files import read_if_present
 
 pytestmark = pytest.mark.system
 
@@ -530,7 +531,7 @@ def test_damage_that_a_worker_reads_is_repaired(tmp_path, pattern, count):
             got = client.get_object(Bucket="load", Key="k")
             assert got["Body"].read() == body
             reader = got["ResponseMetadata"]["RequestId"][:8]
-            wait_for(lambda: first.exists() and first.read_bytes() == intact, "not repaired")
+            wait_for(lambda: read_if_present(first) == intact, "not repaired")
 
 
 def owner_of(processes):
