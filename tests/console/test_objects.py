@@ -151,32 +151,17 @@ def tab_to(page, element):
     raise AssertionError(f"{element} cannot be reached")
 
 
-def choose_file(page, path):
-    """Choose "Files" in the menu of the focused button. A browser opens no dialog five seconds after the key: press again."""
-    from playwright import sync_api
-
-    for is_last in (False, False, True):
-        page.keyboard.press("Enter")
-        page.locator(
-            "[role=menuitem]:focus", has_text="Files"
-        ).wait_for()  # Tab would close the menu
-        try:
-            with page.expect_file_chooser(timeout=None if is_last else 15_000) as chooser:
-                page.keyboard.press("Enter")
-        except sync_api.TimeoutError:
-            continue
-        chooser.value.set_files(path)
-        return
-    raise AssertionError("no dialog for files")
-
-
 def test_the_keyboard_is_enough(go, s3, bucket, tmp_path):
     """Who cannot use a mouse brings, shares and deletes an object, and never loses the place where he was."""
     (tmp_path / "letter.txt").write_text("x")
     page = go(f"browse/{bucket}")
+    # Playwright enables dialog interception asynchronously, so a listener added just before the key press can miss the dialog.
+    page.on("filechooser", lambda chooser: chooser.set_files(tmp_path / "letter.txt"))
     page.get_by_text("Nothing here").wait_for()
     tab_to(page, page.get_by_role("button", name="Upload"))
-    choose_file(page, tmp_path / "letter.txt")
+    page.keyboard.press("Enter")
+    page.locator("[role=menuitem]:focus", has_text="Files").wait_for()  # Tab would close the menu
+    page.keyboard.press("Enter")
     tab_to(page, page.get_by_role("link", name="letter.txt"))
     page.keyboard.press("Enter")
     tab_to(page, page.get_by_role("button", name="Copy link"))
