@@ -15,7 +15,9 @@ import pytest
 from botocore.config import Config
 from hypothesis import HealthCheck, settings
 
+from objstore.drives import monitor as drive_monitor
 from objstore.metadata.replicas import host as replica_host
+from objstore.metadata.replicas import read_lane
 from objstore.testing import S3Server
 from tests.kit.clients.certificates import make_certificates
 from tests.kit.machines.etcd_members import EtcdMembers
@@ -95,10 +97,16 @@ def three_drives():
         yield made
 
 
-@pytest.fixture
-def steady(monkeypatch):
-    """Let no store be taken for stalled, for tests with another subject: on a busy machine each of them is slow at times."""
-    monkeypatch.setattr(replica_host, "STALLED_S", 600.0)
+@pytest.fixture(scope="session", autouse=True)
+def _no_stall_detection():
+    """Keep a slow test disk from counting as a hung drive in this process. A test about stalls sets `STALLED_S` itself.
+
+    Server processes that tests start keep the product's limits.
+    """
+    with pytest.MonkeyPatch.context() as patch:
+        for module in (replica_host, read_lane, drive_monitor):
+            patch.setattr(module, "STALLED_S", 600.0)
+        yield
 
 
 # --- servers for the whole session ---

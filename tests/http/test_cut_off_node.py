@@ -8,8 +8,6 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from types import SimpleNamespace
 
-import pytest
-
 from objstore.config.root_keys import KeyOrigin, RootKeys
 from objstore.config.settings import ClusterSettings
 from objstore.observability.metrics import Metrics
@@ -56,7 +54,6 @@ def web_of(node):
         yield Web(app, parts.clock, "root-key", SETTINGS.access.root_secret_key.reveal())
 
 
-@pytest.mark.usefixtures("steady")
 def test_a_node_that_is_cut_off_says_503_and_never_404(tmp_path, monkeypatch):
     """Programs take 404 and 412 for the truth: they would write anew, or delete elsewhere, what is there all the time."""
     make_small(monkeypatch)

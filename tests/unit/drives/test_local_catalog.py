@@ -26,8 +26,6 @@ BUCKET = bucket_record()
 (PARTITION,) = partitions_of(BUCKET.bucket_id, BUCKET.spread)
 KIT = CommandKit(BUCKET.bucket_id)
 
-pytestmark = pytest.mark.usefixtures("steady")
-
 
 @pytest.fixture
 def sites(tmp_path):

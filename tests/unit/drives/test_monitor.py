@@ -40,8 +40,6 @@ from tests.kit.catalogues.commands import CommandKit, bucket_record
 
 BUCKET = bucket_record()
 
-pytestmark = pytest.mark.usefixtures("steady")
-
 
 @pytest.fixture
 def site(tmp_path):

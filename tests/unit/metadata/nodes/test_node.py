@@ -17,8 +17,6 @@ from tests.kit.catalogues.node_group import make_small, open_nodes
 BUCKET = bucket_record(spread=4)
 DEADLINE_S = 300.0
 
-pytestmark = pytest.mark.usefixtures("steady")
-
 
 @pytest.fixture(autouse=True)
 def small(monkeypatch):

@@ -58,7 +58,6 @@ def test_a_partition_that_nobody_leads_may_need_every_replica():
     assert not can_spare("a", 2, [ReplicationStatus(VOTERS, {0: Holders(VOTERS, VOTERS)})])
 
 
-@pytest.mark.usefixtures("steady")
 def test_nodes_tell_each_other_who_has_what(tmp_path, monkeypatch):
     """Leaders are spread over the nodes, and none of them sees more than its own."""
     make_small(monkeypatch)

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 
-import pytest
-
 from objstore.metadata import partitioning
 from objstore.metadata.nodes.worker_catalog import MainProcessNode, WorkerCatalog
 from objstore.metadata.replicas import leader_assignments as leader_names
@@ -15,8 +13,6 @@ from tests.kit.catalogues.node_group import PARTITIONS, Link, open_nodes
 from tests.kit.fakes.followed import following
 
 BUCKET = bucket_record(spread=PARTITIONS)
-
-pytestmark = pytest.mark.usefixtures("steady")
 
 
 def test_a_worker_knows_what_nodes_are_told_and_they_what_it_is_told(tmp_path, monkeypatch):

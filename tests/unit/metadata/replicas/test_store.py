@@ -34,8 +34,6 @@ BUCKET = bucket_record()
 PARTITION = partitions_of(BUCKET.bucket_id, BUCKET.spread)[0]
 PARTITIONS = [PartitionId(number) for number in range(PARTITIONS_COUNT)]
 
-pytestmark = pytest.mark.usefixtures("steady")
-
 
 class Drive:
     """What a test does to the drives of the stores, by directory name."""

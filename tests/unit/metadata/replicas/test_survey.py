@@ -17,8 +17,6 @@ BUCKET = bucket_record()
 RETRY_TIMEOUT_S = 600.0
 """For a busy machine: an answer that is right ends the wait."""
 
-pytestmark = pytest.mark.usefixtures("steady")
-
 
 @pytest.mark.parametrize(
     ("durable", "without", "is_enough"),
