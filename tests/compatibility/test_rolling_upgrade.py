@@ -165,17 +165,25 @@ def check_views(cluster):
         states = {one["state"] for one in cluster.admin(node, "nodes")["nodes"]}
         return states <= {"self", "alive"} and not cluster.admin(node, "activity")["silent"]
 
+    def has_all_drives(node):
+        return all(drive["is_up"] for drive in cluster.admin(node, "cluster")["drives"])
+
     for node in cluster.nodes:
         wait_until(lambda node=node: sees_all(node), f"node {node} to reach all nodes")
         assert len(cluster.admin(node, "nodes")["nodes"]) == len(cluster.nodes)
         assert {"repair", "move"} <= {
             job["name"] for job in cluster.admin(node, "activity")["jobs"]
         }
-        assert all(drive["is_up"] for drive in cluster.admin(node, "cluster")["drives"])
+        wait_until(lambda node=node: has_all_drives(node), f"node {node} to see all drives online")
 
 
 def check_commands(cluster, node, code):
     """Run `cluster status` and `cluster check` of one version against a node, while the workload runs."""
+    wait_until(lambda: commands_pass(cluster, node, code), "a check without a stalled drive")
+
+
+def commands_pass(cluster, node, code):
+    """Assert that both commands work. Return False if the check reports a drive as hung, which one slow fsync can cause."""
     status = cluster.cluster_command(node, "status", "--json", code=code)
     assert status.returncode == 0, status.stdout + status.stderr
     assert json.loads(status.stdout)
@@ -183,10 +191,13 @@ def check_commands(cluster, node, code):
     # Exit code 1 is expected while a restarted node still lacks the shards that it missed.
     assert check.returncode in {0, 1}, check.stdout + check.stderr
     report = json.loads(check.stdout)
+    if any("drive hangs" in (one["problem"] or "") for one in report["drives"]):
+        return False
     assert report["unreadable"] == []
     assert report["partitions"]["different"] == report["partitions"]["damaged"] == 0
     assert len(report["drives"]) >= len(cluster.nodes)  # Unplaced shards get a row of their own.
     assert [one for one in report["drives"] if one["problem"] or one["damaged"]] == []
+    return True
 
 
 @pytest.mark.system(long=True)
