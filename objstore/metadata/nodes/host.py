@@ -148,9 +148,7 @@ class NodeHost(ReplicaHost):
         ticks = 0
         while True:
             self._wake.clear()
-            missed = self._absence.missed(monotonic())
-            for store in self.stores:
-                store.miss(missed if store.replica not in self._low else frozenset())
+            self._retain_entries()
             self._suspect_stalled()
             self._refuse_where_full()
             ticks += 1

@@ -116,9 +116,16 @@ class ReplicaHost:
         if store is not None:
             self._trust.forget(replica)
             self._absence.leave(replica, monotonic())
+            self._retain_entries()  # Now, because the coordinator may be waiting for a slow drive.
             self._stop_serving(p for p, at in list(self._serving.items()) if at is store)
         self._wake.set()
         return store
+
+    def _retain_entries(self) -> None:
+        """Tell every store that has enough free space to retain log entries for the offline replicas."""
+        missed = self._absence.missed(monotonic())
+        for store in self.stores:
+            store.miss(missed if store.replica not in self._low else frozenset())
 
     def want(self, wanted: Mapping[PartitionId, Sequence[ReplicaId]]) -> None:
         """Change which replicas are to hold the partitions."""

@@ -90,9 +90,7 @@ class LocalCoordinator(ReplicaHost):
             await self._scheduling_lag.wait(self._wake, TICK_S)
 
     async def _mend(self) -> None:
-        missed = self._absence.missed(monotonic())
-        for store in self.stores:
-            store.miss(missed if store.replica not in self._low else frozenset())
+        self._retain_entries()
         self._suspect_stalled()
         self._refuse_where_full()
         leaders = self._missing_leaders()

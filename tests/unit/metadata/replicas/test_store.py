@@ -485,6 +485,31 @@ def test_a_store_that_was_away_gets_what_it_missed_and_no_copy(tmp_path):
     run(tmp_path, scenario)
 
 
+def test_entries_are_retained_for_a_lost_store_while_the_coordinator_is_busy(tmp_path):
+    """The coordinator waits for a slow leader assignment, and a store that leaves meanwhile must not need a full copy."""
+
+    async def scenario(group, client):
+        keeper = group.keeper
+        keeper.balance = LeaderBalance(steady_s=1_000)
+        await client.put(b"before", b"x")
+        leader = keeper.at(PARTITION)
+        first, lost = (store for store in keeper.stores if store is not leader)
+        async with keeper._naming:
+            keeper.hangs(first)
+            await asyncio.sleep(3 * TICK_S)  # The coordinator now waits to reassign its partitions.
+            keeper.remove(lost.replica)
+            lost.abandon(DriveUnavailable("away"))
+            await until(lambda: lost.is_over)
+            for number in range(240):
+                await client.put(b"%05d" % (number % 20), b"x" * 4096)
+        keeper.goes_on(first)
+        keeper.add(group.open(lost.replica))
+        await until(lambda: len(set(cursors(tmp_path, group.names))) == 1)
+        assert [store.copies.copied_rows for store in keeper.stores] == [0, 0, 0]
+
+    run(tmp_path, scenario)
+
+
 def log_length(path):
     """Count the entries of one partition that a file keeps."""
     with closing(open_catalog_reader(path)) as connection:
