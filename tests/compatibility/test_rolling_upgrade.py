@@ -191,13 +191,13 @@ def commands_pass(cluster, node, code):
     # Exit code 1 is expected while a restarted node still lacks the shards that it missed.
     assert check.returncode in {0, 1}, check.stdout + check.stderr
     report = json.loads(check.stdout)
-    if any("drive hangs" in (one["problem"] or "") for one in report["drives"]):
-        return False
     assert report["unreadable"] == []
     assert report["partitions"]["different"] == report["partitions"]["damaged"] == 0
     assert len(report["drives"]) >= len(cluster.nodes)  # Unplaced shards get a row of their own.
-    assert [one for one in report["drives"] if one["problem"] or one["damaged"]] == []
-    return True
+    assert [one for one in report["drives"] if one["damaged"]] == []
+    problems = [one["problem"] for one in report["drives"] if one["problem"]]
+    assert [problem for problem in problems if "drive hangs" not in problem] == []
+    return not problems
 
 
 @pytest.mark.system(long=True)
