@@ -24,10 +24,10 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from objstore.cli.admin.client import Ask, _over_http
-from objstore.cli.cluster.backup import ask_for_recovery
 from objstore.cli.cluster.changes import ask_for_change
 from objstore.cli.cluster.check import check_cluster
-from objstore.cli.cluster.status import call_node
+from objstore.cli.cluster.connection import call_node
+from objstore.cli.cluster.recover import ask_for_recovery
 from objstore.cluster.peers.secret import new_secret
 from objstore.config.root_keys import KeyOrigin, RootKeys
 from objstore.config.settings import Secret

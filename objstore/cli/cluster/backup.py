@@ -1,31 +1,29 @@
-"""Backup, restore and recovery of the control store, for `objstore-node cluster`."""
+"""Backup and restore of the control store, for `objstore-node cluster`."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping
 from datetime import UTC, datetime
 from pathlib import Path
 
 import apsw
 import msgspec
 
-from objstore.cli.cluster.status import Given, call_node, dial_node
+from objstore.cli.cluster.connection import Given, dial_node
 from objstore.cluster.control.copy import ControlCopy
 from objstore.cluster.control.reader import ControlReader
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.control.store import CLUSTER_KEY, Item
 from objstore.drives.control_mirror import FOLDER
 from objstore.membership.control_backup import SavedControl, decode_saved, restored_content
-from objstore.membership.recovery import RECOVER, Recovered, fetch_saved
+from objstore.membership.recovery import fetch_saved
 from objstore.model.errors import CorruptRecord, UnknownFormat
 from objstore.model.startup import StartupError
 from objstore.storage.publish import replace_file
 
 __all__ = [
-    "ask_for_recovery",
     "json_of",
-    "recovery_lines",
     "restore_copy",
     "save_control",
     "time_of",
@@ -115,38 +113,15 @@ async def _write(path: Path, items: Mapping[str, Item], revision: int) -> None:
         copy.close()
 
 
-def ask_for_recovery(
-    given: Given, environ: Mapping[str, str], config: Path | None, lost: Sequence[str]
-) -> Recovered:
-    """Ask the node with these settings to rebuild etcd. Raises `StartupError`."""
-    return call_node(given, environ, config, RECOVER, list(lost))
-
-
-def recovery_lines(recovered: Recovered) -> Iterator[str]:
-    """Yield what a person has to know."""
-    yield f"etcd has begun anew with the {recovered.items} items that {recovered.source} knew; the other nodes join by themselves"
-    if recovered.backup_at:
-        yield f"NOT KNOWN: what was made or changed after {time_of(recovered.backup_at)}, when the backup was made"
-    if recovered.not_heard:
-        yield (
-            f"NOT KNOWN: what only {', '.join(recovered.not_heard)} had heard of: look whether the last buckets, users, keys "
-            "and settings are there that were made before the loss"
-        )
-    if not (recovered.backup_at or recovered.not_heard):
-        yield "all nodes have told what they know: nothing that was acknowledged is missing"
-
-
-def json_of(told: SavedControl | Recovered, **more: bool) -> str:
-    """Return one document; of a backup what it is, without its content."""
-    if isinstance(told, SavedControl):
-        about = {
-            "cluster": told.cluster,
-            "revision": told.revision,
-            "at": told.at,
-            "items": len(told.items),
-        }
-        return msgspec.json.encode(about | more).decode()
-    return msgspec.json.encode(told).decode()
+def json_of(saved: SavedControl, *, is_own: bool) -> str:
+    """Describe a backup, without its content."""
+    about = {
+        "cluster": saved.cluster,
+        "revision": saved.revision,
+        "at": saved.at,
+        "items": len(saved.items),
+    }
+    return msgspec.json.encode(about | {"is_own": is_own}).decode()
 
 
 def time_of(at: int) -> str:

@@ -8,7 +8,7 @@ from typing import Final
 
 import msgspec
 
-from objstore.cli.cluster.status import Given, call_node
+from objstore.cli.cluster.connection import Given, call_node
 from objstore.cli.output import format_size
 from objstore.membership.changes import CHANGE, ChangeRequest, Outlook
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 import msgspec
 
-from objstore.cli.cluster.status import Given, dial_node
+from objstore.cli.cluster.connection import Given, dial_node
 from objstore.integrity.cluster_check import SLICE, CheckRequest, SeenSlice
 from objstore.integrity.store_check import CheckedDirectory, StoreCheck
 from objstore.metadata.replicas.comparison import Agreement

@@ -5,11 +5,14 @@ from __future__ import annotations
 import os
 import stat
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 
 import click
 
+from objstore.cli.cluster.backup_commands import backup, restore
+from objstore.cli.cluster.options import node_options
+from objstore.cli.cluster.recover_command import recover
 from objstore.cli.errors import print_startup_error
 from objstore.cli.output import echo, echo_json
 from objstore.model.startup import StartupError
@@ -105,38 +108,6 @@ _HELP_OF_STOP = """Move no data from the next object on. Nothing is lost by that
 Example:
   objstore-node cluster stop
 """
-_HELP_OF_BACKUP = """Save in FILE what the nodes agree on: buckets, users, keys, settings, drives, and where data is placed.
-
-Objects are not in it: they are on several machines. Each node has a copy of this, so FILE is needed only where all of them are
-lost, or damaged. Secrets are in it as they are in the store, sealed: they open with the cluster secret, so save that, too.
-
-\b
-Examples:
-  objstore-node cluster backup cluster.bak
-  objstore-node cluster backup cluster.bak --config /etc/objstore.toml --json
-"""
-_HELP_OF_RESTORE = """Make a node's copy of what all agree on from FILE, where no node has one any more.
-
-The node does not run, DIR is its first directory. Then start all nodes, and `cluster recover` begins etcd anew with that. What
-was made or changed after the backup is not known. A copy that knows as much is left as it is.
-
-\b
-Example:
-  objstore-node cluster restore cluster.bak /mnt/a
-"""
-_HELP_OF_RECOVER = """Begin etcd anew, where it is lost for good, with what the nodes know.
-
-Start all nodes that there are, also those that wait for etcd. Whatever was acknowledged is in the copy of a node, so each has to
-answer; one that is lost for good is named with --without. It is refused where etcd answers, or can be had back. The node that is
-asked runs the new etcd, and the others join. Everything that exists can be read and written meanwhile.
-
-Exit code: 0 nothing is missing; 1 something may be, which is named; 2 nothing was changed.
-
-\b
-Examples:
-  objstore-node cluster recover --config /etc/objstore.toml
-  objstore-node cluster recover --without 10.0.0.3:9002
-"""
 
 
 @click.group(short_help="Several machines as one store.")
@@ -161,33 +132,8 @@ def secret() -> None:
     click.echo(new_secret(os.urandom(32)).text)
 
 
-_Command = Callable[..., int]
-
-
-def _asking(command: _Command) -> _Command:
-    """Give a command the options that name the node to ask."""
-    for option in (
-        click.option("--json", "is_json", is_flag=True, help="One JSON document, for programs."),
-        click.option(
-            "--config",
-            type=click.Path(path_type=Path, readable=False),
-            metavar="FILE",
-            help="The settings file of the server.  [env OBJSTORE_CONFIG]",
-        ),
-        click.option(
-            "--cluster-secret-file",
-            type=click.Path(readable=False),
-            metavar="PATH",
-            help="The file that all nodes have.",
-        ),
-        click.option("--peer-address", metavar="HOST:PORT", help="The node to ask."),
-    ):
-        command = option(command)
-    return command
-
-
 @cluster.command(help=_HELP_OF_STATUS, short_help="Show all nodes, and who does not answer.")
-@_asking
+@node_options
 def status(config: Path | None, *, is_json: bool, **given: str | None) -> int:
     """See the help."""
     from objstore.cli.cluster import status as told  # noqa: PLC0415
@@ -211,7 +157,7 @@ def status(config: Path | None, *, is_json: bool, **given: str | None) -> int:
 
 
 @cluster.command(help=_HELP_OF_CHECK, short_help="Verify that everything is there and whole.")
-@_asking
+@node_options
 def check(config: Path | None, *, is_json: bool, **given: str | None) -> int:
     """See the help."""
     from objstore.cli.cluster.check import check_cluster, json_of  # noqa: PLC0415
@@ -247,7 +193,7 @@ def _change(
 )
 @click.option("--add", default="", metavar="NODE", help="What if this node held data?")
 @click.option("--drain", default="", metavar="NODE", help="What if this node gave its data away?")
-@_asking
+@node_options
 def plan(config: Path | None, *, is_json: bool, add: str, drain: str, **given: str | None) -> int:
     """See the help."""
     return _change(config, given, is_json=is_json, add=add, drain=drain, is_trial=True)
@@ -255,7 +201,7 @@ def plan(config: Path | None, *, is_json: bool, add: str, drain: str, **given: s
 
 @cluster.command(help=_HELP_OF_ADD, short_help="Let a node hold data.")
 @click.argument("node", default="all")
-@_asking
+@node_options
 def add(config: Path | None, *, is_json: bool, node: str, **given: str | None) -> int:
     """See the help."""
     return _change(config, given, is_json=is_json, add=node)
@@ -263,7 +209,7 @@ def add(config: Path | None, *, is_json: bool, node: str, **given: str | None) -
 
 @cluster.command(help=_HELP_OF_DRAIN, short_help="Move all data away from a node.")
 @click.argument("node")
-@_asking
+@node_options
 def drain(config: Path | None, *, is_json: bool, node: str, **given: str | None) -> int:
     """See the help."""
     return _change(config, given, is_json=is_json, drain=node)
@@ -271,7 +217,7 @@ def drain(config: Path | None, *, is_json: bool, node: str, **given: str | None)
 
 @cluster.command(help=_HELP_OF_REMOVE, short_help="Give up on a node that will not come back.")
 @click.argument("node")
-@_asking
+@node_options
 def remove(config: Path | None, *, is_json: bool, node: str, **given: str | None) -> int:
     """See the help."""
     return _change(config, given, is_json=is_json, drain=node, is_gone=True)
@@ -279,75 +225,21 @@ def remove(config: Path | None, *, is_json: bool, node: str, **given: str | None
 
 @cluster.command(help=_HELP_OF_PACE, short_help="Let data move faster or slower.")
 @click.argument("percent", type=click.IntRange(0, 100))
-@_asking
+@node_options
 def pace(config: Path | None, *, is_json: bool, percent: int, **given: str | None) -> int:
     """See the help."""
     return _change(config, given, is_json=is_json, pace=percent)
 
 
 @cluster.command(help=_HELP_OF_STOP, short_help="Move no data until `cluster pace` says so.")
-@_asking
+@node_options
 def stop(config: Path | None, *, is_json: bool, **given: str | None) -> int:
     """See the help."""
     return _change(config, given, is_json=is_json, pace=0)
 
 
-@cluster.command(help=_HELP_OF_BACKUP, short_help="Save what the nodes agree on.")
-@click.argument("file", type=click.Path(path_type=Path, readable=False))
-@_asking
-def backup(config: Path | None, *, file: Path, is_json: bool, **given: str | None) -> int:
-    """See the help."""
-    from objstore.cli.cluster import backup as saving  # noqa: PLC0415
-
-    try:
-        saved, is_own = saving.save_control(given, os.environ, config, file)
-    except StartupError as refusal:
-        return print_startup_error(refusal, "nothing was saved:")
-    if is_json:
-        click.echo(saving.json_of(saved, is_own=is_own))
-        return 0
-    click.echo(f"{len(saved.items)} items of cluster {saved.cluster} are in {file}")
-    if is_own:
-        click.echo("etcd does not answer: this is what the node that was asked knows")
-    return 0
-
-
-@cluster.command(help=_HELP_OF_RESTORE, short_help="Give a node its copy back from a backup.")
-@click.option("--json", "is_json", is_flag=True, help="One JSON document, for programs.")
-@click.argument("file", type=click.Path(path_type=Path, readable=False))
-@click.argument("directory", metavar="DIR", type=click.Path(path_type=Path, readable=False))
-def restore(*, file: Path, directory: Path, is_json: bool) -> int:
-    """See the help."""
-    from objstore.cli.cluster import backup as saving  # noqa: PLC0415
-
-    try:
-        saved = saving.restore_copy(file, directory)
-    except StartupError as refusal:
-        return print_startup_error(refusal, "nothing was changed:")
-    if is_json:
-        click.echo(saving.json_of(saved, is_own=True))
-        return 0
-    click.echo(f"{directory} knows what the cluster agreed on at {saving.time_of(saved.at)}")
-    click.echo("now start all nodes, and then: objstore-node cluster recover")
-    return 0
-
-
-@cluster.command(help=_HELP_OF_RECOVER, short_help="Begin etcd anew, where it is lost for good.")
-@click.option("--without", multiple=True, metavar="HOST:PORT", help="A node that is lost for good.")
-@_asking
-def recover(
-    config: Path | None, *, without: tuple[str, ...], is_json: bool, **given: str | None
-) -> int:
-    """See the help."""
-    from objstore.cli.cluster import backup as saving  # noqa: PLC0415
-
-    try:
-        recovered = saving.ask_for_recovery(given, os.environ, config, without)
-    except StartupError as refusal:
-        return print_startup_error(refusal, "nothing was recovered:")
-    for line in [saving.json_of(recovered)] if is_json else saving.recovery_lines(recovered):
-        click.echo(line)
-    return 1 if recovered.not_heard or recovered.backup_at else 0
+for _command in (backup, restore, recover):
+    cluster.add_command(_command)
 
 
 def _close_to_others() -> None:

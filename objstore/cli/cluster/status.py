@@ -2,54 +2,32 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
-from objstore import __version__
-from objstore.clock import SystemClock
+from objstore.cli.cluster.connection import Given, call_node
 from objstore.cluster.feature_level import FEATURE_LEVEL, LevelStatus
-from objstore.cluster.peers.credentials import credentials_of
-from objstore.cluster.peers.dial import dial
-from objstore.cluster.peers.handshake import CLOCK_ALARM_MS, Handshake
-from objstore.cluster.peers.local_node import LocalNode, NodeRefused
+from objstore.cluster.peers.handshake import CLOCK_ALARM_MS
 from objstore.cluster.peers.peer import NodeView
 from objstore.cluster.peers.peers import VIEWS
-from objstore.config.cluster_secret import read_secret_file
-from objstore.config.nodes import own_node
-from objstore.config.settings import ClusterSettings
-from objstore.config.sources import load_settings
 from objstore.membership.redundancy import SAFETY, Redundancy
-from objstore.model.errors import InvalidArgument, ObjstoreError
 from objstore.model.startup import StartupError
-from objstore.rpc.client import Client
-from objstore.rpc.method import Method
 from objstore.service.policy_warnings import POLICY_WARNINGS, PolicyWarning
 
 __all__ = [
-    "Given",
     "ask_for_level",
     "ask_for_nodes",
     "ask_for_policy_warnings",
     "ask_for_safety",
-    "call_node",
-    "dial_node",
     "json_of",
     "level_lines",
     "lines_of",
 ]
 
-T = TypeVar("T")
-Request = TypeVar("Request")
-
 _HEAD: Final = ("STATE", "ADDRESS", "ZONE", "VERSION", "CLOCK", "NODE")
-
-
-Given = Mapping[str, str | None]
-"""Settings from the command line, by name."""
 
 
 def ask_for_nodes(given: Given, environ: Mapping[str, str], config: Path | None) -> list[NodeView]:
@@ -85,57 +63,6 @@ def ask_for_level(
         return call_node(given, environ, config, FEATURE_LEVEL, None)
     except StartupError:
         return None
-
-
-def call_node(
-    given: Given,
-    environ: Mapping[str, str],
-    config: Path | None,
-    method: Method[Request, T],
-    request: Request,
-) -> T:
-    """Call a method on the node with these settings. Raises `StartupError`."""
-    return dial_node(given, environ, config, lambda node: method.call(node, request))
-
-
-def dial_node(
-    given: Given,
-    environ: Mapping[str, str],
-    config: Path | None,
-    session: Callable[[Client], Awaitable[T]],
-) -> T:
-    """Connect to the node with these settings, and return the result of `session`. Raises `StartupError`."""
-    wanted = ("peer_address", "cluster_secret_file")
-    flags = {name: text for name, text in given.items() if text}
-    settings = load_settings(flags=flags, environ=environ, config_file=config, only=wanted)
-    cluster = settings.cluster
-    if not cluster.peer_address or cluster.cluster_secret_file is None:
-        raise StartupError(
-            "the settings name no node: it needs peer_address and cluster_secret_file",
-            next_step="name the settings of the server with --config, or give both as options",
-        )
-    try:
-        return asyncio.run(_run_session(cluster, cluster.cluster_secret_file, session))
-    except InvalidArgument as error:
-        raise StartupError(
-            str(error), next_step="`objstore-node cluster status` names all nodes"
-        ) from error
-    except (OSError, ValueError, ObjstoreError, NodeRefused) as error:
-        raise StartupError(
-            f"{cluster.peer_address} does not answer: {str(error) or 'it takes too long'}",
-            next_step="ask another node with --peer-address, or start this one",
-        ) from error
-
-
-async def _run_session(
-    cluster: ClusterSettings,
-    secret_file: Path,
-    session: Callable[[Client], Awaitable[T]],
-) -> T:
-    credentials = [credentials_of(secret) for secret in read_secret_file(secret_file)]
-    local = LocalNode(credentials, Handshake(version=__version__), SystemClock())
-    async with dial(own_node(cluster), local) as dialed:
-        return await session(dialed.connection)
 
 
 def json_of(

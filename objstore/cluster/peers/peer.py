@@ -37,10 +37,12 @@ _REFUSED_PAUSE_S: Final = 2.0
 _log = structlog.get_logger("objstore.peers")
 
 
-class Beat(msgspec.Struct, frozen=True):
+class Beat(msgspec.Struct, frozen=True, omit_defaults=True):
     """The response to a heartbeat."""
 
     clock: Instant
+    control_position: tuple[int, ...] = ()
+    """How far the node's control-store mirror is. Older nodes do not report it."""
 
 
 BEAT: Final = Method[None, Beat]("beat", _SILENT_S)
@@ -74,6 +76,8 @@ class Peer:
         """Why the two do not talk; empty where they do, or where nobody answers."""
         self.is_copy = False
         """Whether it is refused because one of the two has a copy of the other's drives."""
+        self.control_position: tuple[int, ...] = ()
+        """From its last heartbeat."""
         self._local = local
         self._watch = watch
         self._handshake: Handshake | None = None
@@ -177,6 +181,7 @@ class Peer:
             beat = await BEAT.call(connection, None)
             took_s = clock.monotonic_s() - begun_s
             self._watch.heard(self.node_id, took_s * 1000)
+            self.control_position = beat.control_position
             self._read_clock(ClockReading(sent_at, clock.now(), beat.clock))
             try:
                 async with asyncio.timeout(max(_BEAT_S - took_s, 0)):

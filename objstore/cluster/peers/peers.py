@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final, Self
 
@@ -46,11 +46,14 @@ class Peers:
         self.router.register(BEAT, self._beat)
         self.router.register(VIEWS, self._views)
         self.watch = LivenessMonitor(local.clock, detector)
-        self.others = tuple(
+        self.others: Sequence[Peer] = [
             Peer(address, local, self.watch, take)
             for address in local.about.nodes
             if address != local.about.address
-        )
+        ]
+        """Changes in place when nodes join or leave: keep the reference, and iterate over a copy across an `await`."""
+        self.control_position: Callable[[], tuple[int, ...]] = tuple
+        """Returns what heartbeats report about the local control-store mirror."""
         self._local = local
         self._take = take
         self._listening = listening
@@ -123,7 +126,7 @@ class Peers:
                 peer.has_called()
 
     async def _beat(self, _request: None) -> Beat:
-        return Beat(self._local.clock.now())
+        return Beat(self._local.clock.now(), self.control_position())
 
     async def _views(self, _request: None) -> list[NodeView]:
         return self.views()

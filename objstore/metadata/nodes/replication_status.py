@@ -7,7 +7,7 @@ the same on a standalone node.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from time import monotonic
 from typing import Final
 
@@ -94,11 +94,11 @@ class ReplicationStatusBoard:
     """One node's part. Use from one event loop."""
 
     def __init__(
-        self, partitions: PartitionMap, host: NodeHost, peers: Iterable[RemoteNode]
+        self, partitions: PartitionMap, host: NodeHost, peers: Sequence[RemoteNode]
     ) -> None:
         self._map = partitions
         self._host = host
-        self._peers = tuple(peers)
+        self._peers = peers
 
     def register(self, router: Router) -> None:
         router.register(REPLICATION_STATUS, lambda _: self._local_status())

@@ -6,15 +6,10 @@ Startup order: peers, control store (which has the cluster ID), directories, cat
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import Iterable, Mapping, Sequence
-from contextlib import AsyncExitStack, closing
 from dataclasses import dataclass, field
 from functools import partial
-from pathlib import Path
 from typing import TYPE_CHECKING, ClassVar
-
-import aiofiles.os
 
 from objstore.cluster.control.etcd_mirror import EtcdMirror
 from objstore.cluster.control.proxy_store import STATE_WORD, register_control_reads
@@ -25,49 +20,38 @@ from objstore.cluster.feature_level import register_feature_level
 from objstore.cluster.peers.peers import Peers
 from objstore.cluster.peers.secret import ClusterSecret
 from objstore.config.cluster_secret import read_secret_file
-from objstore.config.nodes import SURVIVES, own_node
+from objstore.config.nodes import SURVIVES
 from objstore.config.root_keys import copy_root_keys
 from objstore.config.settings import Secret, Settings
 from objstore.consensus import ReplicaId
 from objstore.drives.cluster_drives import ClusterDrives, register_drives
-from objstore.drives.control_mirror import FOLDER
 from objstore.drives.degraded import offline_count
 from objstore.drives.directories import DataDirectories, DataDirectory
 from objstore.drives.monitor import DriveMonitor
 from objstore.drives.published import PublishedDirectory
 from objstore.integrity.cluster_check import ClusterCheck
-from objstore.membership.bootstrap import (
-    Bootstrapper,
-    awaited,
-    begin_cluster,
-    require_first,
-    require_no_other,
-)
 from objstore.membership.catalog import open_catalog
 from objstore.membership.changes import RingChanges
-from objstore.membership.control_store import ClusterControl, needed_program, open_cluster_control
-from objstore.membership.join import joined, nodes_notice
+from objstore.membership.control_store import ClusterControl
 from objstore.membership.local_drives import (
     DriveOwner,
-    had_catalog_replica,
-    name_without_disks,
     open_local_drives,
-    owner_of,
     record_gateway,
 )
 from objstore.membership.mark_out import MarkOutJob
 from objstore.membership.redundancy import RedundancyHandler
 from objstore.membership.root_keys import other_root_key, shared_root_keys
-from objstore.membership.standalone_migration import forget_control, standalone_store
+from objstore.membership.standalone_migration import forget_control
 from objstore.metadata.nodes.node import CatalogNode
 from objstore.metadata.replicas.statistics import ReplicaStatistics
 from objstore.model.limits import INLINE_BYTES_REPLICATED
-from objstore.model.names import BucketId, NodeId
+from objstore.model.names import BucketId
 from objstore.model.startup import StartupError
 from objstore.observability.catalog_stats import CatalogStats
 from objstore.replication.data_rings import open_rings
 from objstore.rpc.router import Router
 from objstore.rpc.shared_page import SharedPage
+from objstore.server.backends.cluster_join import join_cluster_node
 from objstore.server.backends.interface import Backend, in_service, with_inline_limit
 from objstore.server.request_path import Process, RequestPath
 from objstore.server.workers.denials import gather_from_nodes
@@ -75,7 +59,6 @@ from objstore.server.workers.drive_updates import register_drive_failures
 from objstore.server.workers.messages import NodePlace
 from objstore.service.policy_warnings import register_policy_warnings
 from objstore.service.quota_writes import register_quota_writes
-from objstore.storage.scratch_folder import ScratchFolder
 from objstore.storage.timed_system import TimedSystem
 
 if TYPE_CHECKING:
@@ -168,7 +151,7 @@ class ClusterBackend(Backend):
 async def open_cluster(process: Process, settings: Settings) -> Backend:
     """Join the cluster. Return when every metadata partition has a leader."""
     secrets = _secrets(settings)
-    peers, etcd, owner = await _join(process, settings, secrets[0])
+    peers, etcd, owner = await join_cluster_node(process, settings, secrets[0])
     control = etcd.home.control
     retrying = RetryingControlStore(control)
     process.readiness.step = "opening the directories"
@@ -218,47 +201,6 @@ def _secrets(settings: Settings) -> Sequence[ClusterSecret]:
     if settings.cluster.cluster_secret_file is None:
         raise StartupError("cluster_secret_file is missing")
     return read_secret_file(settings.cluster.cluster_secret_file)
-
-
-async def _join(
-    process: Process, settings: Settings, secret: ClusterSecret
-) -> tuple[Peers, ClusterControl, DriveOwner]:
-    """Connect to the peers and to etcd. The first node of a new cluster bootstraps it, from its standalone store if any."""
-    stack, clock, metrics, readiness = process
-    cluster, paths = settings.cluster, settings.storage.dirs
-    async with standalone_store(settings, clock, TimedSystem(metrics.flush_seconds)) as standalone:
-        marked = await asyncio.to_thread(owner_of, paths)
-        new_id = NodeId(os.urandom(8).hex()) if paths else name_without_disks(own_node(cluster))
-        node_id = marked.node or new_id
-        if standalone is not None:
-            require_first(cluster, standalone)
-            node_id = standalone.node
-        readiness.step = "finding the other nodes"
-        peers = await stack.enter_async_context(joined(cluster, node_id, clock))
-        readiness.add_notice("nodes", partial(nodes_notice, peers))
-        program = await needed_program(cluster) if paths else None
-        if standalone is not None and not await aiofiles.os.path.exists(paths[0] / FOLDER):
-            await require_no_other(cluster, peers, standalone.store_id)
-        mirror = await asyncio.to_thread(_mirror_directory, stack, paths)
-        had_replica = await asyncio.to_thread(had_catalog_replica, paths)
-        etcd = await stack.enter_async_context(
-            open_cluster_control(cluster, peers, mirror, program, clock, had_part=had_replica)
-        )
-        readiness.add_notice("removed", etcd.removed.notice)
-        control = etcd.home.control
-        readiness.step = awaited(control.cluster, cluster)
-        is_blank = bool(paths) and not (had_replica or marked.store)
-        bootstrapper = Bootstrapper(standalone, secret) if standalone or is_blank else None
-        await begin_cluster(control, peers, cluster, bootstrapper)
-    return peers, etcd, DriveOwner(control.cluster, node_id)
-
-
-def _mirror_directory(stack: AsyncExitStack, paths: Sequence[Path]) -> Path:
-    """Return the directory for the local copy of etcd. A gateway keeps it in a temporary one."""
-    if not paths:
-        return stack.enter_context(closing(ScratchFolder())).path
-    paths[0].mkdir(parents=True, exist_ok=True)
-    return paths[0]
 
 
 async def _open_directories(

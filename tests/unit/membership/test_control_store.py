@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from objstore.config.settings import ClusterSettings
-from objstore.membership.control_store import needed_program
+from objstore.membership.etcd_node import needed_program
 from objstore.model.startup import StartupError
 
 NODES = ("10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from objstore.cli.cluster.backup import recovery_lines
+from objstore.cli.cluster.recover import recovery_lines
 from objstore.membership.recovery import Recovered, RecoveryState, judge
 from objstore.model.errors import InvalidArgument
 

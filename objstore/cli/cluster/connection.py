@@ -1,0 +1,82 @@
+"""The connection from a `cluster` command to a node."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
+from pathlib import Path
+from typing import TypeVar
+
+from objstore import __version__
+from objstore.clock import SystemClock
+from objstore.cluster.peers.credentials import credentials_of
+from objstore.cluster.peers.dial import dial
+from objstore.cluster.peers.handshake import Handshake
+from objstore.cluster.peers.local_node import LocalNode, NodeRefused
+from objstore.config.cluster_secret import read_secret_file
+from objstore.config.nodes import own_node
+from objstore.config.settings import ClusterSettings
+from objstore.config.sources import load_settings
+from objstore.model.errors import InvalidArgument, ObjstoreError
+from objstore.model.startup import StartupError
+from objstore.rpc.client import Client
+from objstore.rpc.method import Method
+
+__all__ = ["Given", "call_node", "dial_node"]
+
+T = TypeVar("T")
+Request = TypeVar("Request")
+
+Given = Mapping[str, str | None]
+"""Settings from the command line, by name."""
+
+
+def call_node(
+    given: Given,
+    environ: Mapping[str, str],
+    config: Path | None,
+    method: Method[Request, T],
+    request: Request,
+) -> T:
+    """Call a method on the node with these settings. Raises `StartupError`."""
+    return dial_node(given, environ, config, lambda node: method.call(node, request))
+
+
+def dial_node(
+    given: Given,
+    environ: Mapping[str, str],
+    config: Path | None,
+    session: Callable[[Client], Awaitable[T]],
+) -> T:
+    """Connect to the node with these settings, and return the result of `session`. Raises `StartupError`."""
+    wanted = ("peer_address", "cluster_secret_file")
+    flags = {name: text for name, text in given.items() if text}
+    settings = load_settings(flags=flags, environ=environ, config_file=config, only=wanted)
+    cluster = settings.cluster
+    if not cluster.peer_address or cluster.cluster_secret_file is None:
+        raise StartupError(
+            "the settings name no node: it needs peer_address and cluster_secret_file",
+            next_step="name the settings of the server with --config, or give both as options",
+        )
+    try:
+        return asyncio.run(_run_session(cluster, cluster.cluster_secret_file, session))
+    except InvalidArgument as error:
+        raise StartupError(
+            str(error), next_step="`objstore-node cluster status` names all nodes"
+        ) from error
+    except (OSError, ValueError, ObjstoreError, NodeRefused) as error:
+        raise StartupError(
+            f"{cluster.peer_address} does not answer: {str(error) or 'it takes too long'}",
+            next_step="ask another node with --peer-address, or start this one",
+        ) from error
+
+
+async def _run_session(
+    cluster: ClusterSettings,
+    secret_file: Path,
+    session: Callable[[Client], Awaitable[T]],
+) -> T:
+    credentials = [credentials_of(secret) for secret in read_secret_file(secret_file)]
+    local = LocalNode(credentials, Handshake(version=__version__), SystemClock())
+    async with dial(own_node(cluster), local) as dialed:
+        return await session(dialed.connection)

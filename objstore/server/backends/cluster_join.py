@@ -1,0 +1,82 @@
+"""The first steps of a cluster node: it connects to its peers and to etcd, and learns the cluster ID."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Sequence
+from contextlib import AsyncExitStack, closing
+from functools import partial
+from pathlib import Path
+
+import aiofiles.os
+
+from objstore.cluster.peers.peers import Peers
+from objstore.cluster.peers.secret import ClusterSecret
+from objstore.config.nodes import own_node
+from objstore.config.settings import Settings
+from objstore.drives.control_mirror import FOLDER
+from objstore.membership.bootstrap import (
+    Bootstrapper,
+    awaited,
+    begin_cluster,
+    require_first,
+    require_no_other,
+)
+from objstore.membership.control_store import ClusterControl, open_cluster_control
+from objstore.membership.etcd_node import needed_program
+from objstore.membership.join import joined, nodes_notice
+from objstore.membership.local_drives import (
+    DriveOwner,
+    had_catalog_replica,
+    name_without_disks,
+    owner_of,
+)
+from objstore.membership.standalone_migration import standalone_store
+from objstore.model.names import NodeId
+from objstore.server.request_path import Process
+from objstore.storage.scratch_folder import ScratchFolder
+from objstore.storage.timed_system import TimedSystem
+
+__all__ = ["join_cluster_node"]
+
+
+async def join_cluster_node(
+    process: Process, settings: Settings, secret: ClusterSecret
+) -> tuple[Peers, ClusterControl, DriveOwner]:
+    """Connect to the peers and to etcd. The first node of a new cluster bootstraps it, from its standalone store if any."""
+    stack, clock, metrics, readiness = process
+    cluster, paths = settings.cluster, settings.storage.dirs
+    async with standalone_store(settings, clock, TimedSystem(metrics.flush_seconds)) as standalone:
+        marked = await asyncio.to_thread(owner_of, paths)
+        new_id = NodeId(os.urandom(8).hex()) if paths else name_without_disks(own_node(cluster))
+        node_id = marked.node or new_id
+        if standalone is not None:
+            require_first(cluster, standalone)
+            node_id = standalone.node
+        readiness.step = "finding the other nodes"
+        peers = await stack.enter_async_context(joined(cluster, node_id, clock))
+        readiness.add_notice("nodes", partial(nodes_notice, peers))
+        program = await needed_program(cluster) if paths else None
+        if standalone is not None and not await aiofiles.os.path.exists(paths[0] / FOLDER):
+            await require_no_other(cluster, peers, standalone.store_id)
+        mirror = await asyncio.to_thread(_mirror_directory, stack, paths)
+        had_replica = await asyncio.to_thread(had_catalog_replica, paths)
+        etcd = await stack.enter_async_context(
+            open_cluster_control(cluster, peers, mirror, program, clock, had_part=had_replica)
+        )
+        readiness.add_notice("removed", etcd.removed.notice)
+        control = etcd.home.control
+        readiness.step = awaited(control.cluster, cluster)
+        is_blank = bool(paths) and not (had_replica or marked.store)
+        bootstrapper = Bootstrapper(standalone, secret) if standalone or is_blank else None
+        await begin_cluster(control, peers, cluster, bootstrapper)
+    return peers, etcd, DriveOwner(control.cluster, node_id)
+
+
+def _mirror_directory(stack: AsyncExitStack, paths: Sequence[Path]) -> Path:
+    """Return the directory for the local copy of etcd. A gateway keeps it in a temporary one."""
+    if not paths:
+        return stack.enter_context(closing(ScratchFolder())).path
+    paths[0].mkdir(parents=True, exist_ok=True)
+    return paths[0]
