@@ -206,7 +206,7 @@ class Rebalancer(Job):
             while left is not Urgency.NONE:
                 waits, left = await self._move_all(left)
             self.interval_s = min(_IDLE_S_MAX, self.interval_s * 2) if waits else _IDLE_S
-            await self._note(is_done=not waits)
+            await self._note(is_done=not waits, cause=self.progress.cause if waits else "")
             if waits:
                 return JobState.IDLE
             await self._control.put(_IN_PLACE, b"%d" % version)
@@ -214,6 +214,15 @@ class Rebalancer(Job):
             self._recheck_after_s = min(_IDLE_S, self._late_writes_s)
         self._in_place = version
         return JobState.IDLE
+
+    async def wait_for_work(self) -> None:
+        """Wait for the next attempt. A new ring or a drive that returns ends the backoff of a blocked rebalance."""
+        before, waited_s = (self._ring_version(), dict(self._data.lives())), 0.0
+        while waited_s < self.interval_s:
+            await self.pause(min(_IDLE_S, self.interval_s))
+            waited_s += _IDLE_S
+            if before != (self._ring_version(), self._data.lives()):
+                return
 
     async def _has_late_writes(self) -> bool:
         """If a check is due, look for an extent that an older ring placed and that has to move."""
@@ -330,21 +339,27 @@ class Rebalancer(Job):
         return self._pace
 
     async def _try(self, partition: PartitionId, reference: Reference) -> bool:
-        """Tell whether it worked."""
+        """Move one extent. Return whether that succeeded."""
         old = reference.extent
         has_scheme = old.scheme == self._wanted(old)
         try:
             if has_scheme:
-                return await self._rehome(partition, reference)
-            await self._write_anew(partition, reference)
-        except (StorageFull, DriveUnavailable):
-            if not has_scheme:
-                raise  # the others would fail as well: the runner tries again later
-            return False
+                is_moved = await self._rehome(partition, reference)
+                cause = "" if is_moved else "a destination drive is offline or full"
+            else:
+                await self._write_anew(partition, reference)
+                cause = ""
+        except (StorageFull, DriveUnavailable) as error:
+            if not has_scheme:  # The other extents would fail too. The runner retries the job.
+                await self._note(waiting=self.progress.waiting + 1, cause=str(error))
+                raise
+            cause = str(error)
         except ObjstoreError as error:
-            _log.warning("data_waits", data_id=old.data_id.hex(), cause=str(error))
-            return False
-        return True
+            cause = str(error)
+            _log.warning("data_waits", data_id=old.data_id.hex(), cause=cause)
+        if cause:
+            self.progress = replace(self.progress, cause=cause)
+        return not cause
 
     async def _write_anew(self, partition: PartitionId, reference: Reference) -> None:
         """Write an extent again, and let its record refer to that."""

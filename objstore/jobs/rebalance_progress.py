@@ -14,6 +14,7 @@ __all__ = [
     "THROTTLE_DEFAULT",
     "MoveProgress",
     "note_progress",
+    "obstacle",
     "read_progress",
     "read_throttle",
     "set_throttle",
@@ -40,6 +41,20 @@ class MoveProgress(msgspec.Struct, frozen=True, kw_only=True):
     """Extents that could not be moved; they are tried again."""
     is_stopped: bool = False
     is_done: bool = False
+    cause: str = ""
+    """Why the last extent that is waiting could not be moved."""
+
+
+def obstacle(progress: MoveProgress | None, ring_version: int, throttle: int) -> str:
+    """Explain why the unfinished rebalance to a ring makes no progress. Return an empty string if nothing blocks it. Pure."""
+    if not throttle:
+        return "the rebalance is paused. Resume it with `objstore-node cluster pace 50`."
+    if progress is None or progress.ring_version != ring_version or not progress.waiting:
+        return ""
+    return (
+        f"the rebalance cannot move {progress.waiting} object(s) or part(s): {progress.cause or 'a drive is offline'}. Start the "
+        "offline node, free space on its drives, or `objstore-node cluster remove` it. The rebalance retries by itself."
+    )
 
 
 async def note_progress(control: ControlStore, node: NodeId, progress: MoveProgress) -> None:

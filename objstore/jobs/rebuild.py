@@ -23,7 +23,7 @@ from objstore.model.names import DriveId, PartitionId
 from objstore.model.objects import Extent
 from objstore.replication.locations import ShardLocations, located
 
-__all__ = ["ExtentWalk", "Rebuilder", "mark_for_rebuild"]
+__all__ = ["ExtentWalk", "Rebuilder", "mark_for_rebuild", "marked_for_rebuild"]
 
 _PREFIX: Final = "rebuild/"
 _BATCH: Final = 256
@@ -48,6 +48,11 @@ class ExtentWalk(Protocol):
 async def mark_for_rebuild(control: ControlStore, slot: DriveId) -> None:
     """Ask for the rebuild of everything that a slot should hold."""
     await control.put(_PREFIX + slot, b"")
+
+
+async def marked_for_rebuild(control: ControlStore) -> list[DriveId]:
+    """Return the slots whose rebuild has not finished."""
+    return [DriveId(item.key.removeprefix(_PREFIX)) for item in await control.list(_PREFIX)]
 
 
 class Rebuilder(Job):

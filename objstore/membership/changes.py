@@ -6,8 +6,10 @@ A change is stored in the node records, and the next ring is computed from them.
 
 from __future__ import annotations
 
+import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
@@ -22,11 +24,13 @@ from objstore.cluster.rings import DATA_RINGS, read_rings
 from objstore.jobs.rebalance import is_balanced
 from objstore.jobs.rebalance_progress import (
     MoveProgress,
+    obstacle,
     read_progress,
     read_throttle,
     set_throttle,
 )
-from objstore.model.errors import InvalidArgument
+from objstore.membership.diagnosis import Problem
+from objstore.model.errors import InvalidArgument, ObjstoreError, Unavailable
 from objstore.model.names import DriveId, NodeId
 from objstore.model.objects import Scheme
 from objstore.placement import Ring, plan
@@ -38,6 +42,7 @@ from objstore.rpc.router import Router
 
 __all__ = ["CHANGE", "ChangeRequest", "HoldingNode", "Outlook", "RingChanges"]
 
+_LOOKUP_S: Final = 4.0
 _BYTES_A_SECOND: Final = 50_000_000
 """What a move copies when it may take all of the time: reading, sending and syncing on common machines."""
 
@@ -93,7 +98,7 @@ class Outlook(msgspec.Struct, frozen=True, kw_only=True):
     """So many nodes can be lost at present, and all data is still there."""
 
 
-CHANGE: Final = Method[ChangeRequest, Outlook]("cluster.change", 10.0)
+CHANGE: Final = Method[ChangeRequest, Outlook]("cluster.change", 60.0)
 
 
 class RingChanges:
@@ -123,13 +128,15 @@ class RingChanges:
         router.register(CHANGE, self.carry_out)
 
     async def carry_out(self, request: ChangeRequest) -> Outlook:
-        """Do it, or say what it would be. Raises `InvalidArgument` for what cannot be done."""
+        """Apply a request, or only compute its effect.
+
+        `InvalidArgument` means that nothing was changed. After any other error the outcome is unknown.
+        """
         records = tuple((await list_nodes(self._control)).values())
         drained = _named(request.drain, records)
         if request.is_gone:
             self._refuse_alive(drained)
         added = _named(request.add, records)
-        self._require_listed([record for record in records if record.node_id in added])
         out = REMOVED if request.is_gone else DRAINED
         change = partial(_changed, added=added, drained=drained, out=out)
         holding = [record for record in records if STORAGE in record.roles]
@@ -141,21 +148,13 @@ class RingChanges:
             after = await wanted_ring(self._control, before, change=change) or before
         except PlacementError as error:
             raise InvalidArgument(error.message) from error
-        moves_bytes = (
-            0 if after is before else self._moved_bytes(before, after, await self._stored_bytes())
-        )
+        moves_bytes = 0 if after is before else self._moved_bytes(before, after, await self._size())
         version = before.version if request.is_trial else after.version
         etcd: tuple[str, ...] = ()
-        if request.is_gone and not request.is_trial and self._forget_etcd is not None:
-            for record in records:
-                if record.node_id in drained:
-                    etcd = await self._forget_etcd(record.address)
         if not request.is_trial:
-            if request.pace >= 0:
-                await set_throttle(self._control, min(request.pace, 100))
-            for record in records:
-                await record_node(self._control, record.node_id, change)
-            await open_rings(self._control, ())
+            named = [record for record in records if record.node_id in added | drained]
+            # A client that disconnects cancels this handler, which must not leave half of a change.
+            etcd = await asyncio.shield(self._apply(request, named, change))
         nodes = await nodes_of(self._control, slot_of)
         shares = _shares(after, nodes)
         listed = {view.address for view in self._views()}
@@ -184,21 +183,59 @@ class RingChanges:
             losses_max=await self._losses_max(rings, nodes),
         )
 
-    def _require_listed(self, records: Sequence[NodeRecord]) -> None:
-        """A node connects only to the nodes in its `--join` list, so it could not move data to any other."""
-        listed = {view.address for view in self._views()}
+    async def _apply(
+        self,
+        request: ChangeRequest,
+        records: Sequence[NodeRecord],
+        change: Callable[[NodeRecord], NodeRecord],
+    ) -> tuple[str, ...]:
+        """Store the change and publish the next ring. Return the remaining etcd members after a removal."""
+        etcd: tuple[str, ...] = ()
         for record in records:
-            if record.address not in listed:
-                raise InvalidArgument(
-                    f"{record.address} is not in the --join list of this node: add it to the list of every node, "
-                    "and restart them one at a time"
+            if change(record).out == REMOVED and self._forget_etcd is not None:
+                etcd = await self._forget_etcd(record.address)
+        try:
+            if request.pace >= 0:
+                await set_throttle(self._control, min(request.pace, 100))
+            for record in records:
+                await record_node(self._control, record.node_id, change)
+            await open_rings(self._control, ())
+        except (InvalidArgument, PlacementError) as error:
+            raise Unavailable(
+                f"the change is stored, but no ring was published: {error}"
+            ) from error
+        return etcd
+
+    async def _size(self) -> int:
+        """Return the stored bytes, or 0 if the catalog is unavailable: an estimate must not block the removal of a lost node."""
+        try:
+            async with asyncio.timeout(_LOOKUP_S):
+                return await self._stored_bytes()
+        except (TimeoutError, ObjstoreError):
+            return 0
+
+    async def problems(self) -> list[Problem]:
+        """Report a rebalance that makes no progress."""
+        version = max(await read_rings(self._control, DATA_RINGS))
+        with suppress(
+            TimeoutError, ObjstoreError
+        ):  # The nodes report an unavailable etcd themselves.
+            async with asyncio.timeout(_LOOKUP_S):
+                if await is_balanced(self._control, version):
+                    return []
+                progress, pace = (
+                    await read_progress(self._control),
+                    await read_throttle(self._control),
                 )
+                if text := obstacle(progress, version, pace):
+                    return [Problem(name="rebalance", text=text)]
+        return []
 
     def _refuse_alive(self, nodes: Collection[NodeId]) -> None:
         for view in self._views():
             if view.node_id in nodes and view.state in {"self", "alive"}:
                 raise InvalidArgument(
-                    f"{view.address} answers: drain it, so that nothing is read from fewer places meanwhile"
+                    f"{view.address} answers: drain it first, which keeps the redundancy, then stop and remove it"
                 )
 
     async def _losses_max(self, rings: Mapping[int, Ring], nodes: Mapping[DriveId, NodeId]) -> int:
@@ -241,17 +278,22 @@ def _named(name: str, records: Sequence[NodeRecord]) -> frozenset[NodeId]:
         return frozenset()
     if name == "all":
         return frozenset(record.node_id for record in records if record.out not in {"", REMOVED})
-    found = frozenset(
-        record.node_id
+    found = [
+        record
         for record in records
         if name in {record.node_id, record.address, record.address.rpartition(":")[0]}
-    )
+    ]
+    # A replacement can have the address of a node that was removed.
+    found = [record for record in found if record.out != REMOVED] or found
     if len(found) != 1:
-        known = ", ".join(record.address or record.node_id for record in records)
-        raise InvalidArgument(
-            f"{name} is {'no node' if not found else 'several nodes'}; there are {known}"
+        known = ", ".join(f"{record.address} ({record.node_id})" for record in found or records)
+        problem = (
+            "matches several nodes; use the ID of one of"
+            if found
+            else "is not a node; the nodes are"
         )
-    return found
+        raise InvalidArgument(f"{name} {problem} {known}")
+    return frozenset({found[0].node_id})
 
 
 def _changed(

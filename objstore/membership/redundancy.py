@@ -10,9 +10,11 @@ import msgspec
 
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_records import nodes_of, slot_of
+from objstore.cluster.nodes import list_nodes
 from objstore.cluster.rings import DATA_RINGS, read_rings
 from objstore.jobs.rebalance import Urgency, is_balanced
 from objstore.jobs.rebalance_progress import MoveProgress, read_progress
+from objstore.jobs.rebuild import marked_for_rebuild
 from objstore.model.errors import ObjstoreError
 from objstore.model.names import DriveId
 from objstore.placement.ring import Ring
@@ -26,23 +28,32 @@ __all__ = ["SAFETY", "Redundancy", "RedundancyHandler", "line_of", "surviving_da
 
 
 class Redundancy(msgspec.Struct, frozen=True, kw_only=True):
-    """Which part of a store can do without any one of its machines, from 0 to 1."""
+    """What still works after the loss of any one node."""
 
     catalogue: float
+    """The fraction of the metadata partitions that keep a quorum."""
     data: float
+    """The fraction of the object data that stays readable."""
     is_writable: bool = True
-    """Without any one of them there are still machines enough for new data."""
+    """Enough nodes remain to store new objects."""
     is_missing_some: bool = False
-    """A drive or a machine is out of service, and what it had is not made anew yet."""
+    """A drive or a node is offline, and its data has not been rebuilt elsewhere."""
     etcd_missing: tuple[str, ...] = ()
-    """Whose etcd does not serve, where it would have no majority without one more: then nobody takes over from a lost machine."""
+    """The nodes whose etcd member is down, if one more loss would end the quorum of etcd. Failover needs that quorum."""
+    control_error: str = ""
+    """Why etcd accepts no writes, which failover needs."""
+    rebuilding: tuple[str, ...] = ()
+    """The nodes with a drive that is being rebuilt."""
 
     @property
     def is_whole(self) -> bool:
-        """Tell whether any one machine can be lost now."""
-        return self.catalogue == self.data == 1 and self.is_writable and not self.etcd_missing
+        """Whether any one node can be lost now."""
+        is_hindered = self.etcd_missing or self.control_error or self.rebuilding
+        return self.catalogue == self.data == 1 and self.is_writable and not is_hindered
 
 
+_PROBE_KEY: Final = "probe"
+_PROBE_S: Final = 4.0
 _DECIMAL: Final = Codec[int](lambda number: b"%d" % number, int)
 
 SAFETY: Final = Method[None, Redundancy]("cluster.safety", 10.0)
@@ -86,8 +97,10 @@ class RedundancyHandler:
         router.register(_SURVIVING, lambda _: self._catalogue.surviving(is_local=True))
 
     async def look(self) -> Redundancy:
-        """Ask all nodes; who does not answer vouches for nothing."""
-        surviving = await self._catalogue.surviving()
+        """Query all nodes. The replicas and drives of a node that does not respond count as lost."""
+        surviving, control_error, etcd_missing = await asyncio.gather(
+            self._catalogue.surviving(), self._control_error(), self._missing_etcd_members()
+        )
         catalogue = surviving / max(1, self._catalogue.partitions_count)
         rings = await read_rings(self._control, DATA_RINGS)
         ring = rings[max(rings)]
@@ -99,13 +112,32 @@ class RedundancyHandler:
         missing = {holding[slot] for slot in staying if not self._is_served(slot)}
         scheme = scheme_of_class(scheme_for(ring.width), is_reduced=self._is_reduced)
         can_lose = len({*holding.values()}) > 1 and len(missing) < scheme.m
+        marked = filter(self._is_served, await marked_for_rebuild(self._control))
+        rebuilding = {holding.get(slot) for slot in marked}
+        records = (await list_nodes(self._control)).values()
         return Redundancy(
             catalogue=min(1.0, catalogue),
             data=await self._data(ring) if can_lose else 0.0,
             is_writable=len(serving) > _needed(ring),
             is_missing_some=bool(missing),
-            etcd_missing=() if self._etcd_missing is None else await self._etcd_missing(),
+            etcd_missing=etcd_missing,
+            control_error=control_error,
+            rebuilding=tuple(each.address for each in records if each.node_id in rebuilding),
         )
+
+    async def _missing_etcd_members(self) -> tuple[str, ...]:
+        return () if self._etcd_missing is None else await self._etcd_missing()
+
+    async def _control_error(self) -> str:
+        """Send a write whose condition is never true. It changes nothing, but needs a quorum and free space."""
+        try:
+            async with asyncio.timeout(_PROBE_S):
+                await self._control.put(_PROBE_KEY, b"", expected_revision=1)
+        except TimeoutError:
+            return "etcd does not respond"
+        except ObjstoreError as error:
+            return error.message
+        return ""
 
     def _is_served(self, slot: DriveId) -> bool:
         drive = self._drives.get(slot)
@@ -142,30 +174,32 @@ def surviving_data(ring_version: int, progress: MoveProgress | None) -> float:
 
 
 def line_of(safety: Redundancy) -> str:
-    """Return what people read."""
+    """Return the last line of `cluster status`. Scripts wait for its exact text."""
     if safety.is_whole and safety.is_missing_some:
         return "Any one more machine can be lost, but for objects of the class REDUCED_REDUNDANCY."
     if safety.is_whole:
         return "Any one machine can be lost."
-    if safety.etcd_missing:
-        names = " and ".join(safety.etcd_missing)
-        return (
-            f"Not every machine can be lost: etcd does not serve on {names}, and would have no majority without one more. "
-            "Start what does not run; the log of what runs says why (`etcd_ended`); `objstore-node cluster remove` is for "
-            "what is lost for good."
-        )
-    if safety.catalogue == safety.data == 1:
-        return (
-            "Everything can be read without any one machine, but large objects could not be stored: "
-            "too few machines with working drives and room would be left."
-        )
+    if cause := _cause(safety):
+        return f"Not every machine can be lost: {cause}"
     return (
-        "Not every machine can be lost: so far what any one of them may take along is made sure of for "
-        f"{_percent(safety.catalogue)} % of the catalogue and {_percent(safety.data)} % of the data. Where that does not grow, a "
-        "machine or a drive is away: `objstore-node cluster check` names it."
+        "Everything can be read without any one machine, but large objects could not be stored: "
+        "too few nodes with working drives and free space would be left."
     )
 
 
-def _percent(part: float) -> int:
-    """All of it is not reached before all is there."""
-    return int(100 * part)
+def _cause(safety: Redundancy) -> str:
+    if safety.etcd_missing:
+        return (
+            f"etcd does not serve on {' and '.join(safety.etcd_missing)}, and one more loss would end its quorum. "
+            "Start that node, or look for `etcd_ended` in its log. If it is lost, run `objstore-node cluster remove`."
+        )
+    if safety.control_error:
+        return f"failover needs etcd, which accepts no writes: {safety.control_error}"
+    if min(safety.catalogue, safety.data) < 1:
+        return (
+            f"{int(100 * safety.catalogue)} % of the catalogue and {int(100 * safety.data)} % of the data would stay available. "
+            "If these figures do not rise, a node or a drive is offline: `objstore-node cluster check` names it."
+        )
+    if safety.rebuilding:
+        return f"a drive of {' and '.join(safety.rebuilding)} is being rebuilt. `objstore-node status` shows the progress."
+    return ""

@@ -18,7 +18,7 @@ from typing import Final
 import msgspec
 
 from objstore.cluster.control.store import ControlStore, Item
-from objstore.cluster.nodes import REMOVED, list_nodes, record_node
+from objstore.cluster.nodes import record_node
 from objstore.cluster.peers.credentials import secret_id
 from objstore.cluster.peers.secret import ClusterSecret
 from objstore.config.root_keys import (
@@ -43,7 +43,7 @@ from objstore.model.names import NodeId
 from objstore.model.startup import StartupError
 from objstore.service.iam.sealing import Sealer
 
-__all__ = ["KEY", "other_root_key", "seal_keys_of", "shared_root_keys"]
+__all__ = ["KEY", "record_root_key", "seal_keys_of", "shared_root_keys"]
 
 KEY: Final = "keys/root"
 
@@ -89,18 +89,11 @@ async def shared_root_keys(
     return shared
 
 
-async def other_root_key(control: ControlStore, node: NodeId, access_key: str) -> str:
-    """Note which root key a node takes; say so where another one takes another: its clients would be refused here."""
+async def record_root_key(control: ControlStore, node: NodeId, access_key: str) -> None:
+    """Store the root access key of a node in its record, where nodes of older releases compare it with their own."""
     await record_node(
         control, node, lambda record: msgspec.structs.replace(record, root_key=access_key)
     )
-    for other in (await list_nodes(control)).values():
-        if other.root_key not in {"", access_key} and other.out != REMOVED:
-            return (
-                f"root is {access_key} here and {other.root_key} at {other.address}, and each refuses the other: "
-                "name root_access_key and root_secret_key in the settings of all machines, or of none"
-            )
-    return ""
 
 
 async def seal_keys_of(

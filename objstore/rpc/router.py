@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias, TypeVar
 
-from objstore.model.errors import InvariantError, Unavailable
+from objstore.model.errors import InvariantError, ObjstoreError, Unavailable
 from objstore.rpc.client import Buffer
 from objstore.rpc.method import BulkMethod, Codec, Method, SizedMethod
 
-__all__ = ["Router"]
+__all__ = ["Router", "is_unknown_method"]
 
 Request = TypeVar("Request")
 Response = TypeVar("Response")
 
+_UNKNOWN_METHOD: Final = "the node does not offer this, or not yet"
+"""Older nodes send the same text."""
 _Route: TypeAlias = tuple[Codec[Any], Callable[..., Awaitable[Any]], Codec[Any]]
 
 
@@ -74,4 +76,9 @@ class Router:
 
 def _unknown(name: str) -> _Route:
     """Raise the error of an older node, or of one that is still starting."""
-    raise Unavailable("the node does not offer this, or not yet", method=name)
+    raise Unavailable(_UNKNOWN_METHOD, method=name)
+
+
+def is_unknown_method(error: ObjstoreError) -> bool:
+    """Return whether the node rejected a call without running a handler."""
+    return isinstance(error, Unavailable) and error.message == _UNKNOWN_METHOD

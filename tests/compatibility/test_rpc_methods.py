@@ -29,6 +29,16 @@ ADDED = {
         [pack({"level": 1, "supported": 2, "outdated": [OUTDATED]})],
     ),
     "cluster.policy_warnings": (Method, [b""], [pack([WARNING])]),
+    "cluster.problems": (
+        Method,
+        [b""],
+        [pack([{"name": "etcd", "text": "t", "nodes": ["a:1"], "is_blocking": True}])],
+    ),
+    "node.condition": (
+        Method,
+        [b""],
+        [pack({"failed_checks": {"a": "b"}, "notices": {"c": "d"}, "settings": {"region": "r"}})],
+    ),
     "worker.await-iam-write": (Method, [pack(["iam/key", 7, True])], [b""]),
     "worker.propagate-iam-write": (Method, [pack(["iam/key", 7, False])], [b""]),
 }

@@ -11,7 +11,7 @@ from time import monotonic, sleep
 
 import pytest
 
-from objstore.cli.cluster.status import ask_for_safety
+from objstore.cli.cluster.status import ask_for_status
 from objstore.cluster.peers.secret import new_secret
 from objstore.testing.server import ServerFailed
 from tests.kit.fakes.peer_nodes import silent_address
@@ -70,7 +70,7 @@ def make_user(server):
 def wait_until_safe(server):
     """Wait until any one machine can be lost, as `objstore-node cluster status` says it."""
     deadline = monotonic() + DEADLINE_S
-    while not ((safety := ask_for_safety(server.given, {}, None)) and safety.is_whole):
+    while not ((safety := ask_for_status(server.given, {}, None).safety) and safety.is_whole):
         assert monotonic() < deadline, safety
         sleep(0.1)
 

@@ -10,6 +10,7 @@ import msgspec
 
 from objstore.cli.cluster.connection import Given, call_node
 from objstore.cli.output import format_size
+from objstore.jobs.rebalance_progress import obstacle
 from objstore.membership.changes import CHANGE, ChangeRequest, Outlook
 
 __all__ = ["ask_for_change", "plan_lines"]
@@ -47,11 +48,11 @@ def plan_lines(outlook: Outlook) -> Iterator[str]:
         yield "all data is where it belongs"
         return
     move = outlook.move
-    if not outlook.pace:
-        yield "STOPPED: `objstore-node cluster pace 50` goes on"
-    elif move is None or move.ring_version != outlook.ring_version:
-        yield "the move begins"
     if move is not None and move.ring_version == outlook.ring_version:
         part = move.partitions_done / max(move.partitions, 1)
-        done = f"{move.moved} pieces with {format_size(move.moved_bytes, is_decimal=True)} moved"
-        yield f"{part:.0%} looked through, {done}, {move.waiting} wait for a drive"
+        size = format_size(move.moved_bytes, is_decimal=True)
+        yield f"{part:.0%} of the partitions scanned; {move.moved} objects and parts moved, {size}"
+    elif outlook.pace:
+        yield "the rebalance is starting"
+    if text := obstacle(move, outlook.ring_version, outlook.pace):
+        yield f"WARNING: {text}"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import stat
 import sys
@@ -11,6 +12,7 @@ from pathlib import Path
 import click
 
 from objstore.cli.cluster.backup_commands import backup, restore
+from objstore.cli.cluster.failures import print_failure
 from objstore.cli.cluster.options import node_options
 from objstore.cli.cluster.recover_command import recover
 from objstore.cli.errors import print_startup_error
@@ -19,26 +21,26 @@ from objstore.model.startup import StartupError
 
 __all__ = ["cluster"]
 
-_HELP_OF_THE_KEY = """Make the secret that lets machines be nodes of one cluster.
+_HELP_OF_THE_KEY = """Generate the secret that authenticates the nodes of a cluster.
 
-Do it once, and copy the file to all of them. Whoever has it can read and change everything: only the user that runs the server
-may read it.
+Run it once, and copy the file to every node. The secret gives full access to the cluster, so only the user that runs the server
+may read the file.
 
-To change it, append a new one to the file, copy that to all nodes and restart them one by one; then take the old line away,
-and do the same again.
+To rotate it, append a new secret, copy the file to all nodes and restart them one at a time. Then delete the old line, and
+copy and restart again.
 
 \b
 Examples:
   objstore-node cluster secret > cluster.key
   objstore-node cluster secret >> cluster.key
 """
-_HELP_OF_STATUS = """Show all nodes, as one of them sees them.
+_HELP_OF_STATUS = """Show the nodes of the cluster and its problems.
 
-It asks the node whose settings it finds, in the environment and in their file, over the port for other nodes. A clock that
-differs by a second or more is shown in seconds, + for ahead. Warnings name stored policies that are not fully enforced.
-The last line says whether any one machine can be lost.
+The command asks one node over its peer port. It takes the address from the options, the environment or the settings file.
+Below the table it lists nodes that are not ready, settings and versions that differ, problems of etcd, a blocked rebalance, and
+policies that are not fully enforced. The last line says whether the cluster survives the loss of any one node.
 
-Exit code: 0 all nodes answer; 1 some do not; 2 there is nobody to ask.
+Exit code: 0 all nodes respond; 1 some do not; 2 the node cannot be reached.
 
 \b
 Examples:
@@ -47,62 +49,81 @@ Examples:
       --cluster-secret-file cluster.key --json
 """
 
-_HELP_OF_CHECK = """Verify that everything is there, whole, and the same on all nodes.
+_HELP_OF_WAIT = """Wait until all nodes are ready, the rebalance is finished, and any one node can be lost.
 
-Compares the replicas of the catalogue, and reads and verifies each shard that objects and parts consist of. Objects that
-cannot be read are named. It changes nothing, and may run while the store is used.
+Run it between the steps of an upgrade or a replacement. It prints what it is waiting for. A cluster with fewer than three nodes
+that store data never reaches this state.
 
-Exit code: 0 all is well; 1 something is not; 2 nothing can be said.
+Exit code: 0 the cluster is settled; 1 the timeout expired; 2 the settings are wrong.
+
+\b
+Example:
+  objstore-node cluster wait --timeout 600
+"""
+_HELP_OF_CHECK = """Verify the metadata and the object data on all nodes.
+
+Compares the catalog replicas, reads every shard and verifies its checksum. It names the objects that cannot be read. It changes
+nothing, and can run under load.
+
+Exit code: 0 no damage; 1 damage was found; 2 the check could not run.
 
 \b
 Example:
   objstore-node cluster check --config /etc/objstore.toml
 """
-_HELP_OF_PLAN = """Show which nodes hold data and how far a move is; with an option, what would move and for how long.
+_HELP_OF_PLAN = """Show each node's share of the data and the progress of the rebalance.
 
-Nothing is changed. NODE is an address or an id, as `cluster status` shows them. Times are a rule of thumb.
+With --add or --drain, show how much data that change would move. Nothing is changed. NODE is an address or an ID from
+`cluster status`. The duration is an estimate.
 
 \b
 Examples:
   objstore-node cluster plan
   objstore-node cluster plan --drain 10.0.0.3
 """
-_HELP_OF_ADD = """Let a node hold data, and move its part there.
+_CHANGE_EXIT_CODES = (
+    "Exit code: 0 done; 2 nothing was changed; 3 the outcome is unknown, so repeat the command."
+)
+_HELP_OF_ADD = f"""Let a node store data, and rebalance its share to it.
 
-The first nodes of a store hold data by themselves; one that comes later waits for this. Without NODE all that wait are meant,
-and those that were drained.
+The first nodes of a cluster store data automatically. A node that joins later waits for this command. Without NODE, it adds all
+nodes that are waiting or drained.
+
+{_CHANGE_EXIT_CODES}
 
 \b
 Examples:
   objstore-node cluster plan --add 10.0.0.4
   objstore-node cluster add 10.0.0.4
 """
-_HELP_OF_DRAIN = """Move all data away from a node, while everything can be read and written.
+_HELP_OF_DRAIN = f"""Move all data off a node, while reads and writes continue.
 
-`cluster plan` shows how far that is. When it is done the machine can be taken away; `cluster add` takes it back.
+`cluster plan` shows the progress. Afterwards, stop the node and run `cluster remove`. `cluster add` undoes a drain.
+
+{_CHANGE_EXIT_CODES}
 
 \b
 Example:
   objstore-node cluster drain 10.0.0.3
 """
-_HELP_OF_REMOVE = """Make the data of a node anew on the others, at once: it is broken and will not come back.
+_HELP_OF_REMOVE = f"""Remove a stopped or broken node, and rebuild its data on the others.
 
-Without this it begins by itself after a quarter of an hour. A node that answers is refused: drain that.
+The node no longer counts in any quorum. If it ran an etcd member, another node takes that role. The command refuses a node that
+responds, and needs a quorum of etcd. `cluster add` takes a removed node back.
 
-Where the nodes run an etcd of their own, that of this node counts no longer, and another node of the list takes its place. It is
-refused where too few of the others answer. `cluster add` takes a node back that was removed too early.
+{_CHANGE_EXIT_CODES}
 
 \b
 Example:
   objstore-node cluster remove 10.0.0.3
 """
-_HELP_OF_PACE = """Say how many hundredths of the time a move may take; 50 is usual, the rest is left to clients.
+_HELP_OF_PACE = """Limit the rebalance to PERCENT of the time. The default is 50.
 
 \b
 Example:
   objstore-node cluster pace 10
 """
-_HELP_OF_STOP = """Move no data from the next object on. Nothing is lost by that, and `cluster pace 50` goes on.
+_HELP_OF_STOP = """Pause the rebalance after the current object. `cluster pace 50` resumes it.
 
 \b
 Example:
@@ -110,11 +131,11 @@ Example:
 """
 
 
-@click.group(short_help="Several machines as one store.")
+@click.group(short_help="Manage a cluster of several nodes.")
 def cluster() -> None:
-    """Several machines as one store.
+    """Manage a cluster of several nodes.
 
-    docs/cluster.md says how they are started, and what survives what.
+    docs/cluster.md explains how to start a cluster, change it and recover it.
 
     \b
     Examples:
@@ -123,7 +144,7 @@ def cluster() -> None:
     """  # noqa: D301 - what click reads
 
 
-@cluster.command(help=_HELP_OF_THE_KEY, short_help="Make the secret that nodes know each other by.")
+@cluster.command(help=_HELP_OF_THE_KEY, short_help="Generate the cluster secret.")
 def secret() -> None:
     """See the help."""
     from objstore.cluster.peers.secret import new_secret  # noqa: PLC0415 - see the module docstring
@@ -132,31 +153,50 @@ def secret() -> None:
     click.echo(new_secret(os.urandom(32)).text)
 
 
-@cluster.command(help=_HELP_OF_STATUS, short_help="Show all nodes, and who does not answer.")
+@cluster.command(help=_HELP_OF_STATUS, short_help="Show the nodes and their problems.")
 @node_options
 def status(config: Path | None, *, is_json: bool, **given: str | None) -> int:
     """See the help."""
-    from objstore.cli.cluster import status as told  # noqa: PLC0415
-    from objstore.membership.redundancy import line_of  # noqa: PLC0415
+    from objstore.cli.cluster.status import ask_for_status  # noqa: PLC0415
 
     try:
-        views = told.ask_for_nodes(given, os.environ, config)
+        found = ask_for_status(given, os.environ, config)
     except StartupError as refusal:
-        return print_startup_error(refusal, "objstore-node cluster status finds no node to ask:")
-    safety = told.ask_for_safety(given, os.environ, config)
-    warnings = told.ask_for_policy_warnings(given, os.environ, config)
-    warned = [line for warning in warnings for line in warning.lines()]
-    level = told.ask_for_level(given, os.environ, config)
-    lines = [*told.lines_of(views), *told.level_lines(level, views), *warned]
-    lines += [line_of(safety)] if safety else []
+        return print_startup_error(refusal, "objstore-node cluster status cannot reach a node:")
     if is_json:
-        echo_json(told.json_of(views, safety, warnings, level))
-    for line in [] if is_json else lines:
+        echo_json(found.json())
+    for line in [] if is_json else found.lines():
         echo(line)
-    return 0 if all(view.state in {"self", "alive"} for view in views) else 1
+    return 0 if all(view.state in {"self", "alive"} for view in found.nodes) else 1
 
 
-@cluster.command(help=_HELP_OF_CHECK, short_help="Verify that everything is there and whole.")
+@cluster.command(help=_HELP_OF_WAIT, short_help="Wait until any one node can be lost.")
+@click.option(
+    "--timeout",
+    type=click.FloatRange(min=0),
+    metavar="SECONDS",
+    help="Give up after this time.  [default: never]",
+)
+@node_options
+def wait(config: Path | None, *, is_json: bool, timeout: float | None, **given: str | None) -> int:
+    """See the help."""
+    from objstore.cli.cluster.wait import wait_until_settled  # noqa: PLC0415
+
+    def report(reason: str) -> None:
+        click.echo(f"Waiting: {reason}", err=True)
+
+    try:
+        reason = wait_until_settled(given, os.environ, config, timeout, report)
+    except StartupError as refusal:
+        return print_startup_error(refusal, "objstore-node cluster wait could not run:")
+    if is_json:
+        echo_json(json.dumps({"is_settled": not reason, "reason": reason}))
+    else:
+        echo(f"Timed out: {reason}" if reason else "The cluster is settled.")
+    return 1 if reason else 0
+
+
+@cluster.command(help=_HELP_OF_CHECK, short_help="Verify all metadata and data.")
 @node_options
 def check(config: Path | None, *, is_json: bool, **given: str | None) -> int:
     """See the help."""
@@ -165,7 +205,7 @@ def check(config: Path | None, *, is_json: bool, **given: str | None) -> int:
     try:
         result = check_cluster(given, os.environ, config)
     except StartupError as refusal:
-        return print_startup_error(refusal, "objstore-node cluster check can say nothing:")
+        return print_startup_error(refusal, "objstore-node cluster check could not run:")
     if is_json:
         echo_json(json_of(result))
     for line in [] if is_json else result.lines():
@@ -182,24 +222,24 @@ def _change(
     try:
         text, outlook = ask_for_change(given, os.environ, config, wish)
     except StartupError as refusal:
-        return print_startup_error(refusal, "nothing was changed:")
+        if wish.get("is_trial"):
+            return print_startup_error(refusal, "No plan was computed:")
+        return print_failure(refusal)
     for line in [text] if is_json else plan_lines(outlook):
         click.echo(line)
     return 0
 
 
-@cluster.command(
-    help=_HELP_OF_PLAN, short_help="Show which nodes hold data, and what a change would move."
-)
-@click.option("--add", default="", metavar="NODE", help="What if this node held data?")
-@click.option("--drain", default="", metavar="NODE", help="What if this node gave its data away?")
+@cluster.command(help=_HELP_OF_PLAN, short_help="Show the data shares, or preview a change.")
+@click.option("--add", default="", metavar="NODE", help="Preview adding this node.")
+@click.option("--drain", default="", metavar="NODE", help="Preview draining this node.")
 @node_options
 def plan(config: Path | None, *, is_json: bool, add: str, drain: str, **given: str | None) -> int:
     """See the help."""
     return _change(config, given, is_json=is_json, add=add, drain=drain, is_trial=True)
 
 
-@cluster.command(help=_HELP_OF_ADD, short_help="Let a node hold data.")
+@cluster.command(help=_HELP_OF_ADD, short_help="Let a node store data.")
 @click.argument("node", default="all")
 @node_options
 def add(config: Path | None, *, is_json: bool, node: str, **given: str | None) -> int:
@@ -207,7 +247,7 @@ def add(config: Path | None, *, is_json: bool, node: str, **given: str | None) -
     return _change(config, given, is_json=is_json, add=node)
 
 
-@cluster.command(help=_HELP_OF_DRAIN, short_help="Move all data away from a node.")
+@cluster.command(help=_HELP_OF_DRAIN, short_help="Move all data off a node.")
 @click.argument("node")
 @node_options
 def drain(config: Path | None, *, is_json: bool, node: str, **given: str | None) -> int:
@@ -215,7 +255,7 @@ def drain(config: Path | None, *, is_json: bool, node: str, **given: str | None)
     return _change(config, given, is_json=is_json, drain=node)
 
 
-@cluster.command(help=_HELP_OF_REMOVE, short_help="Give up on a node that will not come back.")
+@cluster.command(help=_HELP_OF_REMOVE, short_help="Remove a stopped or broken node.")
 @click.argument("node")
 @node_options
 def remove(config: Path | None, *, is_json: bool, node: str, **given: str | None) -> int:
@@ -223,7 +263,7 @@ def remove(config: Path | None, *, is_json: bool, node: str, **given: str | None
     return _change(config, given, is_json=is_json, drain=node, is_gone=True)
 
 
-@cluster.command(help=_HELP_OF_PACE, short_help="Let data move faster or slower.")
+@cluster.command(help=_HELP_OF_PACE, short_help="Throttle the rebalance.")
 @click.argument("percent", type=click.IntRange(0, 100))
 @node_options
 def pace(config: Path | None, *, is_json: bool, percent: int, **given: str | None) -> int:
@@ -231,7 +271,7 @@ def pace(config: Path | None, *, is_json: bool, percent: int, **given: str | Non
     return _change(config, given, is_json=is_json, pace=percent)
 
 
-@cluster.command(help=_HELP_OF_STOP, short_help="Move no data until `cluster pace` says so.")
+@cluster.command(help=_HELP_OF_STOP, short_help="Pause the rebalance.")
 @node_options
 def stop(config: Path | None, *, is_json: bool, **given: str | None) -> int:
     """See the help."""

@@ -5,9 +5,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from objstore import __version__
+from objstore.cli.cluster.failures import NodeUnavailable, UnknownOutcome
 from objstore.clock import SystemClock
 from objstore.cluster.peers.credentials import credentials_of
 from objstore.cluster.peers.dial import dial
@@ -21,11 +22,14 @@ from objstore.model.errors import InvalidArgument, ObjstoreError
 from objstore.model.startup import StartupError
 from objstore.rpc.client import Client
 from objstore.rpc.method import Method
+from objstore.rpc.router import is_unknown_method
 
 __all__ = ["Given", "call_node", "dial_node"]
 
 T = TypeVar("T")
 Request = TypeVar("Request")
+
+_OTHER_NODE: Final = "ask another node with --peer-address"
 
 Given = Mapping[str, str | None]
 """Settings from the command line, by name."""
@@ -60,14 +64,10 @@ def dial_node(
         )
     try:
         return asyncio.run(_run_session(cluster, cluster.cluster_secret_file, session))
-    except InvalidArgument as error:
-        raise StartupError(
-            str(error), next_step="`objstore-node cluster status` names all nodes"
-        ) from error
     except (OSError, ValueError, ObjstoreError, NodeRefused) as error:
-        raise StartupError(
-            f"{cluster.peer_address} does not answer: {str(error) or 'it takes too long'}",
-            next_step="ask another node with --peer-address, or start this one",
+        raise NodeUnavailable(
+            f"{cluster.peer_address} does not answer: {str(error) or 'the connection timed out'}",
+            next_step=_OTHER_NODE + ", or start this one",
         ) from error
 
 
@@ -79,4 +79,21 @@ async def _run_session(
     credentials = [credentials_of(secret) for secret in read_secret_file(secret_file)]
     local = LocalNode(credentials, Handshake(version=__version__), SystemClock())
     async with dial(own_node(cluster), local) as dialed:
-        return await session(dialed.connection)
+        try:
+            return await session(dialed.connection)
+        except (OSError, ObjstoreError) as error:
+            raise _failure(cluster.peer_address, error) from error
+
+
+def _failure(address: str, error: OSError | ObjstoreError) -> StartupError:
+    """Explain an error that occurred after connecting. Handlers raise `InvalidArgument` only before they change anything."""
+    if isinstance(error, InvalidArgument):
+        return StartupError(str(error), next_step="`objstore-node cluster status` lists all nodes")
+    if isinstance(error, ObjstoreError) and is_unknown_method(error):
+        return NodeUnavailable(
+            f"{address} is still starting, or runs a version without this command",
+            next_step=f"`objstore-node cluster status` shows what it waits for; or {_OTHER_NODE}",
+        )
+    return UnknownOutcome(
+        f"{address}: {str(error) or 'the request timed out'}", next_step=_OTHER_NODE
+    )

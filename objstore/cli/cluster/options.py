@@ -15,7 +15,7 @@ _Command = Callable[..., int]
 def node_options(command: _Command) -> _Command:
     """Give a command the options that name the node to ask."""
     for option in (
-        click.option("--json", "is_json", is_flag=True, help="One JSON document, for programs."),
+        click.option("--json", "is_json", is_flag=True, help="Print one JSON document."),
         click.option(
             "--config",
             type=click.Path(path_type=Path, readable=False),
@@ -26,7 +26,7 @@ def node_options(command: _Command) -> _Command:
             "--cluster-secret-file",
             type=click.Path(readable=False),
             metavar="PATH",
-            help="The file that all nodes have.",
+            help="The file with the cluster secret.",
         ),
         click.option("--peer-address", metavar="HOST:PORT", help="The node to ask."),
     ):

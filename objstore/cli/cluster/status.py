@@ -2,78 +2,102 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
 
 import msgspec
 
-from objstore.cli.cluster.connection import Given, call_node
+from objstore.cli.cluster.connection import Given, call_node, dial_node
 from objstore.cluster.feature_level import FEATURE_LEVEL, LevelStatus
 from objstore.cluster.peers.handshake import CLOCK_ALARM_MS
 from objstore.cluster.peers.peer import NodeView
 from objstore.cluster.peers.peers import VIEWS
-from objstore.membership.redundancy import SAFETY, Redundancy
-from objstore.model.startup import StartupError
+from objstore.membership.diagnosis import PROBLEMS, Problem
+from objstore.membership.redundancy import SAFETY, Redundancy, line_of
+from objstore.model.errors import ObjstoreError
+from objstore.rpc.client import Client
+from objstore.rpc.method import Method
 from objstore.service.policy_warnings import POLICY_WARNINGS, PolicyWarning
 
 __all__ = [
-    "ask_for_level",
+    "ClusterStatus",
     "ask_for_nodes",
-    "ask_for_policy_warnings",
-    "ask_for_safety",
-    "json_of",
+    "ask_for_status",
     "level_lines",
     "lines_of",
+    "query_status",
 ]
 
+T = TypeVar("T")
+
 _HEAD: Final = ("STATE", "ADDRESS", "ZONE", "VERSION", "CLOCK", "NODE")
+_NO_VERDICT: Final = "This node cannot tell whether the cluster survives a loss: it is not ready, or did not respond in time."
+
+
+class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
+    """The output of `cluster status --json`. A node that is still starting or runs an older version omits some parts."""
+
+    nodes: Sequence[NodeView]
+    safety: Redundancy | None = None
+    policy_warnings: Sequence[PolicyWarning] = ()
+    feature_level: LevelStatus | None = None
+    problems: Sequence[Problem] = ()
+
+    def json(self) -> str:
+        return msgspec.json.format(msgspec.json.encode(self), indent=2).decode()
+
+    def lines(self) -> Iterator[str]:
+        yield from lines_of(self.nodes)
+        yield from level_lines(self.feature_level, self.nodes)
+        if len(versions := {view.version for view in self.nodes if view.version}) > 1:
+            yield f"WARNING: nodes run different versions ({', '.join(sorted(versions))}). Finish the rolling upgrade."
+        for problem in self.problems:
+            where = f" {', '.join(problem.nodes)}" if problem.nodes else ""
+            yield f"{'NOT READY' if problem.is_blocking else 'WARNING'}{where}: {problem.text}"
+        for warning in self.policy_warnings:
+            yield from warning.lines()
+        yield _NO_VERDICT if self.safety is None else line_of(self.safety)
+
+
+def ask_for_status(given: Given, environ: Mapping[str, str], config: Path | None) -> ClusterStatus:
+    """Query the node with these settings. Raises `StartupError`."""
+    return dial_node(given, environ, config, query_status)
+
+
+async def query_status(node: Client) -> ClusterStatus:
+    async with asyncio.TaskGroup() as group:
+        safety = _start(group, node, SAFETY)
+        warnings = _start(group, node, POLICY_WARNINGS)
+        level = _start(group, node, FEATURE_LEVEL)
+        problems = _start(group, node, PROBLEMS)
+    return ClusterStatus(
+        nodes=await VIEWS.call(node, None),
+        safety=safety.result(),
+        policy_warnings=warnings.result() or (),
+        feature_level=level.result(),
+        problems=problems.result() or (),
+    )
+
+
+def _start(
+    group: asyncio.TaskGroup, node: Client, method: Method[None, T]
+) -> asyncio.Task[T | None]:
+    """Start a call. Its result is None if the node does not offer the method or fails."""
+
+    async def call() -> T | None:
+        try:
+            return await method.call(node, None)
+        except ObjstoreError:
+            return None
+
+    return group.create_task(call())
 
 
 def ask_for_nodes(given: Given, environ: Mapping[str, str], config: Path | None) -> list[NodeView]:
-    """Return what the node with these settings knows. Raises `StartupError`."""
+    """Return only the table of nodes. Raises `StartupError`."""
     return call_node(given, environ, config, VIEWS, None)
-
-
-def ask_for_safety(
-    given: Given, environ: Mapping[str, str], config: Path | None
-) -> Redundancy | None:
-    """Return what the store survives; None where the catalogue is on one machine, and that is told by every start."""
-    try:
-        return call_node(given, environ, config, SAFETY, None)
-    except StartupError:
-        return None
-
-
-def ask_for_policy_warnings(
-    given: Given, environ: Mapping[str, str], config: Path | None
-) -> list[PolicyWarning]:
-    """Return warnings about stored policies. An older node, or one that is still starting, reports none."""
-    try:
-        return call_node(given, environ, config, POLICY_WARNINGS, None)
-    except StartupError:
-        return []
-
-
-def ask_for_level(
-    given: Given, environ: Mapping[str, str], config: Path | None
-) -> LevelStatus | None:
-    """Return the cluster feature level. An older node, or one that is still starting, reports none."""
-    try:
-        return call_node(given, environ, config, FEATURE_LEVEL, None)
-    except StartupError:
-        return None
-
-
-def json_of(
-    views: Sequence[NodeView],
-    safety: Redundancy | None = None,
-    warnings: Sequence[PolicyWarning] = (),
-    level: LevelStatus | None = None,
-) -> str:
-    """Return one document."""
-    told = {"nodes": views, "safety": safety, "policy_warnings": warnings, "feature_level": level}
-    return msgspec.json.format(msgspec.json.encode(told), indent=2).decode()
 
 
 def lines_of(views: Sequence[NodeView]) -> Iterator[str]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from typing import Final, Literal, TypeAlias
 
 import msgspec
@@ -12,10 +12,20 @@ from objstore.console.admin.operation import Nothing, Operation
 from objstore.console.principal import AdminPrincipal
 from objstore.jobs.rebalance_progress import MoveProgress
 from objstore.membership.changes import ChangeRequest, HoldingNode, Outlook, RingChanges
+from objstore.membership.redundancy import Redundancy
 from objstore.model.objects import Scheme
 from objstore.replication.data_rings import DataRings
 
-__all__ = ["ChangeAsked", "NextLoss", "Node", "Nodes", "NodesView", "next_loss", "put_together"]
+__all__ = [
+    "ChangeAsked",
+    "NextLoss",
+    "Node",
+    "Nodes",
+    "NodesView",
+    "loss_by_quorums",
+    "next_loss",
+    "put_together",
+]
 
 _THERE: Final = frozenset({"self", "alive", "suspect"})
 NextLoss: TypeAlias = Literal["nothing", "writes", "pause", "data"]
@@ -68,10 +78,12 @@ class NodesView:
         views: Callable[[], Sequence[NodeView]],
         changes: RingChanges,
         rings: DataRings,
+        redundancy: Callable[[], Awaitable[Redundancy]],
     ) -> None:
         self._views = views
         self._changes = changes
         self._rings = rings
+        self._redundancy = redundancy
 
     def operations(self) -> Iterator[Operation]:
         """Yield what the admin API does with nodes."""
@@ -99,9 +111,12 @@ class NodesView:
         nodes = list(put_together(self._views(), outlook.nodes))
         move = outlook.move
         is_of_this_ring = move is not None and move.ring_version == outlook.ring_version
+        loss = next_loss(nodes, outlook, self._rings.scheme)
+        if loss == "nothing":
+            loss = loss_by_quorums(await self._redundancy())
         return Nodes(
             nodes=nodes,
-            next_loss=next_loss(nodes, outlook, self._rings.scheme),
+            next_loss=loss,
             is_in_place=outlook.is_in_place,
             pace=outlook.pace,
             move=move if is_of_this_ring else None,
@@ -157,3 +172,13 @@ def next_loss(nodes: Sequence[Node], outlook: Outlook, scheme: Scheme) -> NextLo
         return "pause"
     taking = [node for node in there if node.share]
     return "writes" if len(taking) <= scheme.durable_shards_min else "nothing"
+
+
+def loss_by_quorums(redundancy: Redundancy) -> NextLoss:
+    """Return the cost of one more loss when all nodes are online. The rings do not show lagging replicas, rebuilds or etcd."""
+    if redundancy.is_whole:
+        return "nothing"
+    if redundancy.rebuilding:
+        return "data"
+    is_readable = msgspec.structs.replace(redundancy, is_writable=True).is_whole
+    return "writes" if is_readable else "pause"

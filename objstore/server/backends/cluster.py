@@ -11,6 +11,8 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, ClassVar
 
+import structlog
+
 from objstore.cluster.control.etcd_mirror import EtcdMirror
 from objstore.cluster.control.proxy_store import STATE_WORD, register_control_reads
 from objstore.cluster.control.retrying_store import RetryingControlStore
@@ -33,6 +35,7 @@ from objstore.integrity.cluster_check import ClusterCheck
 from objstore.membership.catalog import open_catalog
 from objstore.membership.changes import RingChanges
 from objstore.membership.control_store import ClusterControl
+from objstore.membership.diagnosis import Diagnosis, Problem, shared_settings
 from objstore.membership.local_drives import (
     DriveOwner,
     open_local_drives,
@@ -40,7 +43,7 @@ from objstore.membership.local_drives import (
 )
 from objstore.membership.mark_out import MarkOutJob
 from objstore.membership.redundancy import RedundancyHandler
-from objstore.membership.root_keys import other_root_key, shared_root_keys
+from objstore.membership.root_keys import record_root_key, shared_root_keys
 from objstore.membership.standalone_migration import forget_control
 from objstore.metadata.nodes.node import CatalogNode
 from objstore.metadata.replicas.statistics import ReplicaStatistics
@@ -66,6 +69,8 @@ if TYPE_CHECKING:
 
 __all__ = ["open_cluster"]
 
+_log = structlog.get_logger("objstore.cluster")
+
 
 @dataclass(kw_only=True)
 class ClusterBackend(Backend):
@@ -78,8 +83,10 @@ class ClusterBackend(Backend):
     peers: Peers = field()
     node: CatalogNode
     etcd: ClusterControl
+    diagnosis: Diagnosis
+    redundancy: RedundancyHandler = field(init=False)
     changes: RingChanges = field(init=False)
-    """Set by `serve_peers`."""
+    """`serve_peers` sets these two."""
 
     def is_coordinator(self) -> bool:
         return self.node.coordination.driver.is_coordinator
@@ -127,7 +134,7 @@ class ClusterBackend(Backend):
         check = ClusterCheck(
             self.node, self.drives, self.rings, self.directories, peers, bucket_names
         )
-        redundancy = RedundancyHandler(
+        self.redundancy = RedundancyHandler(
             self.control,
             self.node.replication_status,
             self.drives,
@@ -135,7 +142,8 @@ class ClusterBackend(Backend):
             etcd_missing=self.etcd.missing,
         )
         check.register(peers.router)
-        redundancy.register(peers.router)
+        self.redundancy.register(peers.router)
+        self.diagnosis.cluster_checks.append(self.changes.problems)
         self.changes.register(peers.router)
         register_feature_level(peers.router, self.control)
         register_policy_warnings(peers.router, self.control, gateway.registry)
@@ -145,13 +153,17 @@ class ClusterBackend(Backend):
     def admin_operations(self) -> Iterable[Operation]:
         from objstore.console.admin.nodes import NodesView  # noqa: PLC0415 - loaded with the admin API
 
-        return NodesView(self.peers.views, self.changes, self.rings).operations()
+        return NodesView(
+            self.peers.views, self.changes, self.rings, self.redundancy.look
+        ).operations()
 
 
 async def open_cluster(process: Process, settings: Settings) -> Backend:
     """Join the cluster. Return when every metadata partition has a leader."""
     secrets = _secrets(settings)
+    diagnosis = Diagnosis(process.readiness)
     peers, etcd, owner = await join_cluster_node(process, settings, secrets[0])
+    diagnosis.serve(peers)
     control = etcd.home.control
     retrying = RetryingControlStore(control)
     process.readiness.step = "opening the directories"
@@ -177,7 +189,11 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
 
     monitor = DriveMonitor(directories, etcd.home, replicas, on_return=on_return)
     await process.start(drives.follow, monitor.run)
-    other_key = await other_root_key(retrying, directories.node_id, root_keys.access_key)
+    await record_root_key(retrying, directories.node_id, root_keys.access_key)
+    diagnosis.settings = shared_settings(settings.s3, root_keys)
+    differences = await diagnosis.differing_settings()
+    for problem in differences:
+        _log.warning("settings_differ", cause=problem.text)
     process.readiness.add_notice("directories", partial(_offline_notice, directories, drives))
     return ClusterBackend(
         settings=with_inline_limit(settings, INLINE_BYTES_REPLICATED),
@@ -189,11 +205,12 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
         rings=rings,
         root_keys=root_keys,
         jobs=[MarkOutJob(control, peers.others, peers.views, process.clock)],
-        notices=_notices(directories, other_key, etcd.removed.notice()),
+        notices=_notices(directories, differences, etcd.removed.notice()),
         peers=peers,
         place=NodePlace(directories.node_id, Secret("\n".join(secret.text for secret in secrets))),
         node=replicas.node,
         etcd=etcd,
+        diagnosis=diagnosis,
     )
 
 
@@ -223,11 +240,13 @@ def _offline_notice(directories: DataDirectories, drives: ClusterDrives) -> str:
     return offline_count(offline, total) if offline else ""
 
 
-def _notices(directories: DataDirectories, other_key: str, removed: str) -> list[str]:
-    lines = {
-        "Gateway": "" if directories.sites else "this node holds no data",
-        "Cluster": SURVIVES,
-        "ROOT KEYS": other_key,
-        "REMOVED": removed,
-    }
-    return [f"{label:14}{text}" for label, text in lines.items() if text]
+def _notices(
+    directories: DataDirectories, differences: Sequence[Problem], removed: str
+) -> list[str]:
+    lines = [
+        ("Gateway", "" if directories.sites else "this node holds no data"),
+        ("Cluster", SURVIVES),
+        *(("SETTINGS", problem.text) for problem in differences),
+        ("REMOVED", removed),
+    ]
+    return [f"{label:14}{text}" for label, text in lines if text]

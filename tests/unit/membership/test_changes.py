@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 
 from objstore.cli.cluster.changes import plan_lines
-from objstore.cluster.nodes import DRAINED, NEW, REMOVED, WITNESS
+from objstore.cluster.nodes import DRAINED, NEW, REMOVED, WITNESS, list_nodes
 from objstore.cluster.peers.peer import NodeView
 from objstore.jobs import rebalance as mover
+from objstore.jobs.rebalance_progress import MoveProgress, note_progress
 from objstore.membership.changes import ChangeRequest, RingChanges
-from objstore.model.errors import InvalidArgument
+from objstore.model.errors import InvalidArgument, Unavailable
+from objstore.model.names import NodeId
 from objstore.replication.data_rings import open_rings, read_rings
 from tests.unit.membership.conftest import add_node, address_of
 
@@ -57,15 +61,56 @@ def test_a_plan_says_what_would_move_and_changes_nothing(play) -> None:
     play(scenario, 4)
 
 
-def test_a_node_outside_the_join_list_cannot_be_added(play) -> None:
-    """The other nodes have no connection to it, so the rebalance would never finish."""
+def test_a_change_completes_when_its_client_disconnects(play) -> None:
+    async def scenario(control):
+        entered, leave = asyncio.Event(), asyncio.Event()
+
+        async def forget_etcd(_address):
+            entered.set()
+            await leave.wait()
+            return ()
+
+        handler = changes(control, down=[3], forget_etcd=forget_etcd)
+        call = asyncio.get_running_loop().create_task(
+            handler.carry_out(ChangeRequest(drain="n3", is_gone=True))
+        )
+        await entered.wait()
+        call.cancel()
+        leave.set()
+        async with asyncio.timeout(60):
+            while (await read_rings(control)).version == 1:  # noqa: ASYNC110 - the store has no event
+                await asyncio.sleep(0.01)
+        assert (await list_nodes(control))["n3"].out == REMOVED
+
+    play(scenario, 4)
+
+
+def test_a_node_can_be_removed_while_the_catalog_is_unavailable(play) -> None:
+    async def unavailable():
+        raise Unavailable("no quorum")
 
     async def scenario(control):
-        await add_node(control, 4, out=NEW)
-        before = await control.revision()
-        with pytest.raises(InvalidArgument, match="not in the --join list"):
-            await changes(control, count=4).carry_out(ChangeRequest(add="10.0.0.4"))
-        assert await control.revision() == before
+        handler = RingChanges(control, list, unavailable)
+        outlook = await handler.carry_out(ChangeRequest(drain="n3", is_gone=True))
+        assert shares(outlook).get("n3", 0) == 0
+
+    play(scenario, 4)
+
+
+def test_a_blocked_rebalance_is_reported_with_its_cause(play) -> None:
+    async def scenario(control):
+        handler = changes(control)
+        assert await handler.problems() == []
+        version = (await handler.carry_out(ChangeRequest(drain="n3"))).ring_version
+        assert await handler.problems() == []
+        blocked = MoveProgress(ring_version=version, waiting=7, cause="the drive is full")
+        await note_progress(control, NodeId("n0"), blocked)
+        (problem,) = await handler.problems()
+        assert "cannot move 7 object(s) or part(s): the drive is full" in problem.text
+        paused = await handler.carry_out(ChangeRequest(pace=0))
+        (problem,) = await handler.problems()
+        assert "cluster pace 50" in problem.text
+        assert f"WARNING: {problem.text}" in plan_lines(paused)
 
     play(scenario, 4)
 
@@ -132,7 +177,7 @@ def test_a_witness_never_gets_data(play) -> None:
 @pytest.mark.parametrize(
     ("wish", "why"),
     [
-        (ChangeRequest(drain="10.0.0.9"), "10.0.0.9 is no node; there are 10.0.0.0:1, 10.0.0.1:1"),
+        (ChangeRequest(drain="10.0.0.9"), "10.0.0.9 is not a node; the nodes are 10.0.0.0:1"),
         (ChangeRequest(drain="n1", is_gone=True), "10.0.0.1:1 answers: drain it"),
     ],
 )

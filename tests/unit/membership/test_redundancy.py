@@ -10,7 +10,9 @@ import pytest
 
 from objstore.cluster.nodes import DRAINED, record_node
 from objstore.cluster.rings import DATA_RINGS, read_rings
+from objstore.console.admin.nodes import loss_by_quorums
 from objstore.jobs.rebalance_progress import MoveProgress
+from objstore.jobs.rebuild import mark_for_rebuild
 from objstore.membership.redundancy import (
     SAFETY,
     Redundancy,
@@ -18,6 +20,7 @@ from objstore.membership.redundancy import (
     line_of,
     surviving_data,
 )
+from objstore.model.errors import Unavailable
 from objstore.model.names import NodeId
 from objstore.replication.data_rings import open_rings
 from objstore.storage.drive import DriveUsage
@@ -160,3 +163,37 @@ def test_the_loss_of_a_machine_is_too_much_where_etcd_lacks_one_already():
     safety = Redundancy(catalogue=1, data=1, etcd_missing=("10.0.0.2:9002",))
     assert not safety.is_whole
     assert "etcd does not serve on 10.0.0.2:9002" in line_of(safety)
+
+
+def test_no_node_can_be_lost_while_a_drive_is_rebuilt(play):
+    """An operator who replaces one drive after the other would otherwise destroy the last copies."""
+
+    async def scenario(control):
+        drives = {slot: Room() for slot in map("d{}".format, range(3))}
+        await mark_for_rebuild(control, "a slot that left the ring")
+        assert (await desk(control, 10, drives=drives).look()).is_whole
+        await mark_for_rebuild(control, "d1")
+        safety = await desk(control, 10, drives=drives).look()
+        assert "a drive of 10.0.0.1:1 is being rebuilt" in line_of(safety)
+        assert loss_by_quorums(safety) == "data"
+
+    play(scenario, 3)
+
+
+def test_no_node_can_be_lost_while_etcd_accepts_no_writes(play, monkeypatch):
+    async def full(*_, **__):
+        raise Unavailable("etcd is full")
+
+    async def scenario(control):
+        drives = {slot: Room() for slot in map("d{}".format, range(3))}
+        before = await control.revision()
+        assert loss_by_quorums(await desk(control, 10, drives=drives).look()) == "nothing"
+        assert await control.revision() == before
+        monkeypatch.setattr(control, "put", full)
+        safety = await desk(control, 10, drives=drives).look()
+        assert line_of(safety).endswith(
+            "failover needs etcd, which accepts no writes: etcd is full"
+        )
+        assert loss_by_quorums(safety) == "pause"
+
+    play(scenario, 3)

@@ -12,8 +12,7 @@ from objstore.cluster.peers.secret import new_secret
 from objstore.config.root_keys import ROOT_KEYS_FILE, STORE_KEY_FILE
 from objstore.config.settings import AccessSettings, Secret
 from objstore.drives.store_key import RESET_FILE
-from objstore.membership.root_keys import KEY, other_root_key, shared_root_keys
-from objstore.model.names import NodeId
+from objstore.membership.root_keys import KEY, shared_root_keys
 from objstore.model.startup import StartupError
 from tests.kit.fakes.sealed_users import add_user, secret_of
 
@@ -59,21 +58,6 @@ def test_a_node_finds_keys_that_another_one_made_just_now(tmp_path):
             behind = SimpleNamespace(get=control.get, put=control.put, list=nothing_yet)
             second = await shared_root_keys(behind, [OLD], AccessSettings(), [])
             assert second.store_key.reveal() == first.store_key.reveal()
-
-    asyncio.run(scenario())
-
-
-def test_a_machine_with_a_root_key_of_its_own_is_told(tmp_path):
-    """Behind a load balancer clients would be refused now and then, and be lost with that machine."""
-
-    async def scenario():
-        async with SqliteControlStore.open(tmp_path / "control.sqlite") as control:
-            told = [
-                await other_root_key(control, NodeId(node), key) for node, key in ("ax", "bx", "cy")
-            ]
-            assert told[:2] == ["", ""]
-            assert "root is y here and x at" in told[2]
-            assert await other_root_key(control, NodeId("c"), "x") == ""
 
     asyncio.run(scenario())
 

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from objstore.cli.cluster.status import ask_for_nodes, json_of, lines_of
+from objstore.cli.cluster.status import ClusterStatus, ask_for_nodes, lines_of
 from objstore.cluster.peers.peer import NodeView
 from objstore.cluster.peers.secret import new_secret
 from objstore.model.startup import StartupError
@@ -34,7 +34,7 @@ def test_the_table_fits_a_terminal_and_names_the_remedy() -> None:
 
 def test_programs_get_every_field() -> None:
     """A missing field breaks scripts on the day when a node is missing."""
-    nodes = json.loads(json_of(VIEWS))["nodes"]
+    nodes = json.loads(ClusterStatus(nodes=VIEWS).json())["nodes"]
     assert [node["state"] for node in nodes] == ["self", "alive", "unreached"]
     assert nodes[0].keys() == nodes[2].keys()
 

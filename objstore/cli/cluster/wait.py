@@ -1,0 +1,59 @@
+"""`objstore-node cluster wait`: polls a node until it is safe to take the next step of a procedure."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Final
+
+from objstore.cli.cluster.connection import Given, dial_node
+from objstore.cli.cluster.failures import NodeUnavailable, UnknownOutcome
+from objstore.cli.cluster.status import query_status
+from objstore.membership.changes import CHANGE, ChangeRequest
+from objstore.membership.redundancy import line_of
+from objstore.rpc.client import Client
+
+__all__ = ["wait_until_settled"]
+
+_POLL_S: Final = 1.0
+
+
+def wait_until_settled(
+    given: Given,
+    environ: Mapping[str, str],
+    config: Path | None,
+    timeout_s: float | None,
+    report: Callable[[str], None],
+) -> str:
+    """Return an empty string once the cluster is settled, or the reason why it is not after the timeout.
+
+    `report` receives each new reason. Raises `StartupError` for wrong settings.
+    """
+    started_s, reported = time.monotonic(), ""
+    while True:
+        try:
+            reason = dial_node(given, environ, config, _unsettled)
+        except (NodeUnavailable, UnknownOutcome) as error:
+            reason = error.causes[0]
+        if not reason or (timeout_s is not None and time.monotonic() - started_s >= timeout_s):
+            return reason
+        if reason != reported:
+            report(reported := reason)
+        time.sleep(_POLL_S)
+
+
+async def _unsettled(node: Client) -> str:
+    status = await query_status(node)
+    if offline := [view.address for view in status.nodes if view.state not in {"self", "alive"}]:
+        return f"no response from {', '.join(offline)}"
+    if blocking := next((problem for problem in status.problems if problem.is_blocking), None):
+        return f"{', '.join(blocking.nodes)} is not ready: {blocking.text}"
+    if status.safety is None:
+        return "the node is still starting"
+    if not (await CHANGE.call(node, ChangeRequest(is_trial=True))).is_in_place:
+        blocked = (problem.text for problem in status.problems if problem.name == "rebalance")
+        return next(
+            blocked, "the rebalance is running; `objstore-node cluster plan` shows its progress"
+        )
+    return "" if status.safety.is_whole else line_of(status.safety)

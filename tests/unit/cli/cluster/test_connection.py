@@ -1,0 +1,116 @@
+"""`cluster` commands against a node on a real socket: their output, and what they claim after a failure."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from types import SimpleNamespace
+
+import pytest
+from click.testing import CliRunner
+
+from objstore.cli.cluster.commands import cluster
+from objstore.clock import SystemClock
+from objstore.cluster.peers.peer import NodeView
+from objstore.cluster.peers.peers import VIEWS
+from objstore.cluster.peers.secret import new_secret
+from objstore.membership.changes import CHANGE, Outlook
+from objstore.membership.diagnosis import Diagnosis
+from objstore.membership.redundancy import SAFETY, Redundancy
+from objstore.model.errors import InvalidArgument, Unavailable
+from objstore.observability.health import Readiness
+from objstore.rpc.router import Router
+from tests.kit.fakes.peer_nodes import listening, node
+
+
+@pytest.fixture
+def run(tmp_path):
+    """Return a function that runs a command against a router, and returns its exit code and output."""
+    secret = tmp_path / "cluster.key"
+    secret.write_text(new_secret(bytes([1]) * 32).text)
+
+    async def against(router, words):
+        async with listening(node("a", now_ms=SystemClock().now()), router) as (address, _):
+            words = [*words, "--peer-address", address, "--cluster-secret-file", str(secret)]
+            done = await asyncio.to_thread(
+                CliRunner().invoke, cluster, words, standalone_mode=False
+            )
+        return done.return_value, done.output
+
+    return lambda router, *words: asyncio.run(against(router, words))
+
+
+@pytest.mark.parametrize(
+    ("error", "code", "text"),
+    [
+        (InvalidArgument("x is not a node"), 2, "Nothing was changed"),
+        (None, 2, "is still starting"),
+        (Unavailable("etcd did not respond"), 3, "may have been applied"),
+        (RuntimeError("a bug"), 3, "may have been applied"),
+    ],
+)
+def test_a_command_claims_no_change_only_if_that_is_certain(run, error, code, text):
+    async def fail(_request):
+        raise error
+
+    router = Router()
+    if error is not None:
+        router.register(CHANGE, fail)
+    exit_code, output = run(router, "drain", "x")
+    assert (exit_code, text in output) == (code, True), output
+    assert ("Nothing was changed" in output) == (code == 2)
+
+
+def test_status_explains_a_node_that_is_still_starting(run):
+    async def views(_request):
+        return [
+            NodeView(address="a:1", state="self", node_id="a", version="1.1"),
+            NodeView(address="b:1", state="alive", node_id="b", version="1.0"),
+        ]
+
+    router, readiness = Router(), Readiness()
+    readiness.step = "waiting for etcd"
+    router.register(VIEWS, views)
+    Diagnosis(readiness).serve(SimpleNamespace(address="a:1", others=(), router=router))
+    versions, problem, verdict = run(router, "status")[1].splitlines()[-3:]
+    assert versions.startswith("WARNING: nodes run different versions (1.0, 1.1)")
+    assert problem == "NOT READY a:1: starting: waiting for etcd"
+    assert "cannot tell" in verdict
+    document = json.loads(run(router, "status", "--json")[1])
+    assert document["safety"] is None
+    assert document["problems"][0]["is_blocking"]
+
+
+def test_wait_reports_each_reason_until_the_cluster_is_settled(run, monkeypatch):
+    monkeypatch.setattr("objstore.cli.cluster.wait._POLL_S", 0)
+    safe = Redundancy(catalogue=1, data=1)
+    steps = [
+        ("down", safe, True),
+        ("alive", safe, False),
+        ("alive", Redundancy(catalogue=0, data=1), True),
+    ]
+    steps += [("alive", safe, True)]
+    current = []
+
+    async def safety(_request):
+        current[:] = steps.pop(0) if len(steps) > 1 else steps[0]
+        return current[1]
+
+    async def views(_request):
+        return [NodeView(address="b:1", state=current[0])]
+
+    async def plan(_request):
+        numbers = dict.fromkeys(("ring_version", "moves_bytes", "takes_s", "pace"), 1)
+        return Outlook(scheme="", nodes=(), is_in_place=current[2], move=None, **numbers)
+
+    router = Router()
+    for method, handler in ((SAFETY, safety), (VIEWS, views), (CHANGE, plan)):
+        router.register(method, handler)
+    steps.insert(0, steps[0])
+    assert run(router, "wait", "--timeout", "0") == (1, "Timed out: no response from b:1\n")
+    code, output = run(router, "wait")
+    offline, rebalance, redundancy, done = output.splitlines()
+    assert (code, done) == (0, "The cluster is settled.")
+    assert "b:1" in offline
+    assert "rebalance" in rebalance
+    assert "0 % of the catalogue" in redundancy
