@@ -1,26 +1,48 @@
-"""Exit diagnosis for etcd: finds in its log why it exited and whether its data is still usable. Pure.
+"""Exit diagnosis for etcd: why the process exited, and whether the host or the member's data is at fault.
 
-etcd logs one JSON document per line, followed by pages of stack traces after a fatal error. Only the document that names the
-cause is useful to an operator. If etcd's write-ahead log was restored from a backup or damaged by a power failure, etcd exits
-this way on every start.
+Damaged data ends etcd in too many ways to list, and the messages change between versions. So the data is suspected by exclusion:
+etcd failed several times in a row, and neither its ports nor its disk explain that.
 """
 
 from __future__ import annotations
 
+import shutil
+import socket
+import tempfile
 from collections import deque
+from collections.abc import Iterable
+from pathlib import Path
 from typing import Final
 
 import msgspec
 
-__all__ = ["ExitDiagnosis"]
+from objstore.model.limits import MIB
+
+__all__ = ["ExitDiagnosis", "FailedStarts", "host_problem"]
+
+FAILURES_MAX: Final = 3
+STEADY_S: Final = 60.0
+"""A process that ran this long had usable data."""
+FREE_BYTES_MIN: Final = 160 * MIB
+"""etcd preallocates two WAL files of 64 MB each."""
 
 _LINES_MAX: Final = 5
-_OF_DATA: Final = ("wal: ", "walpb: ", "snap: ", "crc mismatch")
-_OF_ROOM: Final = "no space left"
+_GO_FAILURES: Final = ("panic: ", "fatal error: ")
+_HOST_ERRORS: Final = (
+    "no space left",
+    "quota exceeded",
+    "address already in use",
+    "too many open files",
+    "out of memory",
+    "cannot allocate memory",
+)
+"""Texts of the operating system. They identify a host problem that is over before `host_problem` looks."""
+_KILLED: Final = (-9, -15)
+"""Exit codes after SIGKILL and SIGTERM, which come from an operator or the OOM killer."""
 
 
 class _Line(msgspec.Struct, frozen=True):
-    """A line of etcd's log, as far as it tells why."""
+    """One JSON line of etcd's log."""
 
     level: str = ""
     msg: str = ""
@@ -28,32 +50,71 @@ class _Line(msgspec.Struct, frozen=True):
 
 
 class ExitDiagnosis:
-    """Reads the log lines of an etcd process and keeps those that explain its exit."""
+    """Reads the log of an etcd process and keeps the line that explains its exit, without the stack traces that follow."""
 
     def __init__(self) -> None:
         self._last: deque[str] = deque(maxlen=_LINES_MAX)
-        self._end = _Line()
+        self._fatal = ""
 
     def hear(self, line: bytes) -> None:
         """Take the next line."""
-        self._last.append(line.decode("utf-8", "replace"))
+        text = line.decode("utf-8", "replace")
+        self._last.append(text)
         try:
-            told = msgspec.json.decode(line, type=_Line)
+            entry = msgspec.json.decode(text, type=_Line)
         except msgspec.DecodeError:
+            if not self._fatal and text.startswith(_GO_FAILURES):
+                self._fatal = text
             return
-        if told.level in {"fatal", "panic"}:
-            self._end = told
+        if entry.level in {"fatal", "panic"}:
+            self._fatal = ": ".join(filter(None, (entry.msg, entry.error)))
 
     @property
     def cause(self) -> str:
-        """Why it ended, as far as it said so."""
-        if self._end.msg:
-            return ": ".join(filter(None, (self._end.msg, self._end.error)))
-        return " | ".join(self._last)
+        """The fatal message, or else the last lines."""
+        return self._fatal or " | ".join(self._last)
+
+    def is_external(self, exit_code: int | None) -> bool:
+        """Return whether the process was killed, or reported that the host lacks a resource."""
+        return exit_code in _KILLED or any(text in self.cause for text in _HOST_ERRORS)
+
+
+class FailedStarts:
+    """Counts consecutive unexplained exits, and decides when a member's data should be rebuilt. Pure."""
+
+    def __init__(self) -> None:
+        self._count = 0
+        self._was_rebuilt = False
 
     @property
-    def data_is_useless(self) -> bool:
-        """Tell whether it gave up because of what it has: damaged, or older than what the others remember of it."""
-        if _OF_ROOM in self.cause:
-            return False
-        return self._end.level == "panic" or any(sign in self.cause for sign in _OF_DATA)
+    def suspects_data(self) -> bool:
+        """Whether to rebuild. If new data fails too, data is not the cause, and another rebuild would not help."""
+        return self._count >= FAILURES_MAX and not self._was_rebuilt
+
+    def note_exit(self, *, ran_s: float, is_explained: bool) -> None:
+        """Record an exit. It `is_explained` if something other than the data caused it."""
+        if ran_s >= STEADY_S:
+            self._count, self._was_rebuilt = 0, False
+        else:
+            self._count = 0 if is_explained else self._count + 1
+
+    def note_rebuilt(self) -> None:
+        self._count, self._was_rebuilt = 0, True
+
+
+def host_problem(directory: Path, host: str, ports: Iterable[int]) -> str:
+    """Return why no etcd could run on this host, whatever its data, or an empty string. Blocks; etcd must not be running."""
+    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    for port in ports:
+        try:
+            socket.create_server((host, port), family=family).close()
+        except OSError as error:
+            return f"port {port} cannot be used: {error.strerror}"
+    try:
+        if shutil.disk_usage(directory).free < FREE_BYTES_MIN:
+            return f"{directory} has less than {FREE_BYTES_MIN // MIB} MiB free"
+        with tempfile.TemporaryFile(dir=directory, buffering=0) as file:
+            file.write(b"\0")
+    except OSError as error:
+        return f"{directory} cannot be written: {error.strerror}"
+    return ""

@@ -3,8 +3,8 @@
     has data                                              start
     blank, and a listed node knows a cluster              add as a member of that cluster, then start
     blank, and so are all required nodes                  write a marker, then start as an initial member
-    exited before it ever served or because its data      add again as a new member, then start without data
-        is unusable, and other nodes know a cluster
+    fails repeatedly for no cause on this host, while     add again as a new member, set the data aside, then start
+        the other members serve without it
 
 A process that exits is restarted with backoff. A failure here never stops the node: without etcd, existing data is still served.
 The TLS key and certificate are derived from the cluster secret and kept in memory only.
@@ -28,8 +28,10 @@ import structlog
 
 from objstore import machine
 from objstore.cluster.etcd.client import EtcdClient
-from objstore.cluster.etcd.exit_diagnosis import ExitDiagnosis
+from objstore.cluster.etcd.exit_diagnosis import STEADY_S, ExitDiagnosis, FailedStarts, host_problem
 from objstore.cluster.etcd.initial_members import (
+    CLIENT_OFFSET,
+    MEMBER_OFFSET,
     MemberState,
     NodeAddress,
     Part,
@@ -43,7 +45,7 @@ from objstore.cluster.etcd.member_files import MemberFiles
 from objstore.cluster.etcd.members import EtcdSettings
 from objstore.cluster.etcd.membership import add_member, correct_address, list_members
 from objstore.cluster.etcd.messages import RangeReply
-from objstore.cluster.etcd.program import EtcdProgram
+from objstore.cluster.etcd.program import EtcdProgram, child_environment
 from objstore.model.errors import Unavailable
 
 __all__ = ["Knowledge", "LocalMember", "MemberProof"]
@@ -52,8 +54,6 @@ RETRY_MIN_S: Final = 0.2
 RETRY_MAX_S: Final = 10.0
 END_S: Final = 5.0
 """An etcd that was asked to end hands its lead over first; one without others would wait for them. Killing it loses nothing."""
-STEADY_S: Final = 60.0
-"""Whoever ran for so long is started again at once."""
 
 _log = structlog.get_logger("objstore.etcd")
 
@@ -115,8 +115,7 @@ class LocalMember:
         self._told: object = None
         self.pid = 0
         """Of the process while it runs."""
-        self._is_doubted = self._has_begun_anew = False
-        """Its etcd ended before it ever served, or because of its data: the others may remember more of it than it does."""
+        self._failures = FailedStarts()
         self._has_ended = False
         """Its etcd ended by itself: it may be none of the members any more."""
         self.serving = asyncio.Event()
@@ -154,11 +153,11 @@ class LocalMember:
         """Return what this start is, or None where it has to wait; raise `OSError` without a drive, which is no blank one."""
         files = self._files
         files.directory.stat()
-        if self._is_doubted and (start := await self._begin_anew(ask)):
+        if self._failures.suspects_data and (start := await self._rebuild()):
             return start
         if files.has_data() and await self._is_worthless(ask):
             self._tell("etcd_was_removed", str(self._own))
-            files.forget()
+            files.set_aside()
         if files.has_data():
             return []
         if files.is_founding:
@@ -193,21 +192,21 @@ class LocalMember:
                     group.create_task(ask_one(node))
         return told
 
-    async def _begin_anew(self, ask: Ask) -> list[str] | None:
-        """Be another member where the others know a cluster: they remember more of this one than it does, and etcd refuses that.
-
-        Done once, since it may have ended for another reason; without a majority of others it goes on as it is.
-        """
-        told = await self._ask_all(ask)
-        others = [part for node, part in told.items() if node != self._own]
-        if all(part.standing is not MemberState.MEMBER for part in others):
+    async def _rebuild(self) -> list[str] | None:
+        """Rejoin as a new member and return its options. Return None and keep the data unless the others serve without it."""
+        if len(self._nodes) == 1:
             return None
-        start = None
-        with suppress(Unavailable):
+        client = self._others()
+        try:
+            await client.read("/v3/kv/range", {"key": b"objstore/"}, RangeReply)
             start = await self._join(is_anew=True)
+        except Unavailable:
+            return None
+        finally:
+            client.close()
         if start is not None:
-            self._files.forget()
-            self._has_begun_anew = True
+            self._failures.note_rebuilt()
+            _log.warning("etcd_member_rebuilt", old_data=str(self._files.lost))
         return start
 
     async def _is_worthless(self, ask: Ask) -> bool:
@@ -268,6 +267,7 @@ class LocalMember:
                 stdout=asyncio.subprocess.DEVNULL,
                 stderr=asyncio.subprocess.PIPE,
                 pass_fds=descriptors,
+                env=child_environment(os.environ),
                 start_new_session=True,  # Ctrl-C is for the node, which ends etcd last
             )
             self.pid = process.pid
@@ -281,16 +281,22 @@ class LocalMember:
                 self.serving.clear()
                 await _end(process)
                 self.pid = 0
-        if clock() - started_s >= STEADY_S:
+        await self._note_exit(words, process.returncode, ran_s=clock() - started_s)
+
+    async def _note_exit(self, diagnosis: ExitDiagnosis, code: int | None, *, ran_s: float) -> None:
+        if ran_s >= STEADY_S:
             self._retry_s = RETRY_MIN_S
         self._has_ended = True
-        is_of_use = self._files.has_served and not words.data_is_useless
-        self._is_doubted = not (is_of_use or self._has_begun_anew)
-        self._tell("etcd_ended", words.cause, code=process.returncode)
+        ports = [self._own.port + offset for offset in (CLIENT_OFFSET, MEMBER_OFFSET)]
+        host = _listen_host(self._own).strip("[]")
+        problem = await asyncio.to_thread(host_problem, self._files.directory, host, ports)
+        is_explained = bool(problem) or diagnosis.is_external(code)
+        self._failures.note_exit(ran_s=ran_s, is_explained=is_explained)
+        self._tell("etcd_ended", "; ".join(filter(None, (problem, diagnosis.cause))), code=code)
 
     def _options(self, authority: int, chain: int) -> list[str]:
         own = self._own
-        listening = own.bracketed if _is_ip(own.host) else "0.0.0.0"  # noqa: S104 - etcd takes no names here
+        listening = _listen_host(own)
         trusted, proof = (f"/proc/self/fd/{number}" for number in (authority, chain))
         options = [
             f"--name={own}",
@@ -332,7 +338,6 @@ class LocalMember:
             client.close()
         self._files.note_served()
         self._told = None
-        self._has_begun_anew = False
         self.serving.set()
         _log.info("etcd_serves", member=str(self._own))
 
@@ -379,9 +384,10 @@ def _in_memory(*contents: bytes) -> Iterator[tuple[int, ...]]:
             os.close(descriptor)
 
 
-def _is_ip(host: str) -> bool:
+def _listen_host(node: NodeAddress) -> str:
+    """Return the host of etcd's listen URLs, which must be an IP address."""
     try:
-        ip_address(host)
+        ip_address(node.host)
     except ValueError:
-        return False
-    return True
+        return "0.0.0.0"  # noqa: S104 - a name can resolve to any interface
+    return node.bracketed

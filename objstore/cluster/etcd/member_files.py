@@ -5,7 +5,7 @@
     joining     the same, when joining an existing cluster
     address     the address at which other members expect this one; absent until it has served
     recoveries  the cluster's recovery count when this member last went through a recovery; absent if it never did
-    lost/       the data from before that recovery
+    lost/       the data that was last set aside, by a recovery or because it was damaged; only one generation is kept
 
 All operations block.
 """
@@ -29,6 +29,7 @@ class MemberFiles:
     def __init__(self, directory: Path, own: NodeAddress) -> None:
         self.directory = directory
         self.data = directory / "data"
+        self.lost = directory / "lost"
         self._own = own
         self._founding = directory / "founding"
         self._joining = directory / "joining"
@@ -77,7 +78,8 @@ class MemberFiles:
         return [*options, f"--initial-cluster-token={token}"] if token else options
 
     def begin_joining(self, members: str) -> list[str]:
-        """Note that it joins a cluster that exists; return the options of its start."""
+        """Record that it joins an existing cluster as a new member, without any old data. Return its start options."""
+        self.set_aside()
         self._write(self._joining, members)
         return [f"--initial-cluster={members}", "--initial-cluster-state=existing"]
 
@@ -92,20 +94,13 @@ class MemberFiles:
                 self._write(aside, self._own.member_url)
                 aside.replace(self._address)
 
-    def forget(self) -> None:
-        """Begin with nothing: the others remember more than what is here."""
-        with suppress(FileNotFoundError):
-            rmtree(self.data)
-        self._founding.unlink(missing_ok=True)
-        self._address.unlink(missing_ok=True)
-
     def set_aside(self) -> None:
-        """Begin with nothing; what is there stays for somebody to look at."""
-        lost = self.directory / "lost"
+        """Move the data to `lost` for inspection. Data of a member that never served is deleted, so that it displaces nothing."""
         if self.data.exists():
+            if self.lost.exists():
+                rmtree(self.lost if self.has_served else self.data)
             with suppress(FileNotFoundError):
-                rmtree(lost)
-            self.data.rename(lost)
+                self.data.rename(self.lost)
         self._address.unlink(missing_ok=True)
         self._end_marks()
 

@@ -8,13 +8,14 @@ import re
 import shutil
 import signal
 import sys
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
 from objstore.cluster.etcd.versions import check_server_version
 from objstore.model.errors import ControlStoreUnfit
 
-__all__ = ["EtcdProgram", "find_program"]
+__all__ = ["EtcdProgram", "child_environment", "find_program"]
 
 ANSWER_S: Final = 30.0
 _MISSING: Final = (
@@ -59,6 +60,19 @@ class EtcdProgram:
         return f"--{prefix}peer-skip-client-san-verification"
 
 
+def child_environment(environ: Mapping[str, str]) -> dict[str, str]:
+    """Return the environment for etcd, without the variables that would reconfigure it.
+
+    etcd reads every `ETCD_*` variable as an option, and would reach the other members through a configured HTTP proxy.
+    """
+    return {
+        name: value
+        for name, value in environ.items()
+        if name == "ETCD_UNSUPPORTED_ARCH"
+        or not (name.startswith("ETCD_") or name.lower().endswith("_proxy"))
+    }
+
+
 async def find_program(search_path: str | None = None) -> EtcdProgram:
     """Return the etcd on PATH; raise `ControlStoreUnfit` that says what to do where there is none, or a bad one."""
     found = shutil.which("etcd", path=search_path)
@@ -66,7 +80,7 @@ async def find_program(search_path: str | None = None) -> EtcdProgram:
         raise ControlStoreUnfit(_MISSING)
     try:
         process = await asyncio.create_subprocess_exec(
-            found, "--version",
+            found, "--version", env=child_environment(os.environ),
             stdin=asyncio.subprocess.DEVNULL, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.STDOUT,
         )  # fmt: skip
         told, _ = await asyncio.wait_for(process.communicate(), ANSWER_S)

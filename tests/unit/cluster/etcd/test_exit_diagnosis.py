@@ -1,10 +1,13 @@
-"""Why an etcd ended, in a line that people can read, and whether its data has to go."""
+"""The cause of an etcd exit, and the decision to rebuild the member's data."""
 
 from __future__ import annotations
 
+import socket
+
 import pytest
 
-from objstore.cluster.etcd.exit_diagnosis import ExitDiagnosis
+from objstore.cluster.etcd import exit_diagnosis
+from objstore.cluster.etcd.exit_diagnosis import ExitDiagnosis, FailedStarts, host_problem
 
 TAKEN = '{"level":"fatal","msg":"discovery failed","error":"listen tcp 10.0.0.1:9003: bind: address already in use"}'
 DAMAGED = '{"level":"fatal","msg":"discovery failed","error":"walpb: crc mismatch"}'
@@ -20,22 +23,51 @@ go.uber.org/zap/zapcore.CheckWriteAction.OnWrite(0x0?, 0x6d802bae2a324ea4?, {0x0
 	go.uber.org/zap/zapcore/entry.go:198 +0x65
 created by go.etcd.io/etcd/raft.RestartNode
 	go.etcd.io/etcd/raft/node.go:242 +0x24a"""
+ZEROED = "panic: invalid page type: 0: 0\n\ngoroutine 1:\na\nb\nc\nd\ne"
 
 
 @pytest.mark.parametrize(
-    ("said", "cause", "is_useless"),
+    ("log", "code", "cause", "is_external"),
     [
-        (TAKEN, "listen tcp 10.0.0.1:9003: bind: address already in use", False),
-        (FULL, "no space left on device", False),
-        (DAMAGED, "walpb: crc mismatch", True),
-        (OLD, "Was the raft log corrupted, truncated, or lost?", True),
-        ("Killed", "Killed", False),
+        (TAKEN, 1, "listen tcp 10.0.0.1:9003: bind: address already in use", True),
+        (FULL, 2, "no space left on device", True),
+        (DAMAGED, 1, "walpb: crc mismatch", False),
+        (OLD, 2, "Was the raft log corrupted, truncated, or lost?", False),
+        (ZEROED, 2, "invalid page type: 0: 0", False),
+        ("last line", -9, "last line", True),
     ],
 )
-def test_only_data_that_is_of_no_use_is_given_up(said, cause, is_useless):
-    """A member whose port is taken, or whose drive is full, has all that it had, and may be needed for a majority."""
-    words = ExitDiagnosis()
-    for line in said.encode().split(b"\n"):
-        words.hear(line)
-    assert words.cause.endswith(cause)
-    assert words.data_is_useless == is_useless
+def test_the_cause_is_found_among_stack_traces(log, code, cause, is_external):
+    diagnosis = ExitDiagnosis()
+    for line in log.encode().split(b"\n"):
+        diagnosis.hear(line)
+    assert diagnosis.cause.endswith(cause)
+    assert diagnosis.is_external(code) == is_external
+
+
+def test_data_is_rebuilt_after_three_unexplained_exits_and_only_once():
+    failures = FailedStarts()
+
+    def fail(times, *, is_explained=False):
+        for _ in range(times):
+            failures.note_exit(ran_s=1.0, is_explained=is_explained)
+        return failures.suspects_data
+
+    assert not fail(2)
+    assert not fail(10, is_explained=True)
+    assert not fail(2)
+    assert fail(1)
+    failures.note_rebuilt()
+    assert not fail(10)
+    failures.note_exit(ran_s=3_600.0, is_explained=False)
+    assert fail(3)
+
+
+def test_a_busy_port_and_an_unusable_disk_are_host_problems(tmp_path, monkeypatch):
+    monkeypatch.setattr(exit_diagnosis, "FREE_BYTES_MIN", 1)
+    assert not host_problem(tmp_path, "127.0.0.1", [0])
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        assert "in use" in host_problem(tmp_path, "127.0.0.1", [other.getsockname()[1]])
+    assert "cannot be written" in host_problem(tmp_path / "gone", "127.0.0.1", [])
+    monkeypatch.setattr(exit_diagnosis, "FREE_BYTES_MIN", 2**70)
+    assert "MiB free" in host_problem(tmp_path, "127.0.0.1", [])

@@ -46,9 +46,21 @@ def test_an_etcd_that_begins_anew_leaves_what_was_there_to_be_looked_at(tmp_path
         log.parent.mkdir(parents=True)
         log.touch()
         assert files.has_data()
+        files.note_served()
         files.found_alone(number)
         assert files.recoveries() == number
         assert not files.has_data()
         assert (files.directory / "lost" / "member" / "wal" / f"{number}.wal").exists()
         assert f"--initial-cluster-token=objstore-{number}" in files.founding_options()
         assert "--initial-cluster=10.0.0.1:9002=https://10.0.0.1:9004" in files.founding_options()
+
+
+def test_a_member_joins_without_leftovers_and_a_failed_join_keeps_the_old_data(tmp_path):
+    files = MemberFiles(tmp_path, OWN)
+    for content in ("served", "never served"):
+        files.data.mkdir()
+        (files.data / "db").write_text(content)
+        files.begin_joining("a=1")
+        assert not files.data.exists()
+        assert not files.has_served
+        assert (files.lost / "db").read_text() == "served"

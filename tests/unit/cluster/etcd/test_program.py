@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from objstore.cluster.etcd.program import EtcdProgram, find_program
+from objstore.cluster.etcd.program import EtcdProgram, child_environment, find_program
 from objstore.model.errors import ControlStoreUnfit
 
 
@@ -44,6 +44,12 @@ def test_a_good_program_is_taken(tmp_path):
     assert program.trusting_option == "--experimental-peer-skip-client-san-verification"
     newer = EtcdProgram(Path("etcd"), "3.6.9")
     assert newer.trusting_option == "--peer-skip-client-san-verification"
+
+
+def test_proxy_and_etcd_variables_are_not_inherited():
+    kept = {"PATH": "/bin", "GOMAXPROCS": "2", "ETCD_UNSUPPORTED_ARCH": "arm64"}
+    dropped = ["https_proxy", "HTTP_PROXY", "ALL_PROXY", "Https_Proxy", "ETCD_DATA_DIR"]
+    assert child_environment(kept | dict.fromkeys(dropped, "x")) == kept
 
 
 def test_the_program_ends_with_a_starter_that_is_killed():
