@@ -15,9 +15,12 @@ import xxhash
 from objstore.model.errors import check
 from objstore.model.names import BucketId, ObjectKey, PartitionId
 
-__all__ = ["PARTITIONS_COUNT", "partition_of", "partitions_of"]
+__all__ = ["CLUSTER_SPREAD", "PARTITIONS_COUNT", "partition_of", "partitions_of"]
 
 PARTITIONS_COUNT: Final = 256
+CLUSTER_SPREAD: Final = 32
+"""The spread of new buckets in a cluster. At 16, one of six nodes holds up to 1.75 times its share of a bucket. A larger value
+makes listings, CreateBucket and DeleteBucket slower in proportion."""
 
 
 def partition_of(bucket_id: BucketId, spread: int, key: ObjectKey) -> PartitionId:
@@ -32,7 +35,9 @@ def partitions_of(bucket_id: BucketId, spread: int) -> tuple[PartitionId, ...]:
         0 < spread <= PARTITIONS_COUNT and spread & (spread - 1) == 0,
         "the spread of a bucket is a power of two",
     )
-    return tuple(_partition_of_slot(bucket_id, spread, slot) for slot in range(spread))
+    first = _partition_of_slot(bucket_id, spread, 0)
+    slots = range(first, first + PARTITIONS_COUNT, PARTITIONS_COUNT // spread)
+    return tuple([PartitionId(slot % PARTITIONS_COUNT) for slot in slots])
 
 
 def _partition_of_slot(bucket_id: BucketId, spread: int, slot: int) -> PartitionId:

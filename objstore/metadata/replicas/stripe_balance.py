@@ -1,0 +1,71 @@
+"""Stripe balancing: gives each node its share of the leaders of every spread bucket. Pure.
+
+A spread bucket uses every eighth partition (`objstore.metadata.partitioning`), so there are eight *stripes* of partitions, and
+each bucket lies on one of them. Even leader counts per drive do not imply even counts per stripe: by chance, one of six nodes
+leads twice its share of some stripe.
+
+Two drives therefore swap the leadership of two partitions of different stripes. A swap keeps the leader count of every drive, so
+it never undoes `leader_balance`. Every swap lowers the sum of the squared counts per node and stripe, so swapping ends.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Mapping
+from math import ceil
+from typing import Final
+
+from objstore.cluster.ring_stripes import STRIPES
+from objstore.consensus import ReplicaId
+from objstore.model.names import NodeId, PartitionId
+
+__all__ = ["stripe_swaps"]
+
+TOLERANCE: Final = 1.2
+"""A node may lead this multiple of its average per stripe, and at least one partition more than that average."""
+SWAPS_AT_ONCE: Final = 4
+
+
+def stripe_swaps(
+    leaders: Mapping[PartitionId, ReplicaId],
+    voters_of: Mapping[PartitionId, Collection[ReplicaId]],
+    fit: Collection[ReplicaId],
+    node_of: Mapping[ReplicaId, NodeId],
+) -> dict[PartitionId, ReplicaId]:
+    """Return the next leadership transfers between fit replicas. The result is empty if no node leads too much of a stripe."""
+    movable = {p: leader for p, leader in leaders.items() if leader in fit and leader in node_of}
+    counts = Counter((node_of[leader], p % STRIPES) for p, leader in movable.items())
+    limits = {
+        node: max(ceil(total / STRIPES) + 1, TOLERANCE * total / STRIPES)
+        for node, total in Counter(node_of[leader] for leader in movable.values()).items()
+    }
+
+    def gain(partition: PartitionId, target: ReplicaId) -> int:
+        """Half the amount by which a transfer lowers the sum of squares."""
+        stripe = partition % STRIPES
+        return counts[node_of[movable[partition]], stripe] - counts[node_of[target], stripe] - 1
+
+    moves: dict[PartitionId, ReplicaId] = {}
+    for partition, leader in sorted(movable.items()):
+        node = node_of[leader]
+        if partition in moves or counts[node, partition % STRIPES] <= limits[node]:
+            continue
+        offers = [
+            (gain(partition, partner) + gain(other, leader), other)
+            for other, partner in movable.items()
+            if partner in voters_of[partition]
+            and leader in voters_of[other]
+            and node_of[partner] != node
+            and (other - partition) % STRIPES
+            and other not in moves
+        ]
+        best, other = max(offers, default=(0, partition))
+        if best <= 0:
+            continue
+        for moved, target in ((partition, movable[other]), (other, leader)):
+            counts[node_of[movable[moved]], moved % STRIPES] -= 1
+            counts[node_of[target], moved % STRIPES] += 1
+            moves[moved] = target
+        if len(moves) == 2 * SWAPS_AT_ONCE:
+            break
+    return moves
