@@ -4,6 +4,9 @@ Each node records the highest level that its release supports. The store's level
 needs it (`objstore.model.features`), and only if all nodes support it. Until then any node can be rolled back. The level never
 falls, and a release refuses to open a store above its own.
 
+Two more things raise the level: `objstore-node cluster finalize`, and the first CreateBucket of a cluster that no older release
+has ever run. Such a cluster has nothing to roll back to.
+
 A node that changes its recorded level then rewrites the level item, and raising is a compare-and-set on that item. If an older
 node starts during a raise, either the raise fails and counts that node, or the node sees the new level and stops.
 """
@@ -17,7 +20,7 @@ import structlog
 
 from objstore.cluster.control.store import CLUSTER_KEY, ControlStore, Item
 from objstore.cluster.nodes import REMOVED, list_nodes, record_node
-from objstore.model.errors import UpgradeIncomplete
+from objstore.model.errors import InvalidArgument, UpgradeIncomplete
 from objstore.model.features import BASE_LEVEL, SUPPORTED_LEVEL, Feature, required_feature
 from objstore.model.names import NodeId
 from objstore.model.startup import StartupError
@@ -26,8 +29,11 @@ from objstore.rpc.router import Router
 
 __all__ = [
     "FEATURE_LEVEL",
+    "FINALIZE",
     "LEVEL_KEY",
+    "NEW_CLUSTER_KEY",
     "FeatureGate",
+    "Finalized",
     "LevelStatus",
     "OutdatedNode",
     "check_level",
@@ -36,6 +42,8 @@ __all__ = [
 ]
 
 LEVEL_KEY: Final = "level"
+NEW_CLUSTER_KEY: Final = "cluster/never-upgraded"
+"""An empty item that bootstrap writes into a new, empty cluster. The first node that is upgraded deletes it."""
 
 _log = structlog.get_logger("objstore.cluster")
 
@@ -58,7 +66,15 @@ class LevelStatus(msgspec.Struct, frozen=True):
     outdated: tuple[OutdatedNode, ...]
 
 
+class Finalized(msgspec.Struct, frozen=True):
+    """The store's level after and before `cluster finalize`."""
+
+    level: int
+    previous: int
+
+
 FEATURE_LEVEL: Final = Method[None, LevelStatus]("cluster.feature_level", 10.0)
+FINALIZE: Final = Method[None, Finalized]("cluster.finalize", 30.0)
 
 
 def check_level(item: Item | None) -> None:
@@ -77,6 +93,8 @@ async def join_level(control: ControlStore, node_id: NodeId) -> None:
     known = (await list_nodes(control)).get(node_id)
     is_changed = known is None or known.level != SUPPORTED_LEVEL
     if is_changed:
+        if known is not None and known.level and await control.get(NEW_CLUSTER_KEY) is not None:
+            await control.delete(NEW_CLUSTER_KEY)
         await record_node(
             control, node_id, lambda record: msgspec.structs.replace(record, level=SUPPORTED_LEVEL)
         )
@@ -114,26 +132,56 @@ class FeatureGate:
 
     async def require(self, feature: Feature) -> None:
         """Raise the level to that of a feature if necessary. Raises `UpgradeIncomplete` while a node lacks it."""
+        if blocking := await self._raise_to(feature.level, feature.name):
+            raise UpgradeIncomplete(
+                f"This request uses {feature.name}, which needs cluster feature level {feature.level}. "
+                f"These nodes run an older version: {', '.join(node.node_id for node in blocking)}. "
+                "Finish the upgrade, or remove the nodes that will not return."
+            )
+
+    async def is_available(self, feature: Feature) -> bool:
+        """Return whether an optional feature can be used. This raises the level only if no older release ever ran the cluster."""
+        if await self.level() < feature.level and await self._is_new_cluster(feature.level):
+            await self._raise_to(feature.level, feature.name, only_if_new=True)
+        return await self.level() >= feature.level
+
+    async def finalize(self) -> Finalized:
+        """Raise the level to the highest one supported. Raises `InvalidArgument` while a node lacks it."""
+        previous = await self.level()
+        if blocking := await self._raise_to(SUPPORTED_LEVEL, "cluster finalize"):
+            names = ", ".join(node.address or node.node_id for node in blocking)
+            raise InvalidArgument(
+                f"these nodes run an older version: {names}; "
+                "upgrade them, or remove those that will not return"
+            )
+        return Finalized(max(previous, SUPPORTED_LEVEL), previous)
+
+    async def _raise_to(
+        self, wanted: int, cause: str, *, only_if_new: bool = False
+    ) -> list[OutdatedNode]:
+        """Raise the level if it is lower. Return the nodes that prevent it."""
         is_current = False
         while True:
             item = await self._control.get(LEVEL_KEY)
             level = _level_in(item)
-            if level >= feature.level:
-                return
-            outdated = await self._outdated(level, feature.level)
-            if names := ", ".join(node.node_id for node in outdated if not node.is_removed):
-                raise UpgradeIncomplete(
-                    f"This request uses {feature.name}, which needs cluster feature level {feature.level}. "
-                    f"These nodes run an older version: {names}. "
-                    "Finish the upgrade, or remove the nodes that will not return."
-                )
+            if level >= wanted:
+                return []
+            blocking = [node for node in await self._outdated(level, wanted) if not node.is_removed]
+            if blocking or (only_if_new and not await self._is_new_cluster(wanted)):
+                return blocking
             if not is_current:
                 # Any write brings the local copy up to date, so that the node records are checked again without lag.
                 await _swap(self._control, item, level)
                 is_current = True
-            elif await _swap(self._control, item, feature.level):
-                _log.info("feature_level_raised", feature_level=feature.level, feature=feature.name)
-                return
+            elif await _swap(self._control, item, wanted):
+                _log.info("feature_level_raised", feature_level=wanted, feature=cause)
+                return []
+
+    async def _is_new_cluster(self, wanted: int) -> bool:
+        """An upgraded node deletes the item before it records its new level, so the records are read first."""
+        nodes = (await list_nodes(self._control)).values()
+        has_older_node = any(0 < node.level < wanted for node in nodes)
+        return not has_older_node and await self._control.get(NEW_CLUSTER_KEY) is not None
 
     async def status(self) -> LevelStatus:
         """Return what `cluster status` shows."""
@@ -157,6 +205,7 @@ class FeatureGate:
 
 def register_feature_level(router: Router, control: ControlStore) -> None:
     router.register(FEATURE_LEVEL, lambda _: FeatureGate(control).status())
+    router.register(FINALIZE, lambda _: FeatureGate(control).finalize())
 
 
 def _level_in(item: Item | None) -> int:

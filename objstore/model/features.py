@@ -19,6 +19,7 @@ from msgspec import Struct, structs
 __all__ = [
     "BASE_LEVEL",
     "FEATURES",
+    "SPREAD_BUCKETS",
     "SUPPORTED_LEVEL",
     "Feature",
     "GatedField",
@@ -41,7 +42,11 @@ class Feature(NamedTuple):
 BASE_LEVEL: Final = 1
 """The level of a store that has not used any of the features."""
 
+SPREAD_BUCKETS: Final = Feature("buckets in several partitions", 2, ())
+"""`BucketRecord.spread` above 1. Older releases store that field, but do not handle such a bucket correctly."""
+
 FEATURES: Final = (
+    SPREAD_BUCKETS,
     Feature("object attribute updates", 2, ("UpdateAttributes",)),
     Feature("separately stored bucket configurations", 2, ("BucketRecord.configurations",)),
 )

@@ -10,9 +10,16 @@ from msgspec.structs import replace
 from objstore.cluster import feature_level
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.cluster.control.store import CLUSTER_KEY
-from objstore.cluster.feature_level import LEVEL_KEY, FeatureGate, OutdatedNode, join_level
+from objstore.cluster.feature_level import (
+    LEVEL_KEY,
+    NEW_CLUSTER_KEY,
+    FeatureGate,
+    Finalized,
+    OutdatedNode,
+    join_level,
+)
 from objstore.cluster.nodes import ABSENT, DRAINED, NEW, NODES, REMOVED, record_node
-from objstore.model.errors import UpgradeIncomplete
+from objstore.model.errors import InvalidArgument, UpgradeIncomplete
 from objstore.model.features import SUPPORTED_LEVEL, Feature
 from objstore.model.startup import StartupError
 
@@ -154,5 +161,43 @@ def test_raise_does_not_trust_lagging_node_records(run):
         with pytest.raises(UpgradeIncomplete):
             await FeatureGate(Mirror()).require(SECOND)
         assert (await control.get(LEVEL_KEY)).value == b"1"
+
+    run(story)
+
+
+@pytest.mark.parametrize(
+    ("is_new", "starts", "is_raised"),
+    [
+        (True, [{"a": 2, "b": 2}], True),
+        (False, [{"a": 2, "b": 2}], False),
+        (True, [{"a": 2, "b": 1}], False),
+        (True, [{"a": 2, "b": 1}, {"b": 2}], False),
+        (True, [{"a": 2, "b": 2}, {"b": 1}, {"b": 2}], False),
+    ],
+)
+def test_optional_feature_raises_the_level_only_if_no_older_release_ever_ran(
+    run, is_new, starts, is_raised
+):
+    async def story(cluster):
+        if is_new:
+            await cluster.control.put(NEW_CLUSTER_KEY, b"")
+        for levels in starts:
+            await cluster.start(**levels)
+        assert await cluster.gate.is_available(SECOND) is is_raised
+        assert await cluster.gate.level() == 1 + is_raised
+
+    run(story)
+
+
+def test_finalize_names_older_nodes_and_can_be_repeated(run):
+    async def story(cluster):
+        await cluster.start(a=SUPPORTED_LEVEL, b=1, c=1)
+        with pytest.raises(InvalidArgument, match="older version: b, c;"):
+            await cluster.gate.finalize()
+        await cluster.start(b=SUPPORTED_LEVEL, c=SUPPORTED_LEVEL)
+        assert not await cluster.gate.is_available(SECOND)
+        assert await cluster.gate.finalize() == Finalized(SUPPORTED_LEVEL, 1)
+        assert await cluster.gate.finalize() == Finalized(SUPPORTED_LEVEL, SUPPORTED_LEVEL)
+        assert await cluster.gate.is_available(SECOND)
 
     run(story)
