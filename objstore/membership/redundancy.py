@@ -198,7 +198,7 @@ def _cause(safety: Redundancy) -> str:
     if min(safety.catalogue, safety.data) < 1:
         return (
             f"{int(100 * safety.catalogue)} % of the catalogue and {int(100 * safety.data)} % of the data would stay available. "
-            "If these figures do not rise, a node or a drive is offline: `objstore-node cluster check` names it."
+            "If these figures do not rise, a node, a drive or a link is down: `objstore-node cluster check` names it."
         )
     if safety.rebuilding:
         return f"a drive of {' and '.join(safety.rebuilding)} is being rebuilt. `objstore-node status` shows the progress."

@@ -29,6 +29,7 @@ ADDED = {
         [pack({"level": 1, "supported": 2, "outdated": [OUTDATED]})],
     ),
     "cluster.policy_warnings": (Method, [b""], [pack([WARNING])]),
+    "cluster.finalize": (Method, [b""], [pack({"level": 2, "previous": 1})]),
     "cluster.problems": (
         Method,
         [b""],

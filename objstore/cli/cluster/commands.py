@@ -13,6 +13,7 @@ import click
 
 from objstore.cli.cluster.backup_commands import backup, restore
 from objstore.cli.cluster.failures import print_failure
+from objstore.cli.cluster.finalize_command import finalize
 from objstore.cli.cluster.options import node_options
 from objstore.cli.cluster.recover_command import recover
 from objstore.cli.errors import print_startup_error
@@ -278,7 +279,7 @@ def stop(config: Path | None, *, is_json: bool, **given: str | None) -> int:
     return _change(config, given, is_json=is_json, pace=0)
 
 
-for _command in (backup, restore, recover):
+for _command in (backup, restore, recover, finalize):
     cluster.add_command(_command)
 
 

@@ -120,7 +120,7 @@ def level_lines(status: LevelStatus | None, views: Sequence[NodeView]) -> Iterat
     if blocking:
         line += f"; level {status.supported} needs an upgrade of {', '.join(blocking)}"
     elif status.level < status.supported:
-        line += f"; rises to {status.supported} when a client first uses a feature that needs it"
+        line += f"; `objstore-node cluster finalize` raises it to {status.supported}, which ends the option to roll back"
     yield line
     online = {view.node_id for view in views if view.state == "alive"}
     for node in status.outdated:
