@@ -2,34 +2,31 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Sequence, Sized
 from contextlib import AsyncExitStack
 from functools import partial
 from typing import Final
 
-import structlog
-
 from objstore.cluster.control.etcd_mirror import EtcdMirror
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.failure_detector import Health
+from objstore.cluster.nodes import list_nodes
 from objstore.cluster.peers.peers import Peers
 from objstore.cluster.ring_builder import cluster_metadata_ring
 from objstore.cluster.rings import METADATA_RINGS, publish_ring
 from objstore.drives.directories import DataDirectories
 from objstore.membership.local_replicas import LocalReplicas
-from objstore.metadata.nodes.bootstrap import FOUNDED
+from objstore.metadata.nodes.bootstrap import FOUNDED, missing_founders
 from objstore.metadata.nodes.node import CatalogNode
 from objstore.metadata.version_cache import VERSION_CACHE_BYTES
-from objstore.model.names import NodeId
 from objstore.observability.health import Readiness
 from objstore.placement import Ring
+from objstore.rpc.client import RemoteNode
 from objstore.tasks import background
 
-__all__ = ["open_catalog", "publisher", "reach_problem"]
+__all__ = ["open_catalog", "publisher", "startup_step"]
 
 _LOOK_S: Final = 0.1
-
-_log = structlog.get_logger("objstore.replicas")
 
 
 async def open_catalog(
@@ -40,7 +37,7 @@ async def open_catalog(
     peers: Peers,
     readiness: Readiness,
 ) -> LocalReplicas:
-    """Open the stores of this node and take part, until the stack is taken down; returns when everything is led."""
+    """Open the stores of this node and run them until the stack closes. Returns once every partition has an assigned leader."""
     node = CatalogNode(
         control,
         sites.node_id,
@@ -53,39 +50,55 @@ async def open_catalog(
     stack.push_async_callback(replicas.close)
     stores = await replicas.open()
     node.register(peers.router)
-    await stack.enter_async_context(background(lambda: node.run([publisher(len(peers.others))])))
-    readiness.step = "waiting for the other nodes, which have a part of the catalogue"
+    await stack.enter_async_context(background(lambda: node.run([publisher(peers.others)])))
     await node.map.loaded()
     for store in stores:
         node.host.add(store)
+
+    async def wait_until(is_done: Callable[[], bool]) -> None:
+        while not is_done():
+            readiness.step = await startup_step(control, node.map.ring, peers.others)
+            await node.map.wait_for_change(_LOOK_S)
+
+    await wait_until(node.map.has_ring.is_set)
     await node.found(patient)
-    while not node.map.are_led:
-        await node.map.wait_for_change(_LOOK_S)
-
-    def is_reached(name: NodeId) -> bool:
-        return name == sites.node_id or peers.watch.health(name) < Health.DOWN
-
-    readiness.add_check("catalogue", lambda: reach_problem(node.map.ring, is_reached))
+    await wait_until(lambda: node.map.are_led)
+    readiness.add_check("catalogue", node.availability.problem)
+    readiness.add_notice("catalogue", node.availability.notice)
     return replicas
 
 
-def reach_problem(ring: Ring | None, is_reached: Callable[[NodeId], bool]) -> str:
-    """Say that no partition has a majority in reach: a load balancer then sends requests to nodes that are not cut off. Pure."""
+async def startup_step(
+    control: ControlStore, ring: Ring | None, peers: Sequence[RemoteNode]
+) -> str:
+    """Return what a starting node waits for while partitions have no leader."""
+    records = await list_nodes(control)
     if ring is None:
-        return ""
-    reached = [is_reached(member.node) for member in ring.members]
-    if any(2 * sum(reached[index] for index in row) > ring.width for row in ring.rows()):
-        return ""
-    return "too few of the machines that have the catalogue can be reached from here: nothing can be read or written"
+        registered = {record.address for record in records.values()}
+        missing = [peer.address for peer in peers if peer.address not in registered]
+    elif await control.list(FOUNDED):
+        missing = []
+    else:
+        founders = await missing_founders(control, ring)
+        missing = [records[node].address if node in records else node for node in founders]
+    if not missing:
+        return "waiting for the coordinator to assign the catalog leaders, which needs etcd and a majority of the nodes"
+    return f"waiting for {', '.join(sorted(missing))} to create the catalog of the new cluster: start the missing nodes"
 
 
-def publisher(others_count: int) -> Callable[[ControlStore], Coroutine[None, None, None]]:
-    """Return the coordinator's task of publishing the metadata ring."""
+def publisher(others: Sized) -> Callable[[ControlStore], Coroutine[None, None, None]]:
+    """Return the coordinator job that publishes the metadata ring. `others` is the live list of peers."""
+    checked: tuple[int, int] | None = None
 
     async def publish(control: ControlStore) -> None:
+        nonlocal checked
+        inputs = await control.revision(), len(others)
+        if inputs == checked:
+            return
         if await control.list(METADATA_RINGS, limit=1) and await control.get(FOUNDED) is None:
             return  # The nodes of the first ring are still creating its replicas.
-        decide = partial(cluster_metadata_ring, control, listed_count=1 + others_count)
+        decide = partial(cluster_metadata_ring, control, listed_count=1 + len(others))
         await publish_ring(control, METADATA_RINGS, decide)
+        checked = inputs
 
     return publish

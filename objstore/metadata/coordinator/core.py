@@ -1,23 +1,24 @@
 """Coordinator decisions: assigns partition leaders from the reports of nodes. Pure.
 
-He may be new in his office, cut off, or hear some nodes and not others. So
-    * he decides nothing before a majority of the nodes has reported to him;
-    * a node is down when most of the others say so, or when it says itself that it reaches no majority, and not because he alone
-      does not hear it;
-    * of whom he has heard nothing, and nobody says that it is down, he believes that everything is as it was.
+* Nothing is decided until at least half of the electorate reports, and the other nodes have had time to report.
+* A replica can lead if its node reports, its own log lists it as a voter, and it reaches a majority of the voters in that log.
+* Of these, only the replicas that the most nodes reach are eligible. So leadership leaves both ends of a cut link.
+* An eligible leader stays. One that does not start to serve in time is replaced, and its successor gets twice the time.
 
-The decisions themselves are those of one machine (`replicas.decisions`). Safety is the log's: whoever is named has to win a
-majority of his partition, and an epoch is handed out once.
+A wrong decision costs a pause and no data: a leader needs the promises of a majority, and each epoch is issued once.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import replace
 from typing import Final
 
 import msgspec
 
 from objstore.consensus import Epoch, Membership, ReplicaId
+from objstore.metadata.coordinator.connectivity import Connectivity, is_quorum
+from objstore.metadata.coordinator.layout import Layout
 from objstore.metadata.replicas.decisions import Picture, missing_leaders, next_steps
 from objstore.metadata.replicas.leader_assignments import LeaderAssignment
 from objstore.metadata.replicas.leader_balance import LeaderBalance
@@ -27,188 +28,303 @@ from objstore.model.names import NodeId, PartitionId
 __all__ = ["Coordinator", "NodeReport"]
 
 FRESH_S: Final = 3.0
-"""A report counts for so long; nodes report every half second."""
+"""How long a report counts. Nodes report twice per second."""
+GRACE_S: Final = 2.0
+"""How long a new coordinator, or one that was paused, waits for the report of a node that the others reach."""
+CUT_S: Final = 1.5
+"""How long both ends must keep reporting before a broken link counts as cut. Until then, one end may have just died."""
 TAKEOVER_S: Final = 3.0
-"""How long a named leader may take to serve: it has to hear of it, and to win a majority."""
+"""How long an assigned leader may take to learn of its assignment and win a majority."""
+TAKEOVER_S_MAX: Final = 24.0
+"""The timeout doubles up to this limit. With a fixed timeout, no takeover on slow drives would ever finish."""
+
+Assignments = Mapping[PartitionId, LeaderAssignment]
 
 
 class NodeReport(msgspec.Struct, frozen=True, array_like=True):
-    """What a node tells the coordinator of itself and of the others."""
+    """The periodic report of a node to the coordinator."""
 
     node_id: NodeId
     usable: tuple[ReplicaId, ...] = ()
     """Its stores that may lead."""
     serving: dict[PartitionId, Epoch] = {}
-    """The partitions that it serves, and since which epoch."""
+    """The partitions that it serves, with their epochs."""
     promised: dict[PartitionId, Epoch] = {}
-    """Epochs above the named one that were met: the next one has to be higher."""
+    """Spent epochs: the next assignment must be higher."""
     down: tuple[NodeId, ...] = ()
-    """The nodes that it takes for down."""
+    """The nodes that it considers down."""
     members: dict[PartitionId, Membership] = {}
-    """As far as it knows, of partitions whose members are not those that are wanted."""
+    """The membership in its logs, where that differs from its ring."""
     handed_over: dict[PartitionId, ReplicaId] = {}
-    """Partitions that it served, and whose next leader, as the coordinator asked for, has everything."""
+    """Requested leadership transfers whose target has caught up."""
+    ring_version: int = 0
+    """The ring that it compares memberships with. Older nodes send neither this field nor the following ones."""
+    blank: tuple[PartitionId, ...] = ()
+    """The partitions that its ring assigns to it, and of which it has no log yet."""
+    epochs_sum: int | None = None
+    """The sum of the assigned epochs that it knows, which grows with every assignment."""
 
 
 class Coordinator:
-    """One term of office. Time is monotonic, in seconds."""
+    """The state of one term. Times are monotonic seconds."""
 
-    def __init__(
-        self,
-        nodes: Collection[NodeId],
-        homes: Mapping[ReplicaId, NodeId],
-        members: Mapping[PartitionId, Membership],
-        wanted: Mapping[PartitionId, Sequence[ReplicaId]],
-    ) -> None:
-        """Begin a term; `homes` tells on which node a replica is."""
-        self._nodes = frozenset(nodes)
-        self._homes = homes
-        self._members = dict(members)
-        self._told: set[PartitionId] = set()
-        """Partitions whose leader has said who the members are."""
-        self._wanted = wanted
-        self._reports: dict[NodeId, tuple[float, NodeReport]] = {}
-        self._unserved_since: dict[PartitionId, float] = {}
+    def __init__(self, layout: Layout) -> None:
+        self.layout = layout
         self.promised: dict[PartitionId, Epoch] = {}
-        """Above these the next epochs have to be."""
+        """The next epochs must be higher than these."""
+        self._members: dict[PartitionId, Membership] = {}
+        """As the leaders have reported them under the current ring."""
+        self._reports: dict[NodeId, tuple[float, NodeReport]] = {}
+        self._decided_at = float("-inf")
+        self._grace_until = 0.0
+        self._broken_since: dict[tuple[NodeId, NodeId], float] = {}
+        self._lagging: dict[NodeId, tuple[int, float]] = {}
+        """The `epochs_sum` that a node has yet to reach, and since when."""
+        self._unserved_since: dict[PartitionId, float] = {}
+        self._takeover_s: dict[PartitionId, float] = {}
         self._balance = LeaderBalance()
         self._moves: dict[PartitionId, ReplicaId] = {}
-        """Who is to lead instead, where nothing is wrong."""
+        """Leadership transfers that have yet to be requested."""
         self._handed_over: dict[PartitionId, ReplicaId] = {}
 
-    @property
-    def partitions(self) -> Collection[PartitionId]:
-        """All that have to be led."""
-        return self._members.keys()
+    def change_layout(self, layout: Layout) -> None:
+        """Continue with a new ring or electorate."""
+        if layout.ring_version != self.layout.ring_version:
+            self._members.clear()
+        self.layout = layout
 
     def hear(self, report: NodeReport, now: float) -> None:
-        """Take a report."""
+        """Record a report."""
         self._reports[report.node_id] = (now, report)
         for partition, epoch in report.promised.items():
             self.promised[partition] = max(epoch, self.promised.get(partition, Epoch(0)))
         self._handed_over.update(report.handed_over)
-        for partition in report.serving:
-            self._told.add(partition)
-            voters = tuple(sorted(self._wanted.get(partition, ())))
-            self._members[partition] = report.members.get(partition) or Membership(voters)
-        for partition, members in report.members.items():
-            if partition not in self._told:
-                self._members[partition] = members
-
-    def missing(
-        self, names: Mapping[PartitionId, LeaderAssignment], now: float
-    ) -> dict[PartitionId, ReplicaId]:
-        """Return who is to be named, for the partitions that need another leader."""
-        fresh, down = self._judge(now)
-        if not fresh:
-            return {}
-        usable = {replica for replica in self._homes if self._may_lead(replica, fresh, down)}
-        serving = {
-            partition
-            for partition, name in names.items()
-            if self._is_serving(partition, name, fresh, down)
-        }
-        self._note_unserved(serving, names, now)
-        picture = Picture(
-            leader_of=lambda partition: names[partition].leader,
-            members=self._members,
-            wanted=self._wanted,
-            serving=serving,
-            eligible=lambda _partition, voters: usable.intersection(voters),
-        )
-        missing = missing_leaders(picture, is_late=lambda p: self._is_late(p, names[p], now))
-        return missing or self._better(picture, usable) or self._level(picture, usable, now)
-
-    def moves_from(
-        self, node: NodeId, leader_of: Callable[[PartitionId], ReplicaId]
-    ) -> dict[PartitionId, ReplicaId]:
-        """Return what a node is to hand over, each move once."""
-        of_node = {p: to for p, to in self._moves.items() if self._homes.get(leader_of(p)) == node}
-        self._moves = {p: to for p, to in self._moves.items() if p not in of_node}
-        return of_node
-
-    def _level(
-        self, picture: Picture, usable: Collection[ReplicaId], now: float
-    ) -> dict[PartitionId, ReplicaId]:
-        """Let replicas lead evenly again; whoever leads goes on until the next one has everything, and is named then."""
-        handed_over, self._handed_over = self._handed_over, {}
-        self._balance.observe(usable, now)
-        if self._balance.is_due(now) and all(p in picture.serving for p in self._members):
-            leaders = {partition: picture.leader_of(partition) for partition in self._members}
-            voters = {partition: members.voters for partition, members in self._members.items()}
-            self._moves = self._balance.moves(leaders, voters, now)
-        return {p: to for p, to in handed_over.items() if p in picture.serving and to in usable}
-
-    def _is_late(self, partition: PartitionId, name: LeaderAssignment, now: float) -> bool:
-        """Tell whether whoever was named will not begin: he has said that his epoch is spent, or takes too long."""
-        is_spent = self.promised.get(partition, 0) >= name.epoch > 0
-        return is_spent or now - self._unserved_since.get(partition, now) > TAKEOVER_S
-
-    def _better(
-        self, picture: Picture, usable: Collection[ReplicaId]
-    ) -> dict[PartitionId, ReplicaId]:
-        """Let leaders that nobody wants where they are give way, when all that are wanted can vote."""
-        unaligned = [
-            p for p, members in self._members.items() if not is_aligned(members, self._wanted[p])
-        ]
-        return (
-            next_steps(picture, unaligned, usable=usable, kept=self._homes).moves
-            if unaligned
-            else {}
-        )
+        if report.ring_version in {0, self.layout.ring_version}:
+            for partition in report.serving:
+                self._members[partition] = _membership(report, partition, self.layout)
 
     @property
     def is_balanced(self) -> bool:
         """Whether the leader of every partition has reported the members that the ring assigns."""
         return all(
-            partition in self._told and is_aligned(self._members.get(partition), wanted)
-            for partition, wanted in self._wanted.items()
+            is_aligned(self._members.get(partition), wanted)
+            for partition, wanted in self.layout.wanted.items()
         )
 
+    def missing(self, names: Assignments, now: float) -> dict[PartitionId, ReplicaId]:
+        """Return the next leader of each partition that needs another one. Call it about twice per second."""
+        fresh = {
+            node: report for node, (at, report) in self._reports.items() if now - at <= FRESH_S
+        }
+        if not self._has_enough_reports(fresh, now):
+            return {}
+        links = Connectivity({node: report.down for node, report in fresh.items()})
+        candidates = _Candidates(
+            self.layout, fresh, links, self._cuts(links, now), self._behind(fresh, names, now)
+        )
+        serving = {p for p, name in names.items() if candidates.is_serving(p, name)}
+        self._note_unserved(serving, names, now)
+        eligible = {
+            partition: candidates.eligible(partition, name, is_serving=partition in serving)
+            for partition, name in names.items()
+        }
+        picture = Picture(
+            leader_of=lambda partition: names[partition].leader,
+            members={partition: Membership(each) for partition, each in eligible.items()},
+            wanted=self.layout.wanted,
+            serving=serving,
+            eligible=lambda partition, _voters: eligible[partition],
+        )
+        if missing := missing_leaders(picture, is_late=lambda p: self._is_late(p, names[p], now)):
+            return missing
+        healthy = candidates.healthy()
+        self._balance.observe(healthy, now)
+        return self._unwanted(picture, healthy) or self._level(picture, healthy, now)
+
     def note_named(self, partitions: Collection[PartitionId], now: float) -> None:
-        """Take note that these have a new leader, who needs time to begin."""
-        self._unserved_since.update(dict.fromkeys(partitions, now))
+        """Start the takeover timeout of newly assigned leaders."""
+        for partition in partitions:
+            if self._has_timed_out(partition, now):
+                doubled_s = 2 * self._takeover_s.get(partition, TAKEOVER_S)
+                self._takeover_s[partition] = min(doubled_s, TAKEOVER_S_MAX)
+            self._unserved_since[partition] = now
 
-    def _judge(self, now: float) -> tuple[Mapping[NodeId, NodeReport], frozenset[NodeId]]:
-        """Return the reports that count, and who is down; nothing where they come from too few."""
-        fresh = {node: told for node, (at, told) in self._reports.items() if now - at <= FRESH_S}
-        if 2 * len(fresh) <= len(self._nodes):
-            return {}, frozenset()
-        return fresh, frozenset(node for node in self._nodes if self._is_down(node, fresh))
+    def moves_from(
+        self, node: NodeId, leader_of: Callable[[PartitionId], ReplicaId]
+    ) -> dict[PartitionId, ReplicaId]:
+        """Return the leadership transfers that a node must prepare. Each is returned once."""
+        homes = self.layout.homes
+        of_node = {p: to for p, to in self._moves.items() if homes.get(leader_of(p)) == node}
+        for partition in of_node:
+            del self._moves[partition]
+        return of_node
 
-    def _is_down(self, node: NodeId, fresh: Mapping[NodeId, NodeReport]) -> bool:
-        own = fresh.get(node)
-        if own is not None and 2 * len(own.down) >= len(self._nodes):
-            return True
-        # Of all others, not of those that are heard: the silent ones may hear it well.
-        against = sum(node in told.down for reporter, told in fresh.items() if reporter != node)
-        return 2 * against > len(self._nodes) - 1
+    # --- nodes
 
-    def _may_lead(
-        self, replica: ReplicaId, fresh: Mapping[NodeId, NodeReport], down: Collection[NodeId]
-    ) -> bool:
-        home = self._homes[replica]
-        report = fresh.get(home)
-        return home not in down and (report is None or replica in report.usable)
-
-    def _is_serving(
-        self,
-        partition: PartitionId,
-        name: LeaderAssignment,
-        fresh: Mapping[NodeId, NodeReport],
-        down: Collection[NodeId],
-    ) -> bool:
-        home = self._homes.get(name.leader)
-        if home is None or home in down:
+    def _has_enough_reports(self, fresh: Mapping[NodeId, NodeReport], now: float) -> bool:
+        """Tell whether a quorum reports, and whether the silence of the other nodes means that they have failed."""
+        has_quorum = bool(fresh) and is_quorum(fresh, self.layout.electorate)
+        if not has_quorum or now - self._decided_at > GRACE_S:
+            self._grace_until = now + GRACE_S
+        self._decided_at = now
+        if not has_quorum:
             return False
-        report = fresh.get(home)
-        return report is None or report.serving.get(partition) == name.epoch
+        return now >= self._grace_until or all(
+            2 * sum(node in report.down for report in fresh.values()) > len(fresh)
+            for node in set(self.layout.homes.values()) - fresh.keys()
+        )
+
+    def _cuts(self, links: Connectivity, now: float) -> Mapping[NodeId, int]:
+        """Count the nodes that cannot reach each node. Nodes without a quorum are not ready, so they do not count."""
+        self._broken_since = {link: self._broken_since.get(link, now) for link in links.cut_links()}
+        cuts: dict[NodeId, int] = {}
+        for (node, client), since in self._broken_since.items():
+            both_reported_at = min(self._reports[node][0], self._reports[client][0])
+            if both_reported_at - since >= CUT_S and links.has_quorum(
+                client, self.layout.electorate
+            ):
+                cuts[node] = cuts.get(node, 0) + 1
+        return cuts
+
+    def _behind(
+        self, fresh: Mapping[NodeId, NodeReport], names: Assignments, now: float
+    ) -> Collection[NodeId]:
+        """Return the nodes that do not learn of assignments, for example because they cannot reach etcd."""
+        newest = sum(name.epoch for name in names.values())
+        lagging = {}
+        for node, report in fresh.items():
+            if report.epochs_sum is not None and report.epochs_sum < newest:
+                target, since = self._lagging.get(node, (0, now))
+                lagging[node] = (target, since) if report.epochs_sum < target else (newest, now)
+        self._lagging = lagging
+        return {node for node, (_, since) in lagging.items() if now - since > FRESH_S}
+
+    # --- takeovers
 
     def _note_unserved(
-        self, serving: Collection[PartitionId], names: Collection[PartitionId], now: float
+        self, serving: Collection[PartitionId], names: Assignments, now: float
     ) -> None:
         for partition in names:
             if partition in serving:
                 self._unserved_since.pop(partition, None)
+                self._takeover_s.pop(partition, None)
             else:
                 self._unserved_since.setdefault(partition, now)
+
+    def _is_late(self, partition: PartitionId, name: LeaderAssignment, now: float) -> bool:
+        """Tell whether the assigned leader has reported that its epoch is spent, or takes too long."""
+        is_spent = self.promised.get(partition, 0) >= name.epoch > 0
+        return is_spent or self._has_timed_out(partition, now)
+
+    def _has_timed_out(self, partition: PartitionId, now: float) -> bool:
+        waited_s = now - self._unserved_since.get(partition, now)
+        return waited_s > self._takeover_s.get(partition, TAKEOVER_S)
+
+    # --- planned moves
+
+    def _unwanted(
+        self, picture: Picture, healthy: Collection[ReplicaId]
+    ) -> dict[PartitionId, ReplicaId]:
+        """Replace the leaders that the ring omits, once all wanted replicas vote."""
+        unwanted = [p for p in self._members if picture.leader_of(p) not in picture.wanted[p]]
+        if not unwanted:
+            return {}
+        reported = replace(picture, members=self._members)
+        return next_steps(reported, unwanted, usable=healthy, kept=self.layout.homes).moves
+
+    def _level(
+        self, picture: Picture, healthy: Collection[ReplicaId], now: float
+    ) -> dict[PartitionId, ReplicaId]:
+        """Plan transfers that even out the leader counts, and return those whose target has caught up."""
+        handed_over, self._handed_over = self._handed_over, {}
+        if self._balance.is_due(now) and all(p in picture.serving for p in picture.wanted):
+            leaders = {partition: picture.leader_of(partition) for partition in self._members}
+            voters = {
+                partition: [v for v in members.voters if v in picture.wanted[partition]]
+                for partition, members in self._members.items()
+            }
+            self._moves = self._balance.moves(leaders, voters, now)
+        return {p: to for p, to in handed_over.items() if p in picture.serving and to in healthy}
+
+
+class _Candidates:
+    """Evaluates, from the reports of one moment, which replicas may lead."""
+
+    def __init__(
+        self,
+        layout: Layout,
+        fresh: Mapping[NodeId, NodeReport],
+        links: Connectivity,
+        cuts: Mapping[NodeId, int],
+        behind: Collection[NodeId],
+    ) -> None:
+        self._layout = layout
+        self._fresh = fresh
+        self._links = links
+        self._cuts = cuts
+        self._behind = behind
+        self._usable = {
+            replica: node for node, report in fresh.items() for replica in report.usable
+        }
+
+    def is_serving(self, partition: PartitionId, name: LeaderAssignment) -> bool:
+        node = self._usable.get(name.leader)
+        return node is not None and self._fresh[node].serving.get(partition) == name.epoch
+
+    def eligible(
+        self, partition: PartitionId, name: LeaderAssignment, *, is_serving: bool
+    ) -> tuple[ReplicaId, ...]:
+        """Return the best replicas to lead a partition, or only its leader if that serves and no other can be better."""
+        if is_serving and self._rank(name.leader, partition) == (False, 0):
+            return (name.leader,)
+        ranks = {
+            replica: rank
+            for replica in self._possible_voters(partition)
+            if (node := self._usable.get(replica)) is not None
+            and (node not in self._behind or (is_serving and replica == name.leader))
+            and (rank := self._rank(replica, partition)) is not None
+        }
+        best = min(ranks.values(), default=None)
+        return tuple(sorted(replica for replica, rank in ranks.items() if rank == best))
+
+    def healthy(self) -> set[ReplicaId]:
+        """Return the replicas that may receive a planned transfer: no link of their node is cut."""
+        electorate = self._layout.electorate
+        nodes = {
+            node
+            for node, report in self._fresh.items()
+            if node not in self._cuts
+            and node not in self._behind
+            and (not report.down or self._links.has_quorum(node, electorate))
+        }
+        return {replica for replica, node in self._usable.items() if node in nodes}
+
+    def _possible_voters(self, partition: PartitionId) -> set[ReplicaId]:
+        voters = set(self._layout.wanted[partition])
+        for report in self._fresh.values():
+            if (membership := report.members.get(partition)) is not None:
+                voters.update(membership.voters)
+        return voters
+
+    def _rank(self, replica: ReplicaId, partition: PartitionId) -> tuple[bool, int] | None:
+        """Return None if a usable replica cannot lead. Otherwise lower is better.
+
+        The rank is whether its majority depends on replicas that are not reported as usable, and then its number of cut links.
+        """
+        node = self._usable[replica]
+        report, homes = self._fresh[node], self._layout.homes
+        logs = [] if partition in report.blank else [_membership(report, partition, self._layout)]
+        if (
+            not report.ring_version
+        ):  # Older nodes report outdated memberships of the partitions that they follow.
+            logs.append(Membership(self._layout.wanted[partition]))
+        for voters in (log.voters for log in logs if replica in log.voters):
+            reached = [v for v in voters if v in homes and self._links.reaches(node, homes[v])]
+            if 2 * len(reached) > len(voters):
+                confirmed = sum(voter in self._usable for voter in reached)
+                return 2 * confirmed <= len(voters), self._cuts.get(node, 0)
+        return None
+
+
+def _membership(report: NodeReport, partition: PartitionId, layout: Layout) -> Membership:
+    return report.members.get(partition) or Membership(layout.wanted.get(partition, ()))

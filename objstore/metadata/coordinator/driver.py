@@ -1,14 +1,17 @@
 """The coordinator driver: runs on every node, and acts on the one that is elected.
 
-What reports say goes into the pure core, what it decides goes to the control store through `TermStore`. Other duties of the
-coordinator, as publishing rings, are given to `run`: each is called with that store, again and again, by whoever has the office.
+It passes reports to the pure core, and writes the core's decisions to the control store through `TermStore`. The other
+coordinator jobs, such as publishing rings, are `Duty` callbacks that it calls repeatedly with that store.
+
+A coordinator that cannot use etcd rejects reports. The other nodes then consider it down and elect another one.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
-from contextlib import asynccontextmanager, suppress
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from functools import partial
 from typing import Final
 
 import structlog
@@ -16,17 +19,20 @@ import structlog
 from objstore.cluster.control.store import ControlStore, Precondition
 from objstore.consensus import ReplicaId
 from objstore.metadata.coordinator.core import Coordinator, NodeReport
-from objstore.metadata.coordinator.election import AskDown, Election, ElectionControl, TermStore
+from objstore.metadata.coordinator.election import Election, ElectionControl, HasFailed, TermStore
+from objstore.metadata.coordinator.layout import Layout
 from objstore.metadata.replicas.leader_assignments import LeaderAssignments
-from objstore.model.errors import ObjstoreError, Unavailable
+from objstore.model.errors import NotLeader, ObjstoreError
 from objstore.model.names import NodeId, PartitionId
 
 __all__ = ["CoordinatorDriver", "Duty"]
 
 TICK_S: Final = 0.5
 WRITE_S: Final = 2.5
-"""After so long a write is made again. One that reaches etcd while it elects its own leader is dropped there, and
-answered seconds later; whether it happened is seen by what the item says then."""
+"""A step is repeated after this timeout. While etcd elects its own leader, it drops writes and responds only seconds later."""
+PROBE_S: Final = 1.5
+PROBE_KEY: Final = "steward-probe"
+"""Never written. The mirror lacks it, so a read has to reach etcd."""
 
 Duty = Callable[[ControlStore], Awaitable[None]]
 
@@ -41,99 +47,127 @@ class CoordinatorDriver:
         control: ElectionControl,
         own: NodeId,
         *,
-        begin: Callable[[], Coordinator | None],
-        nodes: Callable[[], Collection[NodeId]],
+        layout: Callable[[], Layout | None],
+        has_failed: HasFailed,
+        clock: Callable[[], float],
     ) -> None:
-        """Make it; `begin` makes the core of a new term from what is known then, None as long as there is nothing to lead."""
+        """`layout` returns None until the partitions exist. `clock` returns monotonic seconds."""
         self._control = control
         self._own = own
-        self._begin = begin
-        self._nodes = nodes
-        self._office = Election(control, own)
+        self._layout = layout
+        self._clock = clock
+        self._election = Election(control, own, has_failed)
         self._term: Precondition | None = None
         self._core: Coordinator | None = None
         self._names: LeaderAssignments | None = None
-        self._told = ""
+        self._problems: dict[str, str] = {}
+        """The error of each activity whose last attempt failed."""
         self._news = asyncio.Event()
 
     @property
     def is_coordinator(self) -> bool:
-        """Whether this node had the office when it last looked."""
+        """Whether this node was the coordinator at its last step."""
         return self._term is not None
 
     @property
     def is_balanced(self) -> bool:
         """Whether this node is the coordinator and every partition has the replicas that the ring assigns."""
-        return self._core is not None and self._core.is_balanced
+        core = self._current_core()
+        return core is not None and core.is_balanced
 
     def hear(self, report: NodeReport) -> dict[PartitionId, ReplicaId]:
-        """Take the report of a node, and return what it is to hand over; only the coordinator needs it."""
-        names = self._names
-        if self._core is None or names is None:
+        """Record a report and return the leadership transfers that its node must prepare.
+
+        Raises `NotLeader` if this node is not the coordinator or cannot use etcd.
+        """
+        core, names = self._current_core(), self._names
+        if core is not None:
+            core.hear(report, self._clock())
+        if self._term is None or "step" in self._problems or "probe" in self._problems:
+            raise NotLeader("this node is not the coordinator, or cannot use etcd")
+        if core is None or names is None:
             return {}
-        self._core.hear(report, asyncio.get_running_loop().time())
         if report.handed_over:
             self._news.set()
-        return self._core.moves_from(report.node_id, lambda partition: names[partition].leader)
+        return core.moves_from(report.node_id, lambda partition: names[partition].leader)
 
-    def begin_anew(self) -> None:
-        """Decide by what is known now: nodes or rings have changed."""
-        self._core = None
+    async def run(self, duties: Sequence[Duty] = ()) -> None:
+        """Work until cancelled. The activities run separately, so that none of them delays a failover."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._repeat("step", self.step, WRITE_S, self._news))
+            group.create_task(self._repeat("probe", self.probe, PROBE_S, asyncio.Event()))
+            jobs = partial(self.run_duties, duties)
+            group.create_task(self._repeat("duties", jobs, None, asyncio.Event()))
 
-    async def run(
-        self, is_down: Callable[[NodeId], bool], ask: AskDown, duties: Sequence[Duty] = ()
-    ) -> None:
-        """Do what is to be done until cancelled."""
-        while True:
-            self._news.clear()
-            try:
-                await self._work(is_down, ask, duties)
-                self._told = ""
-            except ObjstoreError as error:
-                if self._told != str(error):
-                    self._told = str(error)
-                    _log.warning("steward_cannot_work", cause=self._told)
-            with suppress(TimeoutError):
-                async with asyncio.timeout(TICK_S):
-                    await self._news.wait()
+    async def attempt(self, activity: str, work: Awaitable[None]) -> None:
+        """Await one attempt of an activity, and record whether it failed."""
+        try:
+            await work
+        except (ObjstoreError, TimeoutError) as error:
+            cause = str(error) or "etcd did not respond in time"
+            if cause not in self._problems.values():
+                _log.warning("steward_cannot_work", cause=cause)
+            self._problems[activity] = cause
+        else:
+            self._problems.pop(activity, None)
 
-    async def _work(
-        self, is_down: Callable[[NodeId], bool], ask: AskDown, duties: Sequence[Duty]
-    ) -> None:
-        async with _in_time():
-            term = await self._office.term(self._nodes(), is_down, ask)
+    async def step(self) -> None:
+        """Take part in the election, and assign the missing leaders if elected."""
+        term = await self._election.term()
         if term != self._term:
             self._term = term
             self._core = self._names = None
             if term is not None:
                 _log.info("steward_begins", node=self._own)
-        if term is None:
-            return
-        store = TermStore(self._control, term)
-        await self._name_leaders(store)
-        for duty in duties:
-            await duty(store)
+        if term is not None:
+            await self._assign_leaders(term)
 
-    async def _name_leaders(self, store: ControlStore) -> None:
-        if self._core is None or self._names is None:
-            self._core, self._names = self._begin(), LeaderAssignments(store)
-            await self._names.load()
+    async def probe(self) -> None:
+        """Check that the coordinator reaches etcd, also while it has nothing to write."""
+        if self._term is not None:
+            await self._control.get(PROBE_KEY)
+
+    async def run_duties(self, duties: Sequence[Duty]) -> None:
+        """Call each duty once, if this node is the coordinator."""
+        if self._term is not None:
+            store = TermStore(self._control, self._term)
+            for duty in duties:
+                await duty(store)
+
+    async def _repeat(
+        self,
+        activity: str,
+        work: Callable[[], Awaitable[None]],
+        timeout_s: float | None,
+        wake: asyncio.Event,
+    ) -> None:
+        while True:
+            wake.clear()
+            await self.attempt(activity, asyncio.wait_for(work(), timeout_s))
+            with suppress(TimeoutError):
+                async with asyncio.timeout(TICK_S):
+                    await wake.wait()
+
+    def _current_core(self) -> Coordinator | None:
+        layout = None if self._term is None else self._layout()
+        if layout is None:
+            return None
         if self._core is None:
+            self._core = Coordinator(layout)
+        elif layout is not self._core.layout:
+            self._core.change_layout(layout)
+        return self._core
+
+    async def _assign_leaders(self, term: Precondition) -> None:
+        core = self._current_core()
+        if core is None:
             return
-        clock = asyncio.get_running_loop().time
-        names = {partition: self._names[partition] for partition in self._core.partitions}
-        leaders = self._core.missing(names, clock())
-        if leaders:
-            async with _in_time():
-                await self._names.name(leaders, above=self._core.promised)
-            self._core.note_named(leaders, clock())
+        if self._names is None:
+            loaded = LeaderAssignments(TermStore(self._control, term))
+            await loaded.load()
+            self._names = loaded
+        names = {partition: self._names[partition] for partition in core.layout.wanted}
+        if leaders := core.missing(names, self._clock()):
+            await self._names.name(leaders, above=core.promised)
+            core.note_named(leaders, self._clock())
             _log.info("leaders_named", partitions=len(leaders))
-
-
-@asynccontextmanager
-async def _in_time() -> AsyncIterator[None]:
-    try:
-        async with asyncio.timeout(WRITE_S):
-            yield
-    except TimeoutError:
-        raise Unavailable("etcd did not answer in time: the outcome is unknown") from None

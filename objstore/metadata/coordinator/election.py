@@ -2,12 +2,12 @@
 
 It uses no lease or clock. An elected node rewrites the item, and all its writes are conditional on that revision, so a paused
 or isolated coordinator changes nothing. A node takes over if there is no coordinator, if it was the coordinator before a restart,
-or if at least half of all nodes consider the coordinator down.
+or if the coordinator has failed.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from typing import Final, Protocol
 
 import msgspec
@@ -22,14 +22,15 @@ __all__ = [
     "CoordinatorRecord",
     "Election",
     "ElectionControl",
+    "HasFailed",
     "TermStore",
     "coordinator_in",
 ]
 
 COORDINATOR_KEY: Final = "steward"
 
-AskDown = Callable[[NodeId], Awaitable[Collection[NodeId]]]
-"""Asks all others who of them takes a node for down; silence is no answer."""
+HasFailed = Callable[[NodeId], Awaitable[bool]]
+"""Returns whether enough nodes consider the given coordinator down."""
 
 
 class CoordinatorRecord(msgspec.Struct, frozen=True, array_like=True):
@@ -128,42 +129,27 @@ class TermStore:
 
 
 class Election:
-    """The office as one node sees it."""
+    """One node's part in the election."""
 
-    def __init__(self, control: ElectionControl, own: NodeId) -> None:
+    def __init__(self, control: ElectionControl, own: NodeId, has_failed: HasFailed) -> None:
         self._control = control
         self._own = own
+        self._has_failed = has_failed
         self._held: Precondition | None = None
-        """Of a term that began in this process."""
+        """The term that this process has won."""
 
-    async def term(
-        self, nodes: Collection[NodeId], is_down: Callable[[NodeId], bool], ask: AskDown
-    ) -> Precondition | None:
-        """Return the own term, which may begin now; None where another node has the office. Raise `Unavailable`."""
+    async def term(self) -> Precondition | None:
+        """Return this node's term, which may begin now, or None if another node is the coordinator. Raises `Unavailable`."""
         item = await self._control.get(COORDINATOR_KEY)
-        holder = None if item is None else coordinator_in(item.value)
         revision = 0 if item is None else item.revision
         if self._held is not None and self._held.revision == revision:
             return self._held
         self._held = None
-        if holder not in {None, self._own} and not await self._is_given_up(
-            holder, nodes, is_down, ask
-        ):
+        holder = self._own if item is None else coordinator_in(item.value)
+        if holder != self._own and not await self._has_failed(holder):
             return None
         data = _CODEC.encode(CoordinatorRecord(self._own))
         taken = await self._control.put(COORDINATOR_KEY, data, expected_revision=revision)
         if taken is not None:
             self._held = Precondition(COORDINATOR_KEY, taken)
         return self._held
-
-    async def _is_given_up(
-        self,
-        holder: NodeId | None,
-        nodes: Collection[NodeId],
-        is_down: Callable[[NodeId], bool],
-        ask: AskDown,
-    ) -> bool:
-        if holder is None or not is_down(holder):
-            return holder is None
-        against = {self._own, *await ask(holder)}
-        return 2 * len(against) >= len(nodes)

@@ -1,21 +1,27 @@
-"""A node's part in coordination: it reports to the coordinator, and does that work itself when elected."""
+"""A node's part in coordination: it reports to the coordinator, takes part in the election, and coordinates when elected.
+
+A node that cannot reach the coordinator reports through a peer. So the coordinator knows both ends of a cut link, and a node that
+does not report can be treated as failed.
+"""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
+from time import monotonic
 from typing import Final
 
 from objstore.cluster.control.store import ControlStore
 from objstore.consensus import ReplicaId
-from objstore.metadata.coordinator.core import Coordinator, NodeReport
+from objstore.metadata.coordinator.connectivity import is_quorum
+from objstore.metadata.coordinator.core import NodeReport
 from objstore.metadata.coordinator.driver import CoordinatorDriver, Duty
 from objstore.metadata.coordinator.election import ElectionControl
-from objstore.metadata.nodes.bootstrap import end_founding, members_of
+from objstore.metadata.nodes.bootstrap import end_founding
 from objstore.metadata.nodes.host import NodeHost
 from objstore.metadata.nodes.partition_map import PartitionMap
-from objstore.model.errors import ObjstoreError
+from objstore.model.errors import NotLeader, ObjstoreError, Unavailable
 from objstore.model.names import NodeId, PartitionId
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import TEXT, Codec, Method
@@ -24,11 +30,16 @@ from objstore.rpc.router import Router
 __all__ = ["REJOINED", "Coordination"]
 
 REPORT_S: Final = 0.5
+REJECTED_S: Final = 3.0
+"""A coordinator that accepts no report for this long counts as down, even if it responds to heartbeats."""
 
 _FLAG: Final = Codec[bool](lambda is_set: bytes([is_set]), lambda data: data == b"\x01")
+_Transfers = Mapping[PartitionId, ReplicaId]
 
-REPORT: Final = Method[NodeReport, Mapping[PartitionId, ReplicaId]]("steward.report", 1.0)
+REPORT: Final = Method[NodeReport, _Transfers]("steward.report", 1.0)
 """Returns the leadership transfers that the reporting node must prepare."""
+RELAY: Final = Method[NodeReport, _Transfers]("steward.relay", 1.0)
+"""Passes a report on to the coordinator, and returns its response."""
 DOWN: Final = Method[str, bool]("steward.down", 1.0, request=TEXT, response=_FLAG)
 """Returns whether the called node considers the node with this ID down."""
 REJOINED: Final = Method[list[ReplicaId], None]("replicas.rejoined", 1.0)
@@ -41,115 +52,141 @@ class Coordination:
     def __init__(
         self,
         control: ElectionControl,
-        node_id: NodeId,
         partitions: PartitionMap,
         host: NodeHost,
         peers: Sequence[RemoteNode],
         is_down: Callable[[NodeId], bool],
+        clock: Callable[[], float] = monotonic,
     ) -> None:
-        self._node_id = node_id
+        """`is_down` is the verdict of the failure detector. It must be true for a node that has never been heard."""
+        self._node_id = partitions.node_id
         self._map = partitions
         self._host = host
         self._peers = peers
         self._is_down = is_down
+        self._clock = clock
         self._is_founded = False
-        self._ring_version = 0
-        self._down: frozenset[NodeId] = frozenset()
-        self._announced: dict[int, Sequence[ReplicaId]] = {}
+        self._rejected: tuple[NodeId, float] | None = None
+        """The coordinator that has not accepted the latest reports, and since when."""
+        self._relay_number = 0
+        self._announced: dict[RemoteNode, Sequence[ReplicaId]] = {}
         """The replicas announced to each peer since it connected."""
         self._news = asyncio.Event()
-        host.on_news = self._news.set
-        self.driver = CoordinatorDriver(control, node_id, begin=self._begin, nodes=self._nodes)
+        host.on_news = partitions.on_coordinator = self._news.set
+        self.driver = CoordinatorDriver(
+            control,
+            self._node_id,
+            layout=lambda: partitions.layout if self._is_founded else None,
+            has_failed=self._has_failed,
+            clock=clock,
+        )
 
     def register(self, router: Router) -> None:
         router.register(REPORT, self._hear)
+        router.register(RELAY, self._deliver)
         router.register(DOWN, self._considers_down)
         router.register(REJOINED, self._rejoined)
 
     async def run(self, duties: Sequence[Duty] = ()) -> None:
         """Report, and act as the coordinator when elected, until cancelled."""
         async with asyncio.TaskGroup() as group:
-            group.create_task(
-                self.driver.run(self._is_down, self._confirm_down, (self._look_at_ring, *duties))
-            )
-            group.create_task(self._report())
+            group.create_task(self.driver.run((self.finish_bootstrap, *duties)))
+            group.create_task(_repeat(self.report, self._news))
+            group.create_task(_repeat(self._announce, asyncio.Event()))
 
-    # --- as the coordinator
+    async def finish_bootstrap(self, store: ControlStore) -> None:
+        """Let the coordinator assign leaders once all nodes of the first ring have created their replicas."""
+        if not self._is_founded and self._map.ring is not None:
+            self._is_founded = await end_founding(store, self._map.ring)
 
-    def _nodes(self) -> Collection[NodeId]:
-        """Return all nodes of the list; one that was never heard has no name yet."""
-        unheard = (NodeId(f"unheard {number}") for number in range(len(self._peers)))
-        return [self._node_id, *(peer.node_id or next(unheard) for peer in self._peers)]
+    # --- the election
 
-    def _begin(self) -> Coordinator | None:
-        ring = self._map.ring
-        if ring is None or not self._is_founded:
-            return None
-        homes = {ReplicaId(member.drive): member.node for member in ring.members}
-        members = members_of(ring)
-        wanted = {partition: each.voters for partition, each in members.items()}
-        return Coordinator(frozenset(homes.values()), homes, members, wanted)
-
-    async def _look_at_ring(self, store: ControlStore) -> None:
-        """Begin to name leaders when there are replicas, and anew when they are wanted elsewhere."""
-        ring = self._map.ring
-        if ring is None:
-            return
-        if not self._is_founded:
-            self._is_founded = await end_founding(store, ring)
-        if self._is_founded and ring.version != self._ring_version:
-            self._ring_version = ring.version
-            self.driver.begin_anew()
-
-    async def _confirm_down(self, node: NodeId) -> Collection[NodeId]:
-        others = [peer for peer in self._peers if peer.node_id != node and peer.is_connected]
-        results = await DOWN.broadcast(others, node)
-        return [peer.node_id for peer, is_down in results.responses.items() if is_down]
+    async def _has_failed(self, coordinator: NodeId) -> bool:
+        """Tell whether this node and at least half of the electorate consider the coordinator down."""
+        if not await self._considers_down(coordinator):
+            return False
+        electorate = self._map.electorate
+        voters = [peer for peer in self._reachable() if peer.node_id in electorate - {coordinator}]
+        results = await DOWN.broadcast(voters, coordinator)
+        agreeing = {peer.node_id for peer, is_down in results.responses.items() if is_down}
+        return is_quorum({self._node_id, *agreeing}, electorate)
 
     async def _considers_down(self, node: str) -> bool:
+        if node == self._node_id:
+            return False
+        rejected = self._rejected
+        if (
+            rejected is not None
+            and rejected[0] == node
+            and self._clock() - rejected[1] >= REJECTED_S
+        ):
+            return True
         return self._is_down(NodeId(node))
 
-    async def _hear(self, report: NodeReport) -> Mapping[PartitionId, ReplicaId]:
-        return self.driver.hear(report)
+    # --- reports
 
-    # --- reporting
+    async def report(self) -> None:
+        """Send one report to the coordinator, through a peer if necessary."""
+        nodes = self._map.nodes.union(peer.node_id for peer in self._peers if peer.node_id)
+        self._host.note_down(frozenset(filter(self._is_down, nodes - {self._node_id})))
+        report, coordinator, sent_at = self._host.report(), self._map.coordinator, self._clock()
+        try:
+            self._host.hand_over(await self._deliver_or_relay(report))
+        except ObjstoreError:
+            if self._rejected is None or self._rejected[0] != coordinator:
+                self._rejected = coordinator, sent_at
+        else:
+            self._rejected = None
 
-    async def _report(self) -> None:
-        while True:
-            self._news.clear()
-            self._note_down()
-            await self._send_report(self._host.report(sorted(self._down)))
-            await self._announce()
-            with suppress(TimeoutError):
-                async with asyncio.timeout(REPORT_S):
-                    await self._news.wait()
+    async def _deliver_or_relay(self, report: NodeReport) -> _Transfers:
+        try:
+            return await self._deliver(report)
+        except NotLeader:
+            raise
+        except Unavailable:
+            relays = [peer for peer in self._reachable() if peer.node_id != self._map.coordinator]
+            if not relays:
+                raise
+        try:
+            return await RELAY.call(relays[self._relay_number % len(relays)], report)
+        except ObjstoreError:
+            self._relay_number += 1
+            raise
 
-    async def _send_report(self, report: NodeReport) -> None:
+    async def _deliver(self, report: NodeReport) -> _Transfers:
         coordinator = self._map.coordinator
         if coordinator == self._node_id:
-            self._host.hand_over(self.driver.hear(report))
-        elif (peer := self._map.peer(coordinator)) is not None and peer.is_connected:
-            with suppress(ObjstoreError):
-                self._host.hand_over(await REPORT.call(peer, report))
+            return self.driver.hear(report)
+        peer = self._map.peer(coordinator)
+        if peer is None or not peer.is_connected or self._is_down(coordinator):
+            raise Unavailable("the coordinator cannot be reached")
+        return await REPORT.call(peer, report)
 
-    def _note_down(self) -> None:
-        down = frozenset(
-            peer.node_id for peer in self._peers if peer.node_id and self._is_down(peer.node_id)
-        )
-        for node in down - self._down:
-            self._host.miss(node)
-        self._down = down
+    async def _hear(self, report: NodeReport) -> _Transfers:
+        return self.driver.hear(report)
+
+    def _reachable(self) -> list[RemoteNode]:
+        return [p for p in self._peers if p.is_connected and not self._is_down(p.node_id)]
+
+    # --- announcements
 
     async def _announce(self) -> None:
-        """Let leaders elsewhere look at what the replicas here have: when a node can be reached again, or a drive is back."""
+        """Make remote leaders check the local replicas, after a node becomes reachable or a drive returns."""
         local = [store.replica for store in self._host.stores]
-        for peer in self._peers:
-            if not peer.is_connected:
-                self._announced.pop(id(peer), None)
-            elif local and self._announced.get(id(peer)) != local:
-                with suppress(ObjstoreError):
-                    await REJOINED.call(peer, local)
-                    self._announced[id(peer)] = local
+        connected = [peer for peer in self._peers if peer.is_connected]
+        self._announced = {peer: self._announced.get(peer, []) for peer in connected}
+        if local and (due := [peer for peer in connected if self._announced[peer] != local]):
+            results = await REJOINED.broadcast(due, local)
+            self._announced.update(dict.fromkeys(results.responses, local))
 
     async def _rejoined(self, replicas: list[ReplicaId]) -> None:
         self._host.rejoined(replicas)
+
+
+async def _repeat(work: Callable[[], Awaitable[None]], wake: asyncio.Event) -> None:
+    while True:
+        wake.clear()
+        await work()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(REPORT_S):
+                await wake.wait()

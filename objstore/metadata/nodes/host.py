@@ -11,7 +11,15 @@ from objstore.consensus import ReplicaId
 from objstore.metadata.coordinator.core import NodeReport
 from objstore.metadata.nodes.partition_map import PartitionMap
 from objstore.metadata.nodes.quorum_read import Claim, Promises, QuorumReadCheck
-from objstore.metadata.replicas.events import Align, HandOver, HandOverReady, Lead, Rejoined, Told
+from objstore.metadata.replicas.events import (
+    Align,
+    HandOver,
+    HandOverReady,
+    Lead,
+    Reconfigured,
+    Rejoined,
+    Told,
+)
 from objstore.metadata.replicas.host import ReplicaHost
 from objstore.metadata.replicas.leader_assignments import LeaderAssignment
 from objstore.metadata.replicas.store import ReplicaStore
@@ -33,6 +41,7 @@ class NodeHost(ReplicaHost):
         super().__init__(partitions.names, {})
         self._map = partitions
         self._node_id = node_id
+        self._down: frozenset[NodeId] = frozenset()
         self.quorum_reads = QuorumReadCheck(partitions.home_of, self.promises_of)
         self.on_news: Callable[[], None] = lambda: None
         """Told when the coordinator should hear of something at once."""
@@ -103,27 +112,51 @@ class NodeHost(ReplicaHost):
                 if replica in self._voters[partition].members:
                     store.post(Rejoined(partition, replica))
 
-    def miss(self, node: NodeId) -> None:
-        """Keep for the replicas of a node what they miss from now on."""
-        for replica in self._map.replicas_on(node):
-            self._absence.leave(replica, monotonic())
+    def note_down(self, down: frozenset[NodeId]) -> None:
+        """Record the nodes that are down, and retain log entries for their replicas."""
+        for node in down - self._down:
+            for replica in self._map.replicas_on(node):
+                self._absence.leave(replica, monotonic())
+        self._down = down
+
+    @property
+    def down(self) -> tuple[NodeId, ...]:
+        """The nodes that this node considers down."""
+        return tuple(sorted(self._down))
+
+    def served_with_quorum(self) -> tuple[PartitionId, ...]:
+        """Return the partitions that are served here and have a majority of their voters in reach."""
+        return tuple(
+            partition
+            for partition in self._serving
+            if 2 * len(self._offline(voters := self._voters[partition].voters)) < len(voters)
+        )
+
+    def _offline(self, replicas: Collection[ReplicaId]) -> tuple[ReplicaId, ...]:
+        if not self._down:
+            return ()
+        return tuple(each for each in replicas if self._map.node_id_of(each) in self._down)
 
     @property
     def usable(self) -> tuple[ReplicaId, ...]:
         """The stores here that may lead."""
         return tuple(sorted(self._usable()))
 
-    def report(self, down: Sequence[NodeId]) -> NodeReport:
-        """Return what the coordinator has to know."""
-        names = self._map.names
+    def report(self) -> NodeReport:
+        """Return the next report to the coordinator."""
+        names, ring, unaligned = self._map.names, self._map.ring, self.unaligned()
+        local, known, wanted = self._stores.keys(), self._voters, self._members.wanted
         return NodeReport(
             self._node_id,
             self.usable,
             {partition: names[partition].epoch for partition in self._serving},
             {p: epoch for p, epoch in self._spent.items() if epoch >= names[p].epoch},
-            tuple(down),
-            {p: self._voters[p] for p in self.unaligned() if p in self._voters},
+            self.down,
+            {p: known[p] for p in unaligned if p in known},
             self._take_handed_over(),
+            ring_version=0 if ring is None else ring.version,
+            blank=tuple(p for p in unaligned if p not in known and not local.isdisjoint(wanted[p])),
+            epochs_sum=names.epochs_sum,
         )
 
     def _take_handed_over(self) -> dict[PartitionId, ReplicaId]:
@@ -141,6 +174,11 @@ class NodeHost(ReplicaHost):
         super()._on_hand_over_ready(store, report)
         self.on_news()
 
+    def _on_reconfigured(self, _store: ReplicaStore, report: Reconfigured) -> None:
+        """Track the membership in followers' logs, from which the coordinator chooses the next leader."""
+        if report.partition not in self._serving:
+            self._members.hear(report.partition, report.membership)
+
     # --- while running
 
     async def run(self) -> None:
@@ -153,15 +191,17 @@ class NodeHost(ReplicaHost):
             self._refuse_where_full()
             ticks += 1
             if ticks % ALIGN_EVERY == 0:
-                self._align()
+                self.align()
             await self._scheduling_lag.wait(self._wake, TICK_S)
 
-    def _align(self) -> None:
+    def align(self) -> None:
         """Take steps towards the wanted members where the leader is here; one that is not wanted gives way to another."""
         for partition in self.unaligned():
             store = self._serving.get(partition)
             if store is not None:
-                store.post(Align(partition, self._members.wanted[partition]))
+                wanted = self._members.wanted[partition]
+                offline = self._offline({*wanted, *self._voters[partition].members})
+                store.post(Align(partition, wanted, offline=offline))
 
     def _stop_serving(self, partitions: object) -> None:
         super()._stop_serving(partitions)  # type: ignore[arg-type]  # passed on

@@ -9,6 +9,7 @@ from objstore.cluster.control.store import ControlStore
 from objstore.consensus import ReplicaId
 from objstore.metadata.coordinator.driver import Duty
 from objstore.metadata.coordinator.election import ElectionControl
+from objstore.metadata.nodes.availability import AvailabilityMonitor
 from objstore.metadata.nodes.bootstrap import found_replicas
 from objstore.metadata.nodes.catalog import ClusterCatalog
 from objstore.metadata.nodes.coordination import Coordination
@@ -48,7 +49,8 @@ class CatalogNode:
         """Of what is led here."""
         self._led = LocalPartitions(self.host, self.local)
         self.catalog = ClusterCatalog(self.map, self.host, self._led)
-        self.coordination = Coordination(control, node_id, self.map, self.host, peers, is_down)
+        self.coordination = Coordination(control, self.map, self.host, peers, is_down)
+        self.availability = AvailabilityMonitor(self.map, self.host, is_down)
         self.replication_status = ReplicationStatusBoard(self.map, self.host, peers)
 
     def register(self, router: Router) -> None:
@@ -57,6 +59,7 @@ class CatalogNode:
         self.host.quorum_reads.register(router)
         self._led.register(router)
         self.coordination.register(router)
+        self.availability.register(router)
         self.replication_status.register(router)
         CopyService(self._local_target).register(router)
 
@@ -72,6 +75,7 @@ class CatalogNode:
             group.create_task(self.map.follow())
             group.create_task(self.host.run())
             group.create_task(self.local.run())
+            group.create_task(self.availability.run())
             group.create_task(self.coordination.run(duties))
 
     async def found(self, control: ControlStore) -> None:

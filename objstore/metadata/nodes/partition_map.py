@@ -11,11 +11,13 @@ from contextlib import suppress
 from random import Random
 from typing import Final
 
-from objstore.cluster.control.store import Change, ControlStore
+from objstore.cluster.control.store import Change, ControlStore, Item
 from objstore.cluster.control.view import ControlView
+from objstore.cluster.nodes import NODES, REMOVED, decode_node
 from objstore.cluster.rings import METADATA_RINGS
 from objstore.consensus import ReplicaId
 from objstore.metadata.coordinator.election import COORDINATOR_KEY, coordinator_in
+from objstore.metadata.coordinator.layout import Layout
 from objstore.metadata.replicas.leader_assignments import KEY as LEADERS
 from objstore.metadata.replicas.leader_assignments import LeaderAssignment, decode_assignments
 from objstore.model.names import NodeId, PartitionId
@@ -36,6 +38,8 @@ class FollowedAssignments:
 
     def __init__(self) -> None:
         self._names: Sequence[LeaderAssignment] = ()
+        self.epochs_sum = 0
+        """Grows with every assignment."""
 
     def __getitem__(self, partition: PartitionId) -> LeaderAssignment:
         return self._names[partition] if partition < len(self._names) else _NO_NAME
@@ -52,6 +56,7 @@ class FollowedAssignments:
         self._names = [
             name if number in news else known[number] for number, name in enumerate(after)
         ]
+        self.epochs_sum = sum(name.epoch for name in self._names)
         return news
 
 
@@ -62,12 +67,17 @@ class PartitionMap:
         self.names = FollowedAssignments()
         self.ring: Ring | None = None
         """Who is to hold the partitions; None before the first ring."""
+        self.layout: Layout | None = None
+        self.nodes: frozenset[NodeId] = frozenset()
+        """The nodes of all rings."""
         self.has_ring = asyncio.Event()
         self.coordinator = _NOBODY
         self.on_names: Callable[[Mapping[PartitionId, LeaderAssignment]], None] = _ignore
         """Told of leaders before anybody else here hears of them."""
         self.on_ring: Callable[[Ring], None] = _ignore
-        self._node_id = node_id
+        self.on_coordinator: Callable[[], None] = lambda: None
+        self.node_id = node_id
+        self._removed: set[NodeId] = set()
         self._peers = peers
         self._homes: dict[ReplicaId, NodeId] = {}
         """Of all rings: who is wanted no longer votes until others do."""
@@ -77,6 +87,7 @@ class PartitionMap:
         self._views = [
             ControlView(control, prefix, jitter=jitter, on_change=take)
             for prefix, take in (
+                (NODES, self._take_node),
                 (METADATA_RINGS, self._take_ring),
                 (LEADERS, self._take_names),
                 (COORDINATOR_KEY, self._take_coordinator),
@@ -119,7 +130,16 @@ class PartitionMap:
 
     def is_local(self, partition: PartitionId) -> bool:
         """Tell whether a replica of this node is named to lead."""
-        return self.node_id_of(self.names[partition].leader) == self._node_id
+        return self.node_id_of(self.names[partition].leader) == self.node_id
+
+    def leader_node(self, partition: PartitionId) -> NodeId:
+        """Return the node of the assigned leader, or an empty ID."""
+        return self.node_id_of(self.names[partition].leader)
+
+    @property
+    def electorate(self) -> frozenset[NodeId]:
+        """See `Layout`. It is empty before the first ring."""
+        return frozenset() if self.layout is None else self.layout.electorate
 
     def replicas_on(self, node: NodeId) -> frozenset[ReplicaId]:
         """Return the replicas of a node."""
@@ -150,10 +170,24 @@ class PartitionMap:
         is_newer = self.ring is None or ring.version > self.ring.version
         homes = {ReplicaId(member.drive): member.node for member in ring.members}
         self._homes = self._homes | homes if is_newer else homes | self._homes
+        self.nodes = frozenset(self._homes.values())
         if is_newer:
             self.ring = ring
+        self._update_layout()
+        if is_newer:
             self.on_ring(ring)
             self.has_ring.set()
+
+    def _take_node(self, change: Change) -> None:
+        node, value = NodeId(change.key.removeprefix(NODES)), change.value
+        is_removed = value is not None and decode_node(Item(change.key, value, 0)).out == REMOVED
+        if is_removed != (node in self._removed):
+            self._removed ^= {node}
+            self._update_layout()
+
+    def _update_layout(self) -> None:
+        if self.ring is not None:
+            self.layout = Layout.of(self.ring, self._homes, self._removed)
 
     def _take_names(self, change: Change) -> None:
         if change.value is None:
@@ -168,6 +202,7 @@ class PartitionMap:
 
     def _take_coordinator(self, change: Change) -> None:
         self.coordinator = _NOBODY if change.value is None else coordinator_in(change.value)
+        self.on_coordinator()
 
 
 def _ignore(_news: object) -> None:

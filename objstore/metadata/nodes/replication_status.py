@@ -7,7 +7,7 @@ the same on a standalone node.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from time import monotonic
 from typing import Final
 
@@ -15,11 +15,11 @@ import msgspec
 
 from objstore.consensus import ReplicaId
 from objstore.consensus.quorum import has_majority
+from objstore.metadata.coordinator.connectivity import Connectivity, is_quorum
 from objstore.metadata.nodes.host import NodeHost
 from objstore.metadata.nodes.partition_map import PartitionMap
-from objstore.metadata.replicas.plan import survives_any
 from objstore.metadata.replicas.survey import ON_THE_WAY_S, ReplicaProgress, standings
-from objstore.model.names import PartitionId
+from objstore.model.names import NodeId, PartitionId
 from objstore.rpc.client import RemoteNode
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router
@@ -53,6 +53,8 @@ class ReplicationStatus(msgspec.Struct, frozen=True, array_like=True):
     """Its own replicas that are in order."""
     led: dict[PartitionId, Holders]
     """Of the partitions that are led there."""
+    down: tuple[NodeId, ...] = ()
+    """The nodes that it considers down. Older nodes do not report them."""
 
 
 REPLICATION_STATUS: Final = Method[None, ReplicationStatus]("replicas.holdings", 3.0)
@@ -73,21 +75,31 @@ def can_spare(
     )
 
 
-def surviving(leaders: Sequence[ReplicationStatus], statuses: Sequence[ReplicationStatus]) -> int:
-    """Count the partitions of some leaders that go on whichever node is lost next. Pure.
+def surviving(
+    statuses: Mapping[NodeId, ReplicationStatus], electorate: Collection[NodeId]
+) -> set[PartitionId]:
+    """Return the partitions that stay available from all remaining nodes, whichever node is lost next. Pure.
 
-    A replica counts that is in order and has everything: one on a new drive is a voter before that.
+    The remaining nodes must be able to elect a coordinator. The partition needs a voter that all of them reach, and that reaches
+    a majority of the voters. Only usable replicas with all committed entries count: one on a new drive votes before it has them.
     """
-    nodes = {
-        usable: str(number) for number, each in enumerate(statuses, 1) for usable in each.usable
+    if not all(is_quorum(statuses.keys() - {lost}, electorate) for lost in statuses):
+        return set()
+    homes = {replica: node for node, status in statuses.items() for replica in status.usable}
+    links = Connectivity({node: status.down for node, status in statuses.items()})
+
+    def survives(holders: Holders, lost: NodeId) -> bool:
+        left = [homes[v] for v in holders.complete if homes.get(v, lost) != lost]
+        return 2 * len(left) > len(holders.voters) and any(
+            all(other == lost for other in links.cut_from(node)) for node in left
+        )
+
+    return {
+        partition
+        for status in statuses.values()
+        for partition, holders in status.led.items()
+        if all(survives(holders, lost) for lost in statuses)
     }
-    led = {partition: holders for each in leaders for partition, holders in each.led.items()}
-
-    def is_safe(holders: Holders) -> bool:
-        complete = holders.complete
-        return survives_any(holders.voters, lambda v: nodes.get(v, "") if v in complete else "")
-
-    return sum(map(is_safe, led.values()))
 
 
 class ReplicationStatusBoard:
@@ -109,9 +121,10 @@ class ReplicationStatusBoard:
         return 0 if self._map.ring is None else self._map.ring.partitions_count
 
     async def surviving(self, *, is_local: bool = False) -> int:
-        """Count the partitions that go on whichever node is lost next: all of them, or those that are led here."""
+        """Count the partitions that survive the loss of any one node: all of them, or those that are led here."""
         statuses = await self._collect()
-        return surviving(statuses[:1] if is_local else statuses, statuses)
+        safe = surviving(statuses, self._map.electorate)
+        return len(safe.intersection(statuses[self._map.node_id].led) if is_local else safe)
 
     async def can_do_without(self, replica: ReplicaId, *, retry_timeout_s: float) -> bool:
         """Tell whether nothing that is committed would lack a majority without a replica; waits so long for that."""
@@ -123,15 +136,16 @@ class ReplicationStatusBoard:
         return True
 
     async def _can_spare(self, replica: ReplicaId) -> bool:
-        statuses = await self._collect()
+        statuses = list((await self._collect()).values())
         return self._map.ring is not None and can_spare(replica, self.partitions_count, statuses)
 
-    async def _collect(self) -> Sequence[ReplicationStatus]:
-        """Return the status of this node, followed by those of the peers that respond."""
+    async def _collect(self) -> Mapping[NodeId, ReplicationStatus]:
+        """Return the status of this node and of the peers that respond."""
         local, remote = await asyncio.gather(
             self._local_status(), REPLICATION_STATUS.broadcast(self._peers, None)
         )
-        return [local, *remote.responses.values()]
+        statuses = {peer.node_id: status for peer, status in remote.responses.items()}
+        return statuses | {self._map.node_id: local}
 
     async def _local_status(self) -> ReplicationStatus:
         """Look until everybody has what was committed at the first look: under load some are always a little behind."""
@@ -148,7 +162,7 @@ class ReplicationStatusBoard:
             led = {p: _holders(before[p], standing) for p, standing in now.items()}
             if monotonic() > until or all(each.voters == each.complete for each in led.values()):
                 break
-        return ReplicationStatus(self._host.usable, led)
+        return ReplicationStatus(self._host.usable, led, self._host.down)
 
 
 def _holders(before: ReplicaProgress, now: ReplicaProgress) -> Holders:

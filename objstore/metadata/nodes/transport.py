@@ -46,8 +46,7 @@ class NodeTransport(LocalTransport):
         super().__init__()
         self._home_of = home_of
         self._loop = asyncio.get_running_loop()
-        self._outboxes: dict[int, _Outbox] = {}
-        """By the node: there are few, and they live as long as this."""
+        self._outboxes: dict[RemoteNode, _Outbox] = {}
 
     def register(self, router: Router) -> None:
         router.register(DELIVER, self._take)
@@ -75,9 +74,9 @@ class NodeTransport(LocalTransport):
         node = self._home_of(target)
         if node is None or not node.is_connected:
             return
-        outbox = self._outboxes.get(id(node))
+        outbox = self._outboxes.get(node)
         if outbox is None:
-            outbox = self._outboxes[id(node)] = _Outbox(node, self._loop)
+            outbox = self._outboxes[node] = _Outbox(node, self._loop)
         outbox.add(target, messages)
 
     async def _take(self, parcel: _Parcel) -> None:

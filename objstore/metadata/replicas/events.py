@@ -28,6 +28,7 @@ __all__ = [
     "NotLed",
     "Outlet",
     "Proposal",
+    "Reconfigured",
     "Rejoined",
     "Report",
     "Serving",
@@ -77,6 +78,8 @@ class Align(msgspec.Struct, frozen=True):
     wanted: tuple[ReplicaId, ...]
     gone: tuple[ReplicaId, ...] = ()
     """Members whose store will not come back."""
+    offline: tuple[ReplicaId, ...] = ()
+    """Replicas that cannot be reached at the moment."""
 
 
 class HandOver(msgspec.Struct, frozen=True):
@@ -179,6 +182,13 @@ class Aligned(msgspec.Struct, frozen=True):
     membership: Membership
 
 
+class Reconfigured(msgspec.Struct, frozen=True):
+    """The membership in the log of a replica has changed. A follower's log may be behind."""
+
+    partition: PartitionId
+    membership: Membership
+
+
 class Damaged(msgspec.Struct, frozen=True):
     """A replica met a damaged row of its own, or another history: it takes part no longer."""
 
@@ -193,7 +203,9 @@ class Unreadable(msgspec.Struct, frozen=True):
     cause: Exception
 
 
-Report: TypeAlias = Serving | SteppedDown | HandOverReady | NotLed | Aligned | Damaged | Unreadable
+Report: TypeAlias = (
+    Serving | SteppedDown | HandOverReady | NotLed | Aligned | Reconfigured | Damaged | Unreadable
+)
 
 
 Change: TypeAlias = tuple[PartitionId, Sequence[Command]]

@@ -24,6 +24,7 @@ from objstore.metadata.replicas.events import (
     Damaged,
     HandOverReady,
     NotLed,
+    Reconfigured,
     Rejoined,
     Report,
     Serving,
@@ -337,6 +338,9 @@ class ReplicaHost:
     def _on_aligned(self, _store: ReplicaStore, report: Aligned) -> None:
         self._members.hear(report.partition, report.membership)
 
+    def _on_reconfigured(self, _store: ReplicaStore, report: Reconfigured) -> None:
+        """Ignore it: a standalone node holds every leader, and their reports are authoritative."""
+
     def _on_damaged(self, store: ReplicaStore, report: Damaged) -> None:
         _log.error(
             "replica_damaged", drive=store.replica, partition=report.partition, cause=report.cause
@@ -368,6 +372,7 @@ class ReplicaHost:
         HandOverReady: "_on_hand_over_ready",
         NotLed: "_on_not_led",
         Aligned: "_on_aligned",
+        Reconfigured: "_on_reconfigured",
         Damaged: "_on_damaged",
         Unreadable: "_on_unreadable",
     }

@@ -52,6 +52,7 @@ from objstore.metadata.replicas.events import (
     NotLed,
     Outlet,
     Proposal,
+    Reconfigured,
     Rejoined,
     Serving,
     SnapshotRead,
@@ -74,7 +75,7 @@ from objstore.metadata.replicas.partition import (
     log_config,
     read_entry,
 )
-from objstore.metadata.replicas.plan import next_change
+from objstore.metadata.replicas.plan import keeps_quorum, next_change
 from objstore.metadata.replicas.transaction import Transaction
 from objstore.metadata.sqlite.applier import FAULTS_OF_COMMAND, Answer, Applier
 from objstore.metadata.sqlite.partition_rows import SnapshotStage, doomed, staged
@@ -351,6 +352,9 @@ class ReplicaMachine:
             if not (is_sent and isinstance(message, AppendRequest)):
                 self._outlet.send(partition, message)
         log.advance(ready)
+        if log.membership is not replica.membership:
+            replica.membership = log.membership
+            self._outlet.report(Reconfigured(partition, log.membership))
         if ready.soft_state is not None:
             self._on_role(replica, now)
         self._on_reads(replica, ready)
@@ -526,7 +530,7 @@ class ReplicaMachine:
             has_caught_up=lambda peer: log.known_durable(peer) >= log.commit_index,
             gone=event.gone,
         )
-        if change is not None:
+        if change is not None and keeps_quorum(log.membership, change, event.offline):
             log.propose_change(change, now)
             self._touch(replica)
         self._outlet.report(Aligned(event.partition, log.membership))

@@ -164,6 +164,7 @@ class PartitionReplica:
         "compact_to",
         "compactions",
         "log",
+        "membership",
         "opening",
         "partition",
         "pending",
@@ -172,6 +173,8 @@ class PartitionReplica:
     def __init__(self, partition: PartitionId, log: PartitionLog) -> None:
         self.partition = partition
         self.log = log
+        self.membership = log.membership
+        """As last reported to the host."""
         self.applier: Applier | None = None
         self.pending: dict[int, Pending] = {}
         self.opening: tuple[Epoch, int] | None = None

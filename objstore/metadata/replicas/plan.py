@@ -11,6 +11,7 @@ from objstore.model.names import PartitionId
 __all__ = [
     "choose_leader",
     "is_aligned",
+    "keeps_quorum",
     "next_change",
     "spread_leaders",
     "survives_any",
@@ -46,6 +47,14 @@ def next_change(
     if unwanted and not membership.learners:
         return MembershipChange(ChangeKind.REMOVE, unwanted[0])
     return None
+
+
+def keeps_quorum(
+    membership: Membership, change: MembershipChange, offline: Collection[ReplicaId]
+) -> bool:
+    """Tell whether a majority of the voters is online after a change. Otherwise the change would stop the partition."""
+    voters = (change.applied_to(membership) or membership).voters
+    return 2 * sum(voter in offline for voter in voters) < len(voters)
 
 
 def choose_leader(

@@ -193,7 +193,7 @@ class GroupNode:
                     link.is_cut = is_cut
 
     def _is_down(self, node: NodeId) -> bool:
-        return not self.links[node].is_connected
+        return node not in self.links or not self.links[node].is_connected
 
 
 class NodeGroup:

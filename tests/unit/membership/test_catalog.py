@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections import Counter
+from types import SimpleNamespace
 
+from objstore.cluster.nodes import list_nodes
 from objstore.cluster.ring_builder import migrated_metadata_ring, ring_of_nodes
 from objstore.cluster.rings import METADATA_RINGS, read_rings
-from objstore.membership.catalog import publisher, reach_problem
-from objstore.metadata.nodes.bootstrap import FOUNDED
+from objstore.membership.catalog import publisher, startup_step
+from objstore.metadata.nodes.bootstrap import FOUNDED, FOUNDERS
 from objstore.placement import Member, assign
 from tests.unit.membership.conftest import add_node
 
@@ -46,12 +48,20 @@ def test_a_node_that_is_drained_gives_its_part_away_if_enough_are_left():
     assert ring_of_nodes(after, three, nodes_min=3, out={"a"}) is None
 
 
-def test_a_node_that_is_cut_off_says_so_to_load_balancers():
-    """It would take its share of the requests, and refuse each of them after a quarter of a minute."""
-    ring = ring_of_nodes(None, members(*"abcde"), nodes_min=3)
-    assert reach_problem(None, "a".__eq__) == ""
-    assert "nothing can be read or written" in reach_problem(ring, "a".__eq__)
-    assert reach_problem(ring, "abc".__contains__) == ""
+def test_a_node_of_a_new_cluster_names_the_nodes_that_it_waits_for(play):
+    async def scenario(control):
+        *present, late = (await list_nodes(control)).values()
+        peers = [SimpleNamespace(address=address) for address in (late.address, "unseen:9100")]
+        assert "for unseen:9100 to create" in await startup_step(control, None, peers)
+        await publisher(peers)(control)
+        ring = (await read_rings(control, METADATA_RINGS))[1]
+        for record in present:
+            await control.put(FOUNDERS + record.node_id, b"1")
+        assert f"for {late.address} to create" in await startup_step(control, ring, peers)
+        await control.put(FOUNDED, b"1")
+        assert "for the coordinator" in await startup_step(control, ring, peers)
+
+    play(scenario, 3)
 
 
 def test_a_store_of_one_machine_goes_on_where_it_is():
@@ -71,7 +81,7 @@ def test_no_other_ring_follows_before_the_first_one_has_its_replicas(play):
     """A node that founds by the second one would not know who votes beside it."""
 
     async def scenario(control):
-        publish = publisher(2)
+        publish = publisher(["b", "c"])
         await publish(control)
         await add_node(control, 3)
         await publish(control)

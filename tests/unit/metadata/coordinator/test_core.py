@@ -1,32 +1,90 @@
-"""What the steward decides from few reports: nothing."""
+"""The coordinator's leader assignments for one partition on three nodes."""
 
 from __future__ import annotations
 
+from dataclasses import replace
+from itertools import pairwise
+
+import pytest
+
 from objstore.consensus import Membership
 from objstore.metadata.coordinator.core import Coordinator, NodeReport
+from objstore.metadata.coordinator.layout import Layout
 from objstore.metadata.replicas.leader_assignments import LeaderAssignment
 
-NODES = ("a", "b", "c")
-HOMES = {f"r-{node}": node for node in NODES}
-VOTERS = tuple(HOMES)
+VOTERS = ("r-a", "r-b", "r-c")
+LAYOUT = Layout(1, frozenset("abc"), {f"r-{node}": node for node in "abcd"}, {0: VOTERS})
 
 
-def test_nothing_is_decided_before_most_have_reported():
-    """A steward who is new hears himself first, and would take partitions from machines that are well."""
-    steward = Coordinator(NODES, HOMES, {0: Membership(VOTERS)}, {0: VOTERS})
-    names = {0: LeaderAssignment(1, "r-b")}
-    steward.hear(NodeReport("b", usable=()), now=0.0)
-    assert steward.missing(names, now=0.0) == {}
-    steward.hear(NodeReport("a", usable=("r-a",)), now=0.0)
-    assert steward.missing(names, now=0.0).keys() == {0}
+def report(node, down="d", **fields):
+    return NodeReport(node, (f"r-{node}",), down=tuple(down), **{"ring_version": 1} | fields)
+
+
+def assignments(*reports, seconds=10):
+    """Repeat the reports, starting with the leader `r-b` in epoch 1. Return the time and the leader of each assignment."""
+    coordinator, name, made = Coordinator(LAYOUT), LeaderAssignment(1, "r-b"), []
+    for now in (tick / 2 for tick in range(2 * seconds)):
+        for each in reports:
+            coordinator.hear(each, now)
+        if leaders := coordinator.missing({0: name}, now):
+            coordinator.note_named(leaders, now)
+            name = LeaderAssignment(name.epoch + 1, leaders[0])
+            made.append((now, name.leader))
+    return made
+
+
+def test_nothing_is_decided_without_a_quorum_of_reports():
+    assert assignments(report("a")) == []
+
+
+@pytest.mark.parametrize(("down", "delay_s"), [("bd", 0.0), ("d", 2.0)])
+def test_a_leader_that_does_not_report_is_replaced(down, delay_s):
+    """A node that responds to heartbeats may still be stuck in its startup."""
+    assert assignments(report("a", down), report("c", down))[0] == (delay_s, "r-a")
+
+
+def test_leadership_leaves_the_ends_of_a_cut_link():
+    reports = report("a", "bd"), report("b", serving={0: 1}), report("c", serving={0: 2})
+    assert assignments(*reports, seconds=60) == [(1.5, "r-c")]
+
+
+def test_an_isolated_gateway_moves_no_leader():
+    gateway = NodeReport("g", down=("a", "b", "d"))
+    assert assignments(report("a"), report("b", serving={0: 1}), report("c"), gateway) == []
+
+
+def test_each_takeover_gets_twice_the_time_of_the_one_that_timed_out():
+    times = [now for now, _ in assignments(*map(report, "abc"), seconds=75)]
+    assert [later - earlier for earlier, later in pairwise(times)] == [6.5, 12.5, 24.5, 24.5]
+
+
+def test_the_next_leader_is_a_voter_in_its_own_log():
+    """The ring may be ahead of the partition."""
+    actual = {0: Membership(("r-b", "r-c", "r-d"))}
+    reports = report("a", "b", blank=(0,)), *(report(node, "b", members=actual) for node in "cd")
+    assert {leader for _, leader in assignments(*reports, seconds=20)} == {"r-c", "r-d"}
+
+
+def test_the_outdated_membership_of_an_older_node_does_not_exclude_it():
+    outdated = {0: Membership(("r-a", "r-b", "r-d"))}
+    reports = (report(node, "bd", members=outdated, ring_version=0) for node in "ac")
+    assert assignments(*reports)[0] == (0.0, "r-a")
+
+
+def test_a_node_that_does_not_learn_of_assignments_is_passed_over():
+    reports = report("a", "bd", epochs_sum=0), report("c", "bd")
+    assert [leader for _, leader in assignments(*reports, seconds=20)] == ["r-a", "r-c", "r-c"]
 
 
 def test_the_catalog_is_balanced_only_after_every_leader_has_reported_the_wanted_members():
     """Operators remove a drained node when `objstore_data_in_place` is 1."""
-    coordinator = Coordinator(NODES, HOMES, {0: Membership(VOTERS)}, {0: VOTERS})
+    coordinator = Coordinator(LAYOUT)
     assert not coordinator.is_balanced
     growing = {0: Membership(VOTERS[:2], VOTERS[2:])}
-    coordinator.hear(NodeReport("a", usable=("r-a",), serving={0: 1}, members=growing), now=0.0)
+    coordinator.hear(report("a", serving={0: 1}, members=growing), now=0.0)
     assert not coordinator.is_balanced
-    coordinator.hear(NodeReport("a", usable=("r-a",), serving={0: 1}), now=1.0)
+    coordinator.hear(report("a", serving={0: 1}), now=1.0)
     assert coordinator.is_balanced
+    coordinator.change_layout(replace(LAYOUT, ring_version=2, wanted={0: ("r-a", "r-b", "r-d")}))
+    coordinator.hear(report("a", serving={0: 1}), now=2.0)
+    assert not coordinator.is_balanced

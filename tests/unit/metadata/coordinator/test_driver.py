@@ -29,14 +29,16 @@ def test_a_write_that_etcd_dropped_is_made_again(tmp_path, monkeypatch):
 
     async def scenario():
         async with following(tmp_path, Electing()) as control:
-            driver = CoordinatorDriver(control, "a", begin=lambda: None, nodes=lambda: ["a"])
+            driver = CoordinatorDriver(
+                control, "a", layout=lambda: None, has_failed=None, clock=float
+            )
             is_coordinator = asyncio.Event()
 
             async def duty(_store):
                 is_coordinator.set()
 
             async with asyncio.TaskGroup() as group:
-                work = group.create_task(driver.run(lambda _node: False, None, [duty]))
+                work = group.create_task(driver.run([duty]))
                 await is_coordinator.wait()
                 work.cancel()
             with suppress(asyncio.CancelledError):

@@ -11,14 +11,9 @@ from objstore.model.errors import OperationAborted
 from tests.kit.fakes.followed import following
 from tests.kit.fakes.memory_etcd import MemoryEtcd
 
-NODES = ("a", "b", "c", "d")
 
-
-def asked(*nodes):
-    async def ask(_about):
-        return nodes
-
-    return ask
+async def has_failed(node):
+    return node == "a"
 
 
 def test_whoever_lost_the_office_changes_nothing(tmp_path):
@@ -26,22 +21,20 @@ def test_whoever_lost_the_office_changes_nothing(tmp_path):
 
     async def scenario():
         async with following(tmp_path, MemoryEtcd()) as control:
-            old, new = Election(control, "a"), Election(control, "b")
-            term = await old.term(NODES, lambda _node: False, asked())
+            old, new = Election(control, "a", has_failed), Election(control, "b", has_failed)
+            term = await old.term()
             store = TermStore(control, term)
             first = await store.put("a", b"1")
             assert (
                 await store.put("a", b"2", expected_revision=0) is None
             )  # that is not for the office
-            assert await new.term(NODES, lambda _node: False, asked("c")) is None
-            assert await new.term(NODES, lambda _node: True, asked()) is None
-            later = await new.term(NODES, lambda _node: True, asked("c"))
+            later = await new.term()
             with pytest.raises(OperationAborted):
                 await store.put("a", b"2", expected_revision=first)
             with pytest.raises(OperationAborted):
                 await store.delete("a")
             assert (await control.get("a")).value == b"1"
-            assert await old.term(NODES, lambda _node: False, asked()) is None
+            assert await old.term() is None
             assert await TermStore(control, later).delete("a")
 
     asyncio.run(scenario())
@@ -52,11 +45,11 @@ def test_another_life_of_the_same_node_begins_a_term_of_its_own(tmp_path):
 
     async def scenario():
         async with following(tmp_path, MemoryEtcd()) as control:
-            first = await Election(control, "a").term(NODES, lambda _node: False, asked())
-            again = Election(control, "a")
-            second = await again.term(NODES, lambda _node: False, asked())
+            first = await Election(control, "a", has_failed).term()
+            again = Election(control, "a", has_failed)
+            second = await again.term()
             assert second.revision > first.revision
-            assert await again.term(NODES, lambda _node: False, asked()) == second
+            assert await again.term() == second
             assert (await control.get(COORDINATOR_KEY)).revision == second.revision
 
     asyncio.run(scenario())

@@ -46,11 +46,20 @@ def test_a_replica_is_spare_where_a_majority_of_others_has_everything(usable, co
 )
 def test_a_machine_can_be_lost_where_all_others_have_everything(usable, complete, survives):
     """People switch one off when they are told so: a voter that cannot vote does not count."""
-    elsewhere = ReplicationStatus(tuple(usable[1:]), {})
-    told = [ReplicationStatus(("a",), {0: Holders(VOTERS, tuple(complete))}), elsewhere]
-    assert surviving(told, told) == 0  # both others are on one node
-    told = [told[0], *(ReplicationStatus((other,), {}) for other in usable[1:])]
-    assert surviving(told, told) == survives
+    leader = {"a": ReplicationStatus(("a",), {0: Holders(VOTERS, tuple(complete))})}
+    on_one_node = leader | {"b": ReplicationStatus(tuple(usable[1:]), {})}
+    assert not surviving(on_one_node, "ab")
+    spread = leader | {other: ReplicationStatus((other,), {}) for other in usable[1:]}
+    assert bool(surviving(spread, "abc")) is survives
+
+
+def test_no_node_can_be_lost_if_the_election_or_a_cut_link_depends_on_it():
+    statuses = {node: ReplicationStatus((node,), {}) for node in "bc"}
+    statuses["a"] = ReplicationStatus(("a",), {0: Holders(VOTERS, VOTERS)})
+    assert surviving(statuses, "abcd") == {0}
+    assert not surviving(statuses, "abcde")
+    statuses["b"] = ReplicationStatus(("b",), {}, down=("c",))
+    assert not surviving(statuses, "abc")
 
 
 def test_a_partition_that_nobody_leads_may_need_every_replica():

@@ -1,0 +1,47 @@
+"""Connectivity between nodes, as their failure detectors report it. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+from objstore.model.names import NodeId
+
+__all__ = ["Connectivity", "is_quorum"]
+
+
+def is_quorum(nodes: Collection[NodeId], electorate: Collection[NodeId]) -> bool:
+    """Tell whether `nodes` include at least half of the electorate.
+
+    Half is enough because safety does not depend on it: etcd orders the elections, and the logs order the leaders.
+    """
+    return 2 * sum(node in nodes for node in electorate) >= len(electorate)
+
+
+class Connectivity:
+    """The links between nodes. A link is broken if either end considers the other end down."""
+
+    def __init__(self, down: Mapping[NodeId, Collection[NodeId]]) -> None:
+        """`down` maps each reporting node to the nodes that it considers down."""
+        self._down = down
+        self._cuts: dict[NodeId, set[NodeId]] = {}
+        for node, others in down.items():
+            for other in others:
+                if other in down and other != node:
+                    self._cuts.setdefault(node, set()).add(other)
+                    self._cuts.setdefault(other, set()).add(node)
+
+    def reaches(self, node: NodeId, other: NodeId) -> bool:
+        """Tell whether the link works from the reporting `node` to another one, which need not report."""
+        return node == other or not (other in self._down[node] or other in self.cut_from(node))
+
+    def cut_from(self, node: NodeId) -> Collection[NodeId]:
+        """Return the reporting nodes to which a node has no working link."""
+        return self._cuts.get(node, ())
+
+    def cut_links(self) -> set[tuple[NodeId, NodeId]]:
+        """Return the broken links between reporting nodes, in both directions."""
+        return {(node, other) for node, others in self._cuts.items() for other in others}
+
+    def has_quorum(self, node: NodeId, electorate: Collection[NodeId]) -> bool:
+        """Tell whether a reporting node reaches at least half of the electorate, itself included."""
+        return is_quorum({other for other in electorate if self.reaches(node, other)}, electorate)

@@ -1,0 +1,38 @@
+"""The catalog layout that the coordinator works with, derived from the metadata rings and the node records. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+from typing import Self
+
+from objstore.consensus import ReplicaId
+from objstore.model.names import NodeId, PartitionId
+from objstore.placement import Ring
+
+__all__ = ["Layout"]
+
+
+@dataclass(frozen=True, slots=True)
+class Layout:
+    """Where the replicas are, and where the newest ring wants them."""
+
+    ring_version: int
+    electorate: frozenset[NodeId]
+    """The nodes that count in the coordinator's quorums: those of the newest ring that have not been removed."""
+    homes: Mapping[ReplicaId, NodeId]
+    """The node of each replica of any ring. A replica votes until it is replaced, even if the newest ring omits it."""
+    wanted: Mapping[PartitionId, tuple[ReplicaId, ...]]
+
+    @classmethod
+    def of(cls, ring: Ring, homes: Mapping[ReplicaId, NodeId], removed: Collection[NodeId]) -> Self:
+        """Return the layout for the newest ring."""
+        return cls(
+            ring.version,
+            frozenset(member.node for member in ring.members if member.node not in removed),
+            homes,
+            {
+                partition: tuple(sorted(map(ReplicaId, ring.homes(partition))))
+                for partition in map(PartitionId, range(ring.partitions_count))
+            },
+        )

@@ -1,0 +1,135 @@
+"""Catalog availability from one node, which decides its readiness.
+
+Every 2 seconds, a node asks the leaders which partitions they serve with a reachable majority of the voters. It is not ready if
+it reaches no majority of the nodes, if it can use no partition, or if another node can use more partitions. If the same
+partitions are unavailable everywhere, it stays ready and gives a notice. Otherwise a load balancer would turn a partial outage
+into a full one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection
+from time import monotonic
+from typing import Final
+
+import msgspec
+
+from objstore.metadata.nodes.host import NodeHost
+from objstore.metadata.nodes.partition_map import PartitionMap
+from objstore.model.names import NodeId, PartitionId
+from objstore.rpc.method import Method
+from objstore.rpc.router import Router
+
+__all__ = ["AVAILABILITY", "Availability", "AvailabilityMonitor"]
+
+POLL_S: Final = 2.0
+RETRY_S: Final = 0.5
+"""The poll interval while a partition is unavailable."""
+FAILOVER_S: Final = 10.0
+"""A partition may be unavailable for this long without affecting readiness. Requests wait longer than that for a leader."""
+
+_STATUS: Final = "`objstore-node cluster status` shows the state of the nodes and of etcd"
+
+
+class Availability(msgspec.Struct, frozen=True, array_like=True):
+    """The response of a node to the availability poll."""
+
+    served: tuple[PartitionId, ...]
+    """The partitions that it leads, with a majority of the voters in reach."""
+    unavailable_count: int
+    """How many partitions it could not use at its last poll."""
+
+
+AVAILABILITY: Final = Method[None, Availability]("replicas.availability", 2.0)
+
+
+class AvailabilityMonitor:
+    """One node's view. Use from one event loop."""
+
+    def __init__(
+        self,
+        partitions: PartitionMap,
+        host: NodeHost,
+        is_down: Callable[[NodeId], bool],
+        clock: Callable[[], float] = monotonic,
+    ) -> None:
+        self._map = partitions
+        self._host = host
+        self._is_down = is_down
+        self._clock = clock
+        self._unavailable_since: dict[PartitionId, float] = {}
+        self._overdue: Collection[PartitionId] = ()
+        """The partitions that have been unavailable for longer than a failover takes."""
+        self._is_better_elsewhere = False
+
+    def register(self, router: Router) -> None:
+        router.register(AVAILABILITY, self._local)
+
+    async def run(self) -> None:
+        """Poll until cancelled."""
+        while True:
+            await self.poll()
+            await asyncio.sleep(RETRY_S if self._unavailable_since else POLL_S)
+
+    async def poll(self) -> None:
+        """Ask the leaders once."""
+        partitions = self._partitions()
+        leaders = {partition: self._map.leader_node(partition) for partition in partitions}
+        peers = map(self._map.peer, sorted(set(leaders.values())))
+        reachable = [peer for peer in peers if peer is not None and not self._is_down(peer.node_id)]
+        results = await AVAILABILITY.broadcast(reachable, None)
+        served = {peer.node_id: response.served for peer, response in results.responses.items()}
+        served[self._map.node_id] = self._host.served_with_quorum()
+        for peer, error in results.errors.items():
+            if "method" in error.detail:  # An older node: rely on its assignments.
+                served[peer.node_id] = tuple(partitions)
+        now = self._clock()
+        self._unavailable_since = {
+            partition: self._unavailable_since.get(partition, now)
+            for partition, node in leaders.items()
+            if partition not in served.get(node, ())
+        }
+        self._overdue = [
+            p for p, since in self._unavailable_since.items() if now - since >= FAILOVER_S
+        ]
+        self._is_better_elsewhere = any(
+            response.unavailable_count < len(self._overdue)
+            for response in results.responses.values()
+        )
+
+    def problem(self) -> str:
+        """Return why clients should use another node, or an empty text."""
+        electorate = self._map.electorate
+        reached = sum(node == self._map.node_id or not self._is_down(node) for node in electorate)
+        if electorate and 2 * reached <= len(electorate):
+            return (
+                f"this node reaches only {reached} of the {len(electorate)} nodes that hold the catalog, "
+                f"which is not a majority: start the other nodes or repair the network; {_STATUS}"
+            )
+        if self._overdue and len(self._overdue) == len(self._partitions()):
+            return f"no catalog partition has a working leader: start the missing nodes and check that etcd works; {_STATUS}"
+        if self._is_better_elsewhere:
+            return (
+                f"{self._share()} are unavailable from this node, and other nodes can use more of them: "
+                f"check its connections to the other nodes and to etcd; {_STATUS}"
+            )
+        return ""
+
+    def notice(self) -> str:
+        """Return a warning about the partitions that no node can use, or an empty text."""
+        if not self._overdue or self.problem():
+            return ""
+        return (
+            f"{self._share()} are unavailable, so some requests fail on every node: start the missing nodes and check "
+            f"that etcd works; {_STATUS}"
+        )
+
+    def _share(self) -> str:
+        return f"{len(self._overdue)} of {len(self._partitions())} catalog partitions"
+
+    def _partitions(self) -> Collection[PartitionId]:
+        return () if self._map.layout is None else self._map.layout.wanted
+
+    async def _local(self, _request: None) -> Availability:
+        return Availability(self._host.served_with_quorum(), len(self._unavailable_since))
