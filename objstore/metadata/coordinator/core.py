@@ -23,6 +23,7 @@ from objstore.metadata.replicas.decisions import Picture, missing_leaders, next_
 from objstore.metadata.replicas.leader_assignments import LeaderAssignment
 from objstore.metadata.replicas.leader_balance import LeaderBalance
 from objstore.metadata.replicas.plan import is_aligned
+from objstore.metadata.replicas.stripe_balance import stripe_swaps
 from objstore.model.names import NodeId, PartitionId
 
 __all__ = ["Coordinator", "NodeReport"]
@@ -243,7 +244,9 @@ class Coordinator:
                 partition: [v for v in members.voters if v in picture.wanted[partition]]
                 for partition, members in self._members.items()
             }
-            self._moves = self._balance.moves(leaders, voters, now)
+            self._moves = self._balance.moves(leaders, voters, now) or stripe_swaps(
+                leaders, voters, self._balance.fit(now), self.layout.homes
+            )
         return {p: to for p, to in handed_over.items() if p in picture.serving and to in healthy}
 
 

@@ -217,6 +217,10 @@ class ReplicaHost:
         """Return the partitions in which a store votes."""
         return [p for p, members in self._voters.items() if replica in members.voters]
 
+    def voters_of(self, partition: PartitionId) -> Sequence[ReplicaId]:
+        """Return the voters of a partition that is served here."""
+        return self._voters[partition].voters
+
     def can_spare(self, replica: ReplicaId, *, at_need: bool = False) -> bool:
         """Tell whether each partition keeps a majority without that store; at need of stores that are under suspicion."""
         others = (self._answering() if at_need else self._usable()) - {replica}
