@@ -19,7 +19,6 @@ from objstore.cluster.peers.bulk_stream import (
     fresh_buffer,
 )
 from objstore.cluster.peers.credentials import Credentials
-from objstore.cluster.peers.handshake import objection
 from objstore.cluster.peers.local_node import LocalNode
 from objstore.model.errors import (
     CorruptRecord,
@@ -89,11 +88,11 @@ class BulkService:
         try:
             stream = BulkStream(connected, credentials, is_caller=False)
             self._streams.add(stream)
-            self._let_in(stream)
+            caller = self._let_in(stream)
             self._loop.call_soon_threadsafe(known.set)
             stream.set_timeout(IDLE_S)
             while not self._is_closing:
-                self._serve(stream)
+                self._serve(stream, caller)
         except (OSError, CorruptRecord) as error:
             _log.debug("bulk_connection_ended", cause=str(error))
         finally:
@@ -105,17 +104,22 @@ class BulkService:
             self._loop.call_soon_threadsafe(known.set)
             self._threads.discard(current_thread())
 
-    def _let_in(self, stream: BulkStream) -> None:
+    def _let_in(self, stream: BulkStream) -> str:
+        """Exchange handshakes and return the caller's node ID."""
         stream.set_timeout(HANDSHAKE_S)
         stream.verify()
-        why = objection(self._local.about, stream.read_handshake())
-        stream.send_handshake(self._local.handshake(why))
-        if why:
-            raise ConnectionRefusedError(why)
+        remote = stream.read_handshake()
+        response = self._local.respond_to(remote)
+        stream.send_handshake(response)
+        if response.objection:
+            raise ConnectionRefusedError(response.objection)
+        return remote.node_id
 
-    def _serve(self, stream: BulkStream) -> None:
+    def _serve(self, stream: BulkStream, caller: str) -> None:
         """Serve the next request."""
         order, payload = stream.receive(Order, self._take)
+        if caller in self._local.expelled:
+            raise ConnectionRefusedError("the caller was expelled from the cluster")
         try:
             handling = self._handle(order, payload)
             body, parts = asyncio.run_coroutine_threadsafe(handling, self._loop).result()

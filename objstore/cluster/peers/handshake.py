@@ -107,6 +107,8 @@ class Handshake(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The list of all nodes that it was given."""
     objection: str = ""
     """Why the node that was called does not go on."""
+    expels: bool = False
+    """The objection is that `cluster recover` declared the caller lost, so the caller must stop."""
 
     @property
     def name(self) -> str:

@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from typing import Final, cast
 
 import structlog
@@ -26,11 +27,10 @@ from objstore.cluster.peers.handshake import (
     Handshake,
     Kind,
     encode_handshake,
-    objection,
     read_opening,
 )
 from objstore.cluster.peers.local_node import LocalNode
-from objstore.model.errors import CorruptRecord
+from objstore.model.errors import CorruptRecord, Unavailable
 from objstore.rpc.frame_stream import FrameStream
 from objstore.rpc.framed_transport import FramedConnection, TransportLimits
 from objstore.rpc.router import Router
@@ -126,11 +126,11 @@ class PeerListener:
         except BaseException:
             await stream.end()
             raise
-        why = objection(self._local.about, handshake)
-        writer.write(encode_handshake(self._local.handshake(why)))
-        if why:
+        response = self._local.respond_to(handshake)
+        writer.write(encode_handshake(response))
+        if response.objection:
             await stream.end()
-            raise ConnectionRefusedError(why)
+            raise ConnectionRefusedError(response.objection)
         return stream, handshake
 
     async def _read_opening(
@@ -165,11 +165,21 @@ class PeerListener:
                 await asyncio.wait(earlier)
             self.on_call(handshake)
             limits = TransportLimits()
-            await FramedConnection(stream, handshake.name, self._router.handle, limits).run()
+            handle = partial(self._handle, handshake.node_id, this_task)
+            await FramedConnection(stream, handshake.name, handle, limits).run()
         finally:
             del guests[this_task]
             if not guests:
                 self._guests.pop(handshake.node_id, None)
+
+    def _handle(
+        self, node_id: str, connection: asyncio.Task[None], method: str, body: bytes
+    ) -> Awaitable[bytes]:
+        """Serve a request, or end the connection of a node that was expelled after its handshake."""
+        if node_id in self._local.expelled:
+            connection.cancel()
+            raise Unavailable("the caller was expelled from the cluster")
+        return self._router.handle(method, body)
 
 
 async def _secure(

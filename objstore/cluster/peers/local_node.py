@@ -21,10 +21,11 @@ Route = Callable[[str], str]
 class NodeRefused(Exception):
     """Two nodes must not talk until somebody does what the text says."""
 
-    def __init__(self, why: str, *, is_copy: bool = False) -> None:
+    def __init__(self, why: str, *, is_copy: bool = False, is_expelled: bool = False) -> None:
         """Take the text; `is_copy` says that one of the two has the other's drives a second time."""
         super().__init__(why)
         self.is_copy = is_copy
+        self.is_expelled = is_expelled
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +38,18 @@ class LocalNode:
     route: Route = str
 
     numbers: Iterator[int] = field(default_factory=lambda: count(1))
+    expelled: set[str] = field(default_factory=set)
+    """The IDs of nodes that `cluster recover` declared lost. They get no connection."""
+
+    def respond_to(self, remote: Handshake) -> Handshake:
+        """Return the handshake for a caller, with this node's objection if it has one."""
+        response = self.handshake(self._objection(remote))
+        return msgspec.structs.replace(response, expels=remote.node_id in self.expelled)
+
+    def _objection(self, remote: Handshake) -> str:
+        if remote.node_id in self.expelled:
+            return f"`cluster recover` declared {remote.name} lost: it can join again only with empty directories"
+        return objection(self.about, remote)
 
     def handshake(self, objection: str = "") -> Handshake:
         """Return the handshake for a new connection."""
@@ -54,10 +67,11 @@ class LocalNode:
 
     def judge(self, remote: Handshake, reading: ClockReading) -> None:
         """Raise `NodeRefused` when the two must not go on, whoever of them says so."""
-        why = remote.objection or objection(self.about, remote)
+        why = remote.objection or self._objection(remote)
         if why := why or reading.objection(self.about, remote):
             is_copy = self.about.node_id == remote.node_id != ""
-            raise NodeRefused(why, is_copy=is_copy and self.about.session != remote.session)
+            is_copy = is_copy and self.about.session != remote.session
+            raise NodeRefused(why, is_copy=is_copy, is_expelled=remote.expels)
 
     def stranger(self, address: str) -> NodeRefused:
         """Return what to raise for a node that none of the own secrets opens."""

@@ -76,6 +76,8 @@ class Peer:
         """Why the two do not talk; empty where they do, or where nobody answers."""
         self.is_copy = False
         """Whether it is refused because one of the two has a copy of the other's drives."""
+        self.expels = False
+        """Whether it refuses this node because `cluster recover` declared this node lost."""
         self.control_position: tuple[int, ...] = ()
         """From its last heartbeat."""
         self._local = local
@@ -147,7 +149,7 @@ class Peer:
                         pause_s = 0.0
                         await self._listen(dialed)
                 except NodeRefused as refusal:
-                    self.is_copy = refusal.is_copy
+                    self.is_copy, self.expels = refusal.is_copy, refusal.is_expelled
                     self._refuse(str(refusal))
                 except (OSError, ObjstoreError) as error:
                     self._miss(error)

@@ -54,6 +54,8 @@ class Peers:
         """Changes in place when nodes join or leave: keep the reference, and iterate over a copy across an `await`."""
         self.control_position: Callable[[], tuple[int, ...]] = tuple
         """Returns what heartbeats report about the local control-store mirror."""
+        self.expelled = local.expelled
+        """See `LocalNode`. Adding a node ID also ends that node's open connections."""
         self._local = local
         self._take = take
         self._listening = listening
@@ -98,6 +100,8 @@ class Peers:
             async with asyncio.timeout(retry_timeout_s):
                 for peer in self.others:
                     await peer.tried.wait()
+        if any(peer.expels for peer in self.others):
+            return ()  # `membership.expulsion` records this and stops the node.
         if copies := tuple(peer.refusal for peer in self.others if peer.is_copy):
             return copies
         if any(peer.is_connected and not peer.objection for peer in self.others):
