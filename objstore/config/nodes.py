@@ -1,4 +1,4 @@
-"""The configured node list. Every node is given the same list and finds its own entry in it."""
+"""The cluster settings: this node's peer address, the seeds in `--join`, and their validation."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _ZONE_CHARACTERS_MAX = 64
 
 
 def listed_nodes(cluster: ClusterSettings) -> tuple[str, ...]:
-    """Return the addresses of all nodes, each with its port. Raises ValueError for one that is none."""
+    """Return the seeds, each with a port. Raises `ValueError` for an invalid address."""
     port = parse_address(cluster.peer_address).port
     texts = (text.strip() for item in cluster.join for text in item.split(","))
     return tuple(str(_node(text, port)) for text in texts if text)
@@ -40,7 +40,7 @@ def _node(text: str, port: int) -> Address:
 
 
 def cluster_problems(settings: Settings) -> Iterator[str]:
-    """Yield what is wrong with the settings of other machines."""
+    """Yield the errors in the cluster settings."""
     cluster = settings.cluster
     wanted = {
         "peer_address": bool(cluster.peer_address),
@@ -71,12 +71,6 @@ def cluster_problems(settings: Settings) -> Iterator[str]:
         if times > 1:
             yield f"join: {node} is given {times} times"
     yield from _gateway_problems(settings, own, nodes)
-    if own not in nodes:
-        from difflib import get_close_matches  # noqa: PLC0415 - for a mistake alone
-
-        near = get_close_matches(own, nodes, n=1)
-        meant = f" (is {near[0]} meant?)" if near else ""
-        yield f"join: this node, {own}, is not in the list{meant}: all nodes are, and all are given the same list"
 
 
 def _lacking_problems(settings: Settings) -> Iterator[str]:
@@ -86,7 +80,7 @@ def _lacking_problems(settings: Settings) -> Iterator[str]:
 
 
 def _gateway_problems(settings: Settings, own: str, nodes: Sequence[str]) -> Iterator[str]:
-    """Yield what is wrong where a node has no disk to keep an etcd on."""
+    """Reject a list that would make a node without directories an initial etcd member."""
     if settings.storage.dirs or settings.dev or settings.cluster.control != "own":
         return
     from objstore.cluster.etcd.initial_members import members_count  # noqa: PLC0415 - for clusters alone
@@ -95,7 +89,8 @@ def _gateway_problems(settings: Settings, own: str, nodes: Sequence[str]) -> Ite
     if own in nodes[:count]:
         yield (
             f"join: {own} has no directory, and is one of the first {count} of the list, which keep etcd on their disks: put it "
-            "behind them in the list of all nodes, give it a small directory and --witness, or name an etcd that runs with "
+            "behind them in the list, leave it out of its own --join, give it a small directory and --witness, "
+            "or name an etcd that runs with "
             "--control etcd://HOST:2379"
         )
 

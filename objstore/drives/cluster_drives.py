@@ -65,9 +65,12 @@ class ClusterDrives(Mapping[DriveId, Drive]):
         verdicts: _Verdicts,
         local: Mapping[DriveId, Drive],
     ) -> None:
-        """Make it for the drives of one store; `local` may change at any time."""
+        """`peers` and `local` may change at any time."""
+        self._store = store
+        self._peers = peers
+        self._verdicts = verdicts
         self._local = local
-        self._nodes = [_Node(store, peer, verdicts) for peer in peers]
+        self._nodes: dict[RemoteNode, _Node] = {}
         self._remote: dict[DriveId, tuple[Drive, _Node]] = {}
 
     def __getitem__(self, slot: DriveId) -> Drive:
@@ -90,7 +93,7 @@ class ClusterDrives(Mapping[DriveId, Drive]):
 
     def others(self) -> list[PublishedDirectory]:
         """Return what other nodes say of their drives, each with the address of its node before the directory."""
-        return [site for node in self._nodes for site in node.told()]
+        return [site for node in self._nodes.values() for site in node.told()]
 
     def remote_in_service(self) -> set[DriveId]:
         """Return the IDs of the other nodes' drives that can be reached."""
@@ -98,17 +101,32 @@ class ClusterDrives(Mapping[DriveId, Drive]):
         return {drive.drive_id for drive in drives if isinstance(drive, RemoteDrive)}
 
     async def look(self) -> None:
-        """Ask all nodes once; who does not answer is asked again by `follow`."""
-        await asyncio.gather(*(self._refresh(node) for node in self._nodes))
+        """Query every node once. `follow` retries those that do not respond."""
+        self._track_peers()
+        await asyncio.gather(*map(self._refresh, self._nodes.values()))
 
     async def follow(self) -> None:
-        """Follow all nodes until cancelled."""
+        """Follow the drives of the current peers until cancelled."""
+        followed: set[_Node] = set()
         async with asyncio.TaskGroup() as group:
-            for node in self._nodes:
-                group.create_task(self._follow(node))
+            while True:
+                self._track_peers()
+                current = set(self._nodes.values())
+                for node in current - followed:
+                    group.create_task(self._follow(node))
+                followed = current
+                await asyncio.sleep(_HEALTH_S)
+
+    def _track_peers(self) -> None:
+        if list(self._nodes) != list(self._peers):
+            self._nodes = {
+                peer: self._nodes.get(peer) or _Node(self._store, peer, self._verdicts)
+                for peer in self._peers
+            }
+            self._gather()
 
     async def _follow(self, node: _Node) -> None:
-        while True:
+        while node in self._nodes.values():
             pause_s = _AWAY_S if node.lacks_drive else _LOOK_S
             for _ in range(round(pause_s / _HEALTH_S)):
                 await asyncio.sleep(_HEALTH_S)
@@ -126,7 +144,7 @@ class ClusterDrives(Mapping[DriveId, Drive]):
     def _gather(self) -> None:
         """Put the drives of all nodes together. One that has moved is where it is in service."""
         remote: dict[DriveId, tuple[Drive, _Node]] = {}
-        for node in self._nodes:
+        for node in self._nodes.values():
             for slot, drive in node.drives().items():
                 if slot not in remote or not isinstance(drive, OfflineDrive):
                     remote[slot] = drive, node

@@ -24,6 +24,7 @@ from objstore.cluster.control.retrying_store import RetryingControlStore
 from objstore.cluster.control.store import CLUSTER_KEY, ControlStore
 from objstore.cluster.etcd.initial_members import NodeAddress, first_members
 from objstore.cluster.etcd.store import EtcdControlStore
+from objstore.cluster.feature_level import NEW_CLUSTER_KEY
 from objstore.cluster.peers.peers import Peers
 from objstore.cluster.peers.secret import ClusterSecret
 from objstore.config.addresses import parse_address
@@ -59,13 +60,13 @@ _log = structlog.get_logger("objstore.cluster")
 
 
 def require_first(cluster: ClusterSettings, before: StandaloneStore) -> None:
-    """Refuse a store on any other node than the first one. Raises `StartupError`."""
+    """Refuse a standalone store unless this node is the first in `--join`. Raises `StartupError`."""
     first, local = listed_nodes(cluster)[0], own_node(cluster)
     if local != first:
         raise StartupError(
             f"{before.directories[0]} has a store of its own, and a cluster goes on with that of its first node, {first}",
-            next_step=f"to go on with this one, put {local} first in --join on all nodes; else name empty directories here: "
-            "two stores do not become one",
+            next_step=f"to keep this store, list all nodes in --join and put {local} first, on every node; otherwise use "
+            "empty directories here, because two stores cannot be merged",
         )
 
 
@@ -129,7 +130,7 @@ async def begin_cluster(
 
     peers.router.register(KNOWN, known_cluster)
     while not control.cluster:
-        if founder is not None and control.loaded.is_set() and await _is_first(cluster, peers):
+        if founder is not None and control.loaded.is_set() and await _is_first(peers):
             with suppress(Unavailable):  # etcd is about to get a cluster back that it had lost
                 await bootstrap_cluster(RetryingControlStore(control), founder)
         await asyncio.sleep(_LOOK_S)
@@ -154,17 +155,20 @@ def awaited(known: str, cluster: ClusterSettings) -> str:
     )
 
 
-async def _is_first(cluster: ClusterSettings, peers: Peers) -> bool:
-    """Tell whether it falls to this node to found a cluster: those before it in the list hold nothing, and nobody knows one."""
-    place = listed_nodes(cluster).index(own_node(cluster))
-    if any(peer.node_id != name_without_disks(peer.address) for peer in peers.others[:place]):
+async def _is_first(peers: Peers) -> bool:
+    """Return whether this node creates the cluster: it is the first founder with directories, and no node knows a cluster."""
+    founders = peers.roster.founders
+    if peers.roster.is_joining or peers.address not in founders:
+        return False
+    gateways = {p.address for p in peers.others if p.node_id == name_without_disks(p.address)}
+    if not gateways.issuperset(founders[: founders.index(peers.address)]):
         return False
     return not any((await KNOWN.broadcast(peers.others, None)).responses.values())
 
 
 async def bootstrap_cluster(control: ControlStore, founder: Bootstrapper) -> None:
     """Take the steps of the module's text. Raises `Unavailable` where a cluster is about to begin anew."""
-    before, content, fresh = founder.before, {}, os.urandom(16).hex()
+    before, content, fresh = founder.before, {NEW_CLUSTER_KEY: b""}, os.urandom(16).hex()
     if await control.get(RECOVERIES_KEY) is not None:
         raise Unavailable("the cluster is about to begin anew with what its nodes know")
     if before is not None:

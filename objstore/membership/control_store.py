@@ -18,7 +18,6 @@ from objstore.cluster.peers.peers import Peers
 from objstore.config.control_address import (
     parse_control,
 )
-from objstore.config.nodes import own_node
 from objstore.config.settings import ClusterSettings
 from objstore.drives.control_mirror import FOLDER
 from objstore.membership.control_directory import ControlDirectory, Resident
@@ -76,8 +75,8 @@ async def open_cluster_control(
             )
         )
         node.control = control
-        node.removal = RemovedNodes(control, own_node(cluster))
-        await stack.enter_async_context(Resident(node.removal.follow))
+        removal = RemovedNodes(control, peers.roster.node_id, peers.address)
+        await stack.enter_async_context(Resident(removal.follow))
         following = await stack.enter_async_context(Resident(control.follow))
         node.home = ControlDirectory(control, folder, following, member)
         await stack.enter_async_context(node.home)
@@ -85,4 +84,4 @@ async def open_cluster_control(
         recovery.register(peers.router)
         await node.check_cluster(control)
         membership = None if named else EtcdMembership(node.etcd())
-        yield ClusterControl(node.home, node.removal, membership, node.missing)
+        yield ClusterControl(node.home, removal, membership, node.missing)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
@@ -11,31 +11,38 @@ import structlog
 
 from objstore.cluster.control.cluster_id import RECOVERIES_KEY
 from objstore.cluster.control.etcd_mirror import EtcdMirror
+from objstore.cluster.etcd.client import EtcdClient
 from objstore.cluster.etcd.initial_members import (
     MemberState,
     NodeAddress,
     Part,
     first_members,
     founding_list,
+    members_count,
     missing_members,
+    seats_for,
 )
 from objstore.cluster.etcd.local_member import LocalMember, MemberProof
 from objstore.cluster.etcd.member_files import MemberFiles
 from objstore.cluster.etcd.members import EtcdSettings
+from objstore.cluster.etcd.membership import member_nodes
 from objstore.cluster.etcd.program import EtcdProgram, find_program
+from objstore.cluster.live_sequence import LiveSequence
+from objstore.cluster.nodes import REMOVED
 from objstore.cluster.peers.credentials import files_for, program_caller
 from objstore.cluster.peers.peers import Peers
+from objstore.cluster.peers.roster import Roster
 from objstore.config.cluster_secret import read_secret_file
 from objstore.config.control_address import (
     KEY_PREFIX,
     OWN_ETCD,
     WATCH_PROBE_S,
 )
-from objstore.config.nodes import listed_nodes, own_node
+from objstore.config.nodes import own_node
 from objstore.config.settings import ClusterSettings
 from objstore.membership.control_directory import ControlDirectory
 from objstore.membership.recovery import Seat
-from objstore.membership.removal import RemovedNodes, node_address
+from objstore.membership.removal import node_address
 from objstore.model.errors import ControlStoreUnfit, OtherCluster, Unavailable
 from objstore.model.startup import StartupError
 from objstore.rpc.method import Method
@@ -49,24 +56,25 @@ _CHECK_S: Final = 2.0
 _log = structlog.get_logger("objstore.cluster")
 
 
-async def needed_program(cluster: ClusterSettings) -> EtcdProgram | None:
-    """Return the etcd that this node runs, or may have to one day; asked before anything is formatted.
+async def needed_program(cluster: ClusterSettings, roster: Roster) -> EtcdProgram | None:
+    """Return the etcd program, if it is installed and the nodes manage etcd. Call before anything is formatted.
 
-    Raises `StartupError` where one of the first nodes has none.
+    Raises `StartupError` if an initial member lacks it.
     """
     if cluster.control != OWN_ETCD:
         return None
-    members = first_members([node_address(text) for text in listed_nodes(cluster)])
+    founders = () if roster.is_joining else roster.founders
+    members = first_members([node_address(text) for text in founders])
     try:
         return await find_program()
     except ControlStoreUnfit as error:
-        if node_address(own_node(cluster)) not in members:
+        if node_address(roster.address) not in members:
             return None
         raise StartupError(str(error)) from error
 
 
 class EtcdNode:
-    """This node's part in the etcd of the list."""
+    """This node's role in the managed etcd."""
 
     def __init__(
         self, cluster: ClusterSettings, peers: Peers, folder: Path, *, had_part: bool
@@ -74,17 +82,16 @@ class EtcdNode:
         if cluster.cluster_secret_file is None:
             raise StartupError("cluster_secret_file is missing")
         self._secrets = read_secret_file(cluster.cluster_secret_file)
-        self._nodes = [node_address(text) for text in listed_nodes(cluster)]
+        self._nodes = LiveSequence(self._current_nodes)
         self._local = node_address(own_node(cluster))
         self._is_foreign = cluster.control != OWN_ETCD
-        self._peers = {node_address(peer.address): peer for peer in peers.others}
+        self._peers = peers
         self._folder = folder
         self._had_part = had_part
         self._calling = program_caller(self._secrets)
         self._member: LocalMember | None = None
         self.control: EtcdMirror | None = None
         self.home: ControlDirectory | None = None
-        self.removal: RemovedNodes | None = None
         self._failure: Exception | None = None
         self._has_failed = asyncio.Event()
         peers.router.register(PART, self._respond)
@@ -113,9 +120,18 @@ class EtcdNode:
                 str(self._failure), next_step="name the etcd of its own cluster with --control"
             )
 
+    def _current_nodes(self) -> Sequence[NodeAddress]:
+        """Return the founders until the cluster exists, and then the nodes that may have directories."""
+        roster = self._peers.roster
+        if roster.founders and not roster.knows_cluster:
+            return [node_address(address) for address in roster.founders]
+        gateways = roster.gateways()
+        addresses = [address for address in self._peers.addresses if address not in gateways]
+        return [node_address(address) for address in addresses] or [self._local]
+
     def etcd(self) -> EtcdSettings:
-        """Return how the members that nodes run are reached: others of the list may have taken the place of the first."""
-        urls = tuple(node.client_url for node in self._nodes)
+        """Return the client settings. The endpoints follow the nodes, because any of them may take a seat."""
+        urls = LiveSequence(lambda: [node.client_url for node in self._nodes])
         return EtcdSettings(
             urls, key_prefix=KEY_PREFIX, tls=self._calling, watch_probe_s=WATCH_PROBE_S
         )
@@ -123,7 +139,28 @@ class EtcdNode:
     def seat(self, program: EtcdProgram | None) -> Seat:
         """Return what a recovery has to know of this node."""
         files = None if program is None else MemberFiles(self._folder / "etcd", self._local)
-        return Seat(str(self._local), files, len(first_members(self._nodes)))
+        return Seat(str(self._local), files, self._configured_size())
+
+    async def members_count(self) -> int:
+        """Return the number of etcd members, including offline ones. Needs no quorum."""
+        try:
+            return len(await self._members())
+        except Unavailable:
+            return self._configured_size()
+
+    def _configured_size(self) -> int:
+        """Estimate the number of members from the records. A removed node may have left an even number."""
+        recorded = sum(record.has_drives for record in self._peers.roster.records)
+        return min(len(self._nodes), members_count(max(recorded, len(self._nodes))))
+
+    async def _members(self) -> Sequence[NodeAddress]:
+        if self._is_foreign:
+            raise Unavailable("the nodes do not manage this etcd")
+        client = EtcdClient(self.etcd())
+        try:
+            return await member_nodes(client)
+        finally:
+            client.close()
 
     async def run_member(self, program: EtcdProgram) -> None:
         """Run the member of this node until cancelled."""
@@ -139,11 +176,14 @@ class EtcdNode:
         await self._member.run(self._remote_part)
 
     async def _remote_part(self, node: NodeAddress) -> Part:
-        return await PART.call(self._peers[node], None)
+        for peer in self._peers.others:
+            if peer.address == str(node):
+                return await PART.call(peer, None)
+        raise Unavailable("not a peer", peer=str(node))
 
     async def _respond(self, _request: None) -> Part:
         if self.control is None:
-            raise Unavailable("this node does not know yet what it knows")
+            raise Unavailable("this node has not opened its control store yet")
         return await self._part()
 
     async def _part(self) -> Part:
@@ -151,19 +191,30 @@ class EtcdNode:
         is_serving = False
         if self._member is not None:
             standing, is_serving = self._member.part.standing, self._member.part.is_serving
-        return Part(standing, founding_list(self._nodes), await self.recoveries(), is_serving)
+        return Part(
+            standing,
+            founding_list(self._nodes),
+            await self.recoveries(),
+            is_serving,
+            has_program=self._member is not None,
+        )
 
     async def missing(self) -> tuple[str, ...]:
-        """Return whose etcd does not serve, where another loss would leave no majority."""
+        """Return the nodes whose etcd must serve before any one node can be lost."""
         if self._is_foreign:
             return ()
-        parts = await asyncio.gather(*map(self._part_of, self._nodes))
-        serving = {
-            node
-            for node, part in zip(self._nodes, parts, strict=True)
-            if part is not None and part.is_serving
-        }
-        return tuple(map(str, missing_members(self._nodes, self.removed(), serving)))
+        parts = await self._parts(list(self._nodes))
+        serving = [node for node, part in parts.items() if part.is_serving]
+        try:
+            members = await self._members()
+        except Unavailable:
+            members = first_members(self._nodes)
+        return tuple(map(str, missing_members(self._nodes, members, serving)))
+
+    async def _parts(self, nodes: Sequence[NodeAddress]) -> dict[NodeAddress, Part]:
+        """Return the reports of the nodes that respond."""
+        parts = await asyncio.gather(*map(self._part_of, nodes))
+        return {node: part for node, part in zip(nodes, parts, strict=True) if part is not None}
 
     async def _part_of(self, node: NodeAddress) -> Part | None:
         try:
@@ -173,13 +224,30 @@ class EtcdNode:
 
     # --- what its etcd has to know
 
-    def removed(self) -> Collection[NodeAddress]:
+    async def seats(self) -> int:
         """See `Knowledge`."""
-        return () if self.removal is None else self.removal.addresses
+        roster = self._peers.roster
+        if not roster.knows_cluster:
+            initial = first_members(self._nodes)
+            return len(initial) if self._local in initial else 0
+        members = await self._members()
+        # A mirror that has not been loaded since the start may not show that this node was removed.
+        is_current = self.control is not None and self.control.loaded.is_set()
+        nodes = [
+            node_address(record.address)
+            for record in roster.records
+            if is_current and record.address and record.has_drives and record.out != REMOVED
+        ]
+        if not seats_for(self._local, members, nodes):
+            return 0
+        parts = await self._parts(nodes)
+        candidates = [node for node, part in parts.items() if part.has_program]
+        return seats_for(self._local, members, candidates)
 
     def has_cluster(self) -> bool:
-        """See `Knowledge`: its copy says so, or its drives where that is lost."""
-        return self._had_part or (self.control is not None and bool(self.control.cluster))
+        """See `Knowledge`."""
+        is_mirrored = self.control is not None and bool(self.control.cluster)
+        return self._had_part or is_mirrored or self._peers.roster.knows_cluster
 
     async def recoveries(self) -> int:
         """See `Knowledge`: of this node's copy, without etcd."""

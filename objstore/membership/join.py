@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-import socket
+import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import Final
 
 import structlog
@@ -15,55 +16,84 @@ from objstore.cluster.peers.credentials import credentials_of
 from objstore.cluster.peers.handshake import Handshake
 from objstore.cluster.peers.local_node import LocalNode
 from objstore.cluster.peers.peers import Peers
+from objstore.cluster.peers.roster import Roster
 from objstore.cluster.peers.secret import ClusterSecret
-from objstore.config.addresses import parse_address
 from objstore.config.cluster_secret import read_secret_file, secret_file_notice
-from objstore.config.nodes import listed_nodes, own_node
+from objstore.config.nodes import own_node
 from objstore.config.settings import ClusterSettings
-from objstore.config.sockets import bind
+from objstore.membership.peer_address import bind_peer_address
+from objstore.membership.seeds import Seeds
 from objstore.model.instant import Clock
 from objstore.model.limits import MIB
 from objstore.model.names import NodeId
 from objstore.model.startup import StartupError
+from objstore.observability.health import Readiness
 from objstore.storage import AlignedBuffers
+from objstore.tasks import Loop
 
-__all__ = ["asked_by_worker", "joined", "nodes_notice"]
+__all__ = ["asked_by_worker", "find_cluster", "listening", "nodes_notice"]
 
 _FIRST_CONTACT_S: Final = 3.0
+_LONE_START_S: Final = 3.0
+"""Members dial an offline node at least this often."""
+_SURVEY_S: Final = 0.5
 _BUFFERS_KEPT_BYTES_MAX: Final = 32 * MIB
-"""Memory for shards that is kept for the next ones."""
-_OWN_ADDRESS: Final = (
-    "give each node an address of its own machine as --peer-address; two nodes never share one"
-)
-_UNKNOWN_NAME: Final = (
-    "look for a typo, or make the name known to all nodes, by DNS or in /etc/hosts"
-)
+"""Memory for shards that is kept for reuse."""
+_UNCHANGED: Final = "nothing was changed here; do that, and start again"
 
 _log = structlog.get_logger("objstore.peers")
 
 
 @asynccontextmanager
-async def joined(cluster: ClusterSettings, node_id: NodeId, clock: Clock) -> AsyncIterator[Peers]:
-    """Be one of the nodes for the length of the block. Raises `StartupError`."""
+async def listening(
+    cluster: ClusterSettings, roster: Roster, clock: Clock, readiness: Readiness
+) -> AsyncIterator[Peers]:
+    """Listen on the peer address and dial the nodes of the roster, for the length of the block. Raises `StartupError`."""
     if cluster.cluster_secret_file is None:
         raise StartupError("cluster_secret_file is missing")
     secrets = read_secret_file(cluster.cluster_secret_file)
     if problem := secret_file_notice(cluster.cluster_secret_file):
         _log.warning("cluster_secret_open", cause=problem)
-    own = _own(cluster, secrets, node_id, clock)
-    async with Peers(own, _listen(own.about.address), take=_buffers()) as peers:
-        if objections := await peers.first_contact(_FIRST_CONTACT_S):
-            raise StartupError(
-                *objections, next_step="nothing was changed here; do that, and start again"
-            )
+    sockets = await bind_peer_address(roster.address, partial(_report_wait, readiness))
+    local = _local_node(cluster, secrets, roster.node_id, clock, roster.founders)
+    async with Peers(local, sockets, take=_buffers(), roster=roster) as peers:
         yield peers
 
 
+async def find_cluster(peers: Peers, readiness: Readiness) -> Loop:
+    """Wait until the roster has the members or the founders. Return the loop that keeps surveying the seeds.
+
+    Raises `StartupError` if the other nodes reject this one.
+    """
+    roster, seeds = peers.roster, Seeds(peers)
+    readiness.step = "finding the other nodes"
+    if list(roster.founders) == [roster.address] and not roster.knows_cluster:
+        # This may be the first node of a cluster that has grown since, restarted with an empty directory.
+        await asyncio.sleep(_LONE_START_S)
+    while True:
+        waiting, objections = await asyncio.gather(
+            seeds.survey(), peers.first_contact(_FIRST_CONTACT_S)
+        )
+        if causes := seeds.copies or objections or (seeds.refusals if waiting else ()):
+            raise StartupError(*causes, next_step=_UNCHANGED)
+        if not waiting:
+            return seeds.follow
+        _report_wait(readiness, waiting)
+        await asyncio.sleep(_SURVEY_S)
+
+
+def _report_wait(readiness: Readiness, cause: str) -> None:
+    if cause != readiness.step:
+        _log.warning("cluster_not_joined", cause=cause)
+    readiness.step = cause
+
+
 def asked_by_worker(
-    cluster: ClusterSettings, secrets: Sequence[ClusterSecret], clock: Clock
+    cluster: ClusterSettings, secrets: Sequence[ClusterSecret], node_id: NodeId, clock: Clock
 ) -> Peers:
-    """Return the other nodes for a worker of this one: it has no name among them, and nobody asks it."""
-    return Peers(_own(cluster, secrets, NodeId(""), clock), [], take=_buffers())
+    """Return the peers of a worker of this node. A worker dials anonymously and does not listen."""
+    roster = Roster(address=own_node(cluster), node_id=node_id, has_cluster=True)
+    return Peers(_local_node(cluster, secrets, "", clock, ()), [], take=_buffers(), roster=roster)
 
 
 def _buffers() -> TakeBuffer:
@@ -71,8 +101,12 @@ def _buffers() -> TakeBuffer:
     return AlignedBuffers(kept_bytes_max=_BUFFERS_KEPT_BYTES_MAX).take
 
 
-def _own(
-    cluster: ClusterSettings, secrets: Sequence[ClusterSecret], node_id: NodeId, clock: Clock
+def _local_node(
+    cluster: ClusterSettings,
+    secrets: Sequence[ClusterSecret],
+    node_id: str,
+    clock: Clock,
+    founders: Sequence[str],
 ) -> LocalNode:
     about = Handshake(
         node_id=node_id,
@@ -80,25 +114,14 @@ def _own(
         address=own_node(cluster),
         zone=cluster.zone,
         version=__version__,
-        nodes=listed_nodes(cluster),
+        nodes=tuple(founders),
     )
     return LocalNode([credentials_of(secret) for secret in secrets], about, clock)
 
 
 def nodes_notice(peers: Peers) -> str:
-    """Say how many of the others do not answer; names are for those who have the secret."""
+    """Count the nodes that do not respond. The text is served without authentication, so it names none."""
     away = sum(view.state not in {"self", "alive"} for view in peers.views())
     if not away:
         return ""
     return f"{away} of {len(peers.others) + 1} nodes do not answer: `objstore-node cluster status` names them"
-
-
-def _listen(address: str) -> list[socket.socket]:
-    try:
-        return bind(parse_address(address))
-    except StartupError as refusal:
-        is_unknown = isinstance(refusal.__cause__, socket.gaierror)
-        raise StartupError(
-            f"peer_address: {refusal.causes[0]}",
-            next_step=_UNKNOWN_NAME if is_unknown else _OWN_ADDRESS,
-        ) from refusal

@@ -1,16 +1,18 @@
 """Registration of a cluster node's directories as drives of the cluster.
 
-What a node remembers of its drives is in the control store of the cluster. With that its start decides about directories as
-any start does (`objstore.drives.startup_plan`): a missing mount is no new drive, and an emptied one is filled again.
+The drive records are in the cluster's control store, and the `objstore.drives.startup_plan` decides from them as for any store.
+
+A node whose directories are all empty replaces the node that is recorded at its address: it takes over that node's drive
+records, and its drives are rebuilt from the other nodes.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from hashlib import blake2b
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import anyio.to_thread
 import msgspec
@@ -18,12 +20,11 @@ from msgspec.structs import replace
 
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.control.store import ControlStore
-from objstore.cluster.drive_records import DRIVES, records_in
-from objstore.cluster.feature_level import join_level
+from objstore.cluster.drive_records import DRIVES, DriveRecord, records_in
 from objstore.cluster.nodes import (
-    GATEWAY,
     NEW,
     NODES,
+    REMOVED,
     STORAGE,
     NodeRecord,
     list_nodes,
@@ -35,7 +36,8 @@ from objstore.config.settings import ClusterSettings, Settings
 from objstore.drives.directories import DataDirectories
 from objstore.drives.discovery import discover_directories, read_elsewhere
 from objstore.drives.file_limit import drive_settings
-from objstore.drives.startup_plan import StartupPlan, decide, most_named
+from objstore.drives.startup_plan import DirectoryProbe, StartupPlan, decide, most_named
+from objstore.membership.gateways import register_gateway
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.errors import DriveUnavailable
 from objstore.model.instant import Clock
@@ -58,6 +60,8 @@ __all__ = [
 
 _ENOUGH_NODES = 3
 """With so many others any one can be lost, and data goes on being written."""
+_ROOT_INODES: Final = frozenset({2, 128, 256})
+"""The inode numbers of the root directory in ext4, XFS and Btrfs."""
 
 
 class DriveOwner(NamedTuple):
@@ -92,12 +96,24 @@ async def open_local_drives(
 ) -> DataDirectories:
     """Open the directories of a node as drives of the store, and record them there. Raises `StartupError`."""
     cluster, directories = settings.cluster, settings.storage.dirs
-    before = await _take_over_names(control, owner.node, cluster)
-    await record_role(control, owner.node, is_witness=cluster.witness)
+    replaced = await _replaced_nodes(control, owner.node, cluster)
     known = await read_elsewhere(control)
+    former = {node.node_id for node in replaced}
+    inherited = {
+        drive: replace(record, node=owner.node)
+        for drive, record in known.records.items()
+        if record.node in former
+    }
+    known = known._replace(records={**known.records, **inherited})
     seen, known_here = await anyio.to_thread.run_sync(
         lambda: discover_directories(directories, known, own=owner.node)
     )
+    if inherited and not any(probe.drive for probe in seen):
+        is_removed = all(node.out == REMOVED for node in replaced)
+        seen = [
+            _as_replacement(probe, inherited.values(), own_node(cluster), is_removed=is_removed)
+            for probe in seen
+        ]
     opening = decide(seen, known_here)
     if opening.store not in {"", owner.store}:
         raise StartupError(
@@ -107,57 +123,68 @@ async def open_local_drives(
     opening = replace(opening, store=owner.store, node=owner.node)
     sites = DataDirectories(opening, clock, drive_settings(settings), system)
     sites.open()
+    # The record comes first: a ring must not include a drive before its zone is known and the node is admitted.
+    await record_role(control, owner.node, is_witness=cluster.witness)
+    await record_address(control, owner.node, cluster, is_known=bool(inherited))
+    for drive, record in inherited.items():
+        await control.put(DRIVES + drive, msgspec.json.encode(record))
+    for node in replaced:
+        await control.delete(NODES + node.node_id)
     await sites.settle(control)
-    await record_address(control, owner.node, cluster, is_known=bool(before))
-    for node in before:
-        await control.delete(NODES + node)
     return sites
 
 
+async def _replaced_nodes(
+    control: ControlStore, own: NodeId, cluster: ClusterSettings
+) -> Sequence[NodeRecord]:
+    """Return the records at this node's address that it takes over.
+
+    A node that has drives of its own takes over none: it was only given another node's former address.
+    """
+    if any(record.node == own for record in records_in(await control.list(DRIVES)).values()):
+        return ()
+    nodes = (await list_nodes(control)).values()
+    return [node for node in nodes if node.address == own_node(cluster) and node.node_id != own]
+
+
+def _as_replacement(
+    probe: DirectoryProbe, former: Iterable[DriveRecord], address: str, *, is_removed: bool
+) -> DirectoryProbe:
+    """Allow an empty directory of a replacement node to be formatted, unless a missing mount is the likelier cause."""
+    if probe.cause or probe.is_prepared:
+        return probe
+    if probe.doubt:
+        return replace(probe, cause=f"it is empty, and {probe.doubt}: mount its drive")
+    was_mount = any(each.path == probe.path and each.inode in _ROOT_INODES for each in former)
+    if was_mount and not is_removed:
+        cause = (
+            "a filesystem was mounted here, and now none is: mount it. To use the directory as it is, stop this node, "
+            f"run `objstore-node cluster remove {address}`, and start it again"
+        )
+        return replace(probe, cause=cause)
+    return replace(probe, is_prepared=True)
+
+
 def name_without_disks(address: str) -> NodeId:
-    """Return the name of a node that has no place to keep one: the same at each start."""
+    """Return the node ID of a gateway, which is derived from its address because it cannot be stored."""
     return NodeId(blake2b(address.encode(), digest_size=8).hexdigest())
 
 
 async def record_gateway(
     settings: Settings, clock: Clock, system: System, *, control: ControlStore, owner: DriveOwner
 ) -> DataDirectories:
-    """Record a node without directories; return that it has none."""
-
-    def is_there(record: NodeRecord) -> NodeRecord:
-        return msgspec.structs.replace(record, roles=(GATEWAY,))
-
-    for node in await _take_over_names(control, owner.node, settings.cluster):
-        await control.delete(NODES + node)
-    await record_node(control, owner.node, is_there)
-    await record_address(control, owner.node, settings.cluster, is_known=True)
-    await join_level(control, owner.node)
+    """Register a node without directories, and return its empty set of directories."""
+    await register_gateway(control, owner.node, settings.cluster)
     opening = StartupPlan(store=owner.store, node=owner.node, is_replicated=True, places=())
     return DataDirectories(opening, clock, drive_settings(settings), system)
-
-
-async def _take_over_names(
-    control: ControlStore, own: NodeId, cluster: ClusterSettings
-) -> Sequence[NodeId]:
-    """Return earlier names of this node, whose drives are recorded as its own from now on.
-
-    A machine whose disks were all replaced has forgotten its name; it is the one at its address.
-    """
-    nodes = (await list_nodes(control)).values()
-    before = [n.node_id for n in nodes if n.address == own_node(cluster) and n.node_id != own]
-    for drive, record in records_in(await control.list(DRIVES)).items():
-        if record.node in before:
-            renamed = msgspec.structs.replace(record, node=own)
-            await control.put(DRIVES + drive, msgspec.json.encode(renamed))
-    return before
 
 
 async def record_address(
     control: ControlStore, node: NodeId, cluster: ClusterSettings, *, is_known: bool = False
 ) -> None:
-    """Let all nodes know where this one is, and what it fails together with.
+    """Record a node's address and zone, so that the other nodes connect to it.
 
-    One that comes to a store with data on enough nodes waits until somebody wants data to be moved there, unless it `is_known`.
+    A new node waits for `cluster add` if the store has data on enough nodes, unless it replaces one (`is_known`).
     """
     waits = not is_known and await _has_enough(control)
 

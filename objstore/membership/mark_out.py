@@ -2,23 +2,27 @@
 
 The delay allows for a reboot, and at least half of the other nodes must agree. A node stays in if too few would remain for the
 ring's width. A node that returns is marked in again, and its shards are verified and reused.
+
+A gateway holds nothing, so its record is deleted after 60 seconds offline (`objstore.membership.gateways`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Final
 
 import msgspec
 import structlog
 
 from objstore.cluster.control.store import ControlStore
-from objstore.cluster.nodes import ABSENT, NodeRecord, list_nodes, record_node
+from objstore.cluster.nodes import ABSENT, NODES, REMOVED, NodeRecord, list_nodes, record_node
 from objstore.cluster.peers.peer import NodeView
 from objstore.cluster.peers.peers import VIEWS
 from objstore.cluster.rings import DATA_RINGS, read_rings
 from objstore.jobs.job import Job, JobState, Scope
+from objstore.model.features import SUPPORTED_LEVEL
 from objstore.model.instant import Clock
+from objstore.model.names import NodeId
 from objstore.placement import count_domains
 from objstore.replication.data_rings import open_rings
 from objstore.rpc.client import RemoteNode
@@ -26,6 +30,7 @@ from objstore.rpc.client import RemoteNode
 __all__ = ["MarkOutJob"]
 
 ABSENT_S: Final = 15 * 60.0
+GATEWAY_ABSENT_S: Final = 60.0
 _LOOK_S: Final = 5.0
 _TIMEOUT_S: Final = 5.0
 _AWAY: Final = frozenset({"down", "out", "unreached"})
@@ -46,27 +51,33 @@ class MarkOutJob(Job):
         views: Callable[[], Sequence[NodeView]],
         clock: Clock,
     ) -> None:
-        """Make it; `views` is what this node thinks of all."""
+        """`views` returns this node's view of all nodes."""
         super().__init__()
         self.interval_s = _LOOK_S
         self._control = control
         self._peers = peers
         self._views = views
         self._clock = clock
-        self._seen_s = {peer.address: clock.monotonic_s() for peer in peers}
+        self._away_since_s: dict[NodeId, float] = {}
 
     async def work(self) -> JobState:
-        """Look once."""
-        now_s = self._clock.monotonic_s()
-        states = {view.address: view.state for view in self._views()}
-        for address, state in states.items():
-            if state not in _AWAY:
-                self._seen_s[address] = now_s
-        for record in (await list_nodes(self._control)).values():
-            is_away = now_s - self._seen_s.get(record.address, now_s) > ABSENT_S
-            if record.out == ABSENT and states.get(record.address) == "alive":
+        now_s, views = self._clock.monotonic_s(), self._views()
+        records = [each for each in (await list_nodes(self._control)).values() if each.address]
+        self._away_since_s = {
+            each.node_id: self._away_since_s.get(each.node_id, now_s)
+            for each in records
+            if _is_away(each, views)
+        }
+        voters = {each.address for each in records if each.has_drives}
+        for record in records:
+            away_s = now_s - self._away_since_s.get(record.node_id, now_s)
+            if record.out == ABSENT and _state(record, views) in {"alive", "self"}:
                 await self._note(record, "")
-            elif is_away and not record.out and await self._may_go(record):
+            elif _expires(record) and away_s > GATEWAY_ABSENT_S:
+                if await self._is_confirmed(record, voters):
+                    _log.info("gateway_forgotten", address=record.address)
+                    await self._control.delete(NODES + record.node_id)
+            elif away_s > ABSENT_S and not record.out and await self._may_go(record, voters):
                 await self._note(record, ABSENT)
         return JobState.IDLE
 
@@ -78,17 +89,35 @@ class MarkOutJob(Job):
         await record_node(self._control, record.node_id, change)
         await open_rings(self._control, ())
 
-    async def _may_go(self, record: NodeRecord) -> bool:
-        """Tell whether most of the others miss a node, too, and enough would be left without it."""
+    async def _may_go(self, record: NodeRecord, voters: Collection[str]) -> bool:
+        """Return whether enough nodes would remain without an offline one, and its absence is confirmed."""
         rings = await read_rings(self._control, DATA_RINGS)
         newest = rings[max(rings)]
         left = [member for member in newest.members if member.node != record.node_id]
         if len(left) == len(newest.members) or count_domains(left) < newest.width:
             return False
-        others = [peer for peer in self._peers if peer.address != record.address]
+        return await self._is_confirmed(record, voters)
+
+    async def _is_confirmed(self, record: NodeRecord, voters: Collection[str]) -> bool:
+        """Return whether at least half of the other nodes with drives cannot reach a node either."""
+        others = [p for p in self._peers if p.address in voters and p.address != record.address]
         results = await VIEWS.broadcast(others, None, timeout_s=_TIMEOUT_S)
-        agreeing = sum(
-            any(view.address == record.address and view.state in _AWAY for view in views)
-            for views in results.responses.values()
-        )
+        agreeing = sum(_is_away(record, views) for views in results.responses.values())
         return 2 * agreeing >= len(others)
+
+
+def _state(record: NodeRecord, views: Iterable[NodeView]) -> str:
+    """Return a node's state. It is unreached if another node responds at its address."""
+    for view in views:
+        if view.node_id == record.node_id or (not view.node_id and view.address == record.address):
+            return view.state
+    return "unreached"
+
+
+def _is_away(record: NodeRecord, views: Iterable[NodeView]) -> bool:
+    return _state(record, views) in _AWAY
+
+
+def _expires(record: NodeRecord) -> bool:
+    """An older gateway would not register again, and a removed one must stay removed."""
+    return not record.has_drives and record.out != REMOVED and record.level >= SUPPORTED_LEVEL

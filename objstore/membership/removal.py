@@ -1,7 +1,6 @@
 """Permanently removed nodes, and the removal of their etcd members.
 
-What somebody has said stands in the records of the nodes (`objstore.cluster.nodes`), so that every node knows it, and the one
-that was removed finds it out when it comes back.
+A removal is stored in the node's record (`objstore.cluster.nodes`), so a removed node learns of it when it runs again.
 """
 
 from __future__ import annotations
@@ -17,6 +16,7 @@ from objstore.cluster.etcd.client import EtcdClient
 from objstore.cluster.etcd.initial_members import NodeAddress
 from objstore.cluster.etcd.members import EtcdSettings
 from objstore.cluster.etcd.membership import list_members, remove_member
+from objstore.cluster.etcd.messages import RangeReply
 from objstore.cluster.nodes import NODES, REMOVED, decode_node
 from objstore.config.addresses import parse_address
 from objstore.model.errors import InvalidArgument, Unavailable
@@ -25,38 +25,35 @@ __all__ = ["EtcdMembership", "RemovedNodes", "node_address"]
 
 _WHAT_TO_DO: Final = (
     "this node was removed from the cluster, and holds none of its data: `objstore-node cluster add {0}` takes it back; "
-    "else end it, and take it out of --join on all nodes"
+    "otherwise stop it"
 )
+_REJECTIONS: Final = ("unhealthy cluster", "not enough started members")
+"""etcd rejects a membership change with these words before it proposes it."""
 
 _log = structlog.get_logger("objstore.cluster")
 
 
 def node_address(text: str) -> NodeAddress:
-    """Return an address as etcd's members are known by it."""
+    """Parse a peer address."""
     address = parse_address(text)
     return NodeAddress(address.host, address.port)
 
 
 class RemovedNodes:
-    """Follows the records for as long as `follow` runs."""
+    """Reports that this node was removed. Current while `follow` runs."""
 
-    def __init__(self, control: ControlStore, own: str) -> None:
-        """Make it; `own` is the address of this node."""
-        self._own = own
+    def __init__(self, control: ControlStore, node_id: str, address: str) -> None:
+        self._key = NODES + node_id
+        self._address = address
         jitter = Random()  # noqa: S311 - spreads retries
-        self._view = ControlView(control, NODES, jitter=jitter, on_change=self._note)
+        self._view = ControlView(control, self._key, jitter=jitter, on_change=self._note)
         self.follow = self._view.follow
 
-    @property
-    def addresses(self) -> frozenset[NodeAddress]:
-        """Return where they were."""
-        records = map(decode_node, self._view.items())
-        return frozenset(node_address(r.address) for r in records if r.out == REMOVED and r.address)
-
     def notice(self) -> str:
-        """Say what to do on a node that was removed; empty on all others."""
-        is_removed = node_address(self._own) in self.addresses
-        return _WHAT_TO_DO.format(self._own) if is_removed else ""
+        """Return what the operator can do if this node was removed, or an empty string."""
+        item = self._view.get(self._key)
+        is_removed = item is not None and decode_node(item).out == REMOVED
+        return _WHAT_TO_DO.format(self._address) if is_removed else ""
 
     def _note(self, change: Change) -> None:
         if change.value is not None and (text := self.notice()):
@@ -64,24 +61,32 @@ class RemovedNodes:
 
 
 class EtcdMembership:
-    """The members of the etcd that nodes run, as people change them."""
+    """The operator's changes to the members of the managed etcd."""
 
     def __init__(self, settings: EtcdSettings) -> None:
         self._settings = settings
 
     async def remove(self, address: str) -> tuple[str, ...]:
-        """Stop counting the etcd of a node, if it has one; return who is left. Raises `InvalidArgument` where that cannot be."""
+        """Remove a node's etcd member, if it has one, and return the remaining members. Idempotent.
+
+        Raises `InvalidArgument` if nothing was changed, and `Unavailable` if the outcome is unknown.
+        """
         client = EtcdClient(self._settings)
+        is_sent = False
         try:
+            # A linearizable read fails without a quorum, and changes nothing.
+            await client.read("/v3/kv/range", {"key": b"objstore/"}, RangeReply)
             members = await list_members(client)
             gone = [each for each in members if node_address(address).member_url in each.urls]
             for member in gone:
+                is_sent = True
                 await remove_member(client, member)
         except Unavailable as error:
+            if is_sent and not any(words in str(error) for words in _REJECTIONS):
+                raise
             raise InvalidArgument(
-                f"the etcd of {address} counts for the majority, and too few of the others answer to do without it ({error}): "
-                "start another one of the first nodes of the list, and try again; where those are lost for good, "
-                "`objstore-node cluster recover` begins anew with what the nodes know"
+                f"etcd cannot remove the member of {address}, because too few other members respond ({error}): "
+                "start the other nodes and try again; if they are lost, run `objstore-node cluster recover`"
             ) from error
         finally:
             client.close()

@@ -16,16 +16,21 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
+from random import Random
 
 import pytest
 
 from objstore.cli.cluster.status import ask_for_nodes
 from objstore.clock import SystemClock
+from objstore.cluster.etcd.store import EtcdControlStore
 from objstore.cluster.failure_detector import DetectorSettings, Health, Reason
+from objstore.cluster.nodes import GATEWAY, NodeRecord, record_node
 from objstore.cluster.peers.credentials import credentials_of
 from objstore.cluster.peers.peer import BEAT
 from objstore.cluster.peers.peers import VIEWS, Peers
 from objstore.cluster.peers.secret import new_secret
+from objstore.config.control_address import parse_control
+from objstore.model.names import NodeId
 from objstore.testing.server import ServerFailed
 from tests.kit.fakes.peer_nodes import node, silent_address
 from tests.kit.machines.cut_link import Cut, open_link
@@ -77,6 +82,13 @@ class Stage:
         return WarmServer([self.folder / f"data-{number}"], arguments=words, tuned=TUNED)
 
 
+async def register_test(stage):
+    """Make the test a member, so that the servers dial it."""
+    record = NodeRecord(NodeId("the-test"), stage.own_address, roles=(GATEWAY,))
+    async with EtcdControlStore(parse_control(stage.control), jitter=Random()) as control:
+        await record_node(control, record.node_id, lambda _: record)
+
+
 @pytest.fixture(scope="module")
 def stage(tmp_path_factory, etcd):
     """Give two servers that run."""
@@ -86,6 +98,7 @@ def stage(tmp_path_factory, etcd):
         for server in stage.servers:
             stack.callback(server.close)
         list(pool.map(WarmServer.start, stage.servers))  # none is ready before it has met the other
+        asyncio.run(register_test(stage))
         yield stage
 
 

@@ -9,6 +9,8 @@ A blank node may be new or may have a replaced drive, and it must never bootstra
 first queries the other listed nodes, and joins if any of them has data. It bootstraps only if all required nodes report that they
 are not members yet and agree on the initial members. Each of them then starts with that member list. A node that does not respond
 does not count as blank.
+
+Once the cluster exists, the same table applies to its nodes with directories, and etcd's own member list says who has a seat.
 """
 
 from __future__ import annotations
@@ -28,7 +30,7 @@ __all__ = [
     "members_count",
     "missing_members",
     "next_step",
-    "wanted_members",
+    "seats_for",
 ]
 
 CLIENT_OFFSET: Final = 1
@@ -73,7 +75,7 @@ class MemberState(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """What a node answers that is asked for its part in etcd."""
+    """A node's report on its etcd member."""
 
     standing: MemberState
     founding: str
@@ -81,7 +83,9 @@ class Part:
     recoveries: int = 0
     """How often the cluster began anew with another etcd, as far as the node knows."""
     is_serving: bool = True
-    """Its etcd answers for a majority. A node of before does not say."""
+    """Its etcd member is part of a quorum. Older nodes do not report this."""
+    has_program: bool = True
+    """It has a directory and the etcd program, so it can run a member. Older nodes do not report this."""
 
 
 class Step(Enum):
@@ -104,20 +108,28 @@ def first_members(nodes: Sequence[NodeAddress]) -> tuple[NodeAddress, ...]:
     return tuple(nodes[: members_count(len(nodes))])
 
 
-def wanted_members(
-    nodes: Sequence[NodeAddress], removed: Collection[NodeAddress]
-) -> tuple[NodeAddress, ...]:
-    """Return the nodes that may become members: who was removed makes room for the next one of the list."""
-    return tuple(node for node in nodes if node not in removed)[: len(first_members(nodes))]
+def seats_for(
+    node: NodeAddress, members: Collection[NodeAddress], candidates: Collection[NodeAddress]
+) -> int:
+    """Return the size of the etcd cluster that a node may join, or 0 if it has no seat.
+
+    `candidates` are the running nodes that can run a member. An offline member keeps its seat until it is removed.
+    """
+    seats = members_count(len({*members, *candidates}))
+    if node in members:
+        return max(seats, len(members))
+    return seats if node in candidates and seats > len(members) else 0
 
 
 def missing_members(
-    nodes: Sequence[NodeAddress], removed: Collection[NodeAddress], serving: Collection[NodeAddress]
+    nodes: Sequence[NodeAddress], members: Sequence[NodeAddress], serving: Collection[NodeAddress]
 ) -> tuple[NodeAddress, ...]:
-    """Return whose etcd does not serve, where etcd would have no majority without one more; nobody, where it would."""
-    if len(serving) - 1 > members_count(len(nodes)) // 2:
+    """Return the nodes whose etcd must serve before any one node can be lost: offline members, and nodes for vacant seats."""
+    absent = [member for member in members if member not in serving]
+    if len(members) - len(absent) - 1 > len(members) // 2:
         return ()
-    return tuple(node for node in wanted_members(nodes, removed) if node not in serving)
+    vacancies = max(0, members_count(len(nodes)) - len(members))
+    return (*absent, *[node for node in nodes if node not in members][:vacancies])
 
 
 def founding_list(nodes: Sequence[NodeAddress]) -> str:

@@ -1,7 +1,7 @@
 """The managed etcd member of a node: started, supervised and stopped with the node.
 
     has data                                              start
-    blank, and a listed node knows a cluster              add as a member of that cluster, then start
+    blank, and a node knows a cluster                     add as a member if a seat is free, then start
     blank, and so are all required nodes                  write a marker, then start as an initial member
     fails repeatedly for no cause on this host, while     add again as a new member, set the data aside, then start
         the other members serve without it
@@ -16,7 +16,7 @@ import asyncio
 import os
 import random
 import ssl
-from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from ipaddress import ip_address
@@ -36,10 +36,8 @@ from objstore.cluster.etcd.initial_members import (
     NodeAddress,
     Part,
     Step,
-    first_members,
     founding_list,
     next_step,
-    wanted_members,
 )
 from objstore.cluster.etcd.member_files import MemberFiles
 from objstore.cluster.etcd.members import EtcdSettings
@@ -78,8 +76,8 @@ class MemberProof:
 class Knowledge(Protocol):
     """The cluster state that a node knows locally, even while etcd is unavailable."""
 
-    def removed(self) -> Collection[NodeAddress]:
-        """Return the nodes that were taken away for good."""
+    async def seats(self) -> int:
+        """Return the size of the etcd cluster that this node may bootstrap or join, or 0. Raises `Unavailable`."""
         ...
 
     def has_cluster(self) -> bool:
@@ -104,9 +102,9 @@ class LocalMember:
         proof: MemberProof,
         knowledge: Knowledge,
     ) -> None:
-        """Make the member over a directory of its own; `nodes` is the list that all nodes were given."""
+        """`nodes` may change: the founders before the cluster exists, and its nodes with directories afterwards."""
         self._files = MemberFiles(directory, own)
-        self._nodes = tuple(nodes)
+        self._nodes = nodes
         self._own = own
         self._program = program
         self._proof = proof
@@ -162,7 +160,7 @@ class LocalMember:
             return []
         if files.is_founding:
             return files.founding_options()
-        if self._own not in wanted_members(self._nodes, self._knowledge.removed()):
+        if not await self._knowledge.seats():
             return None
         founding = founding_list(self._nodes)
         told = await self._ask_all(ask)
@@ -231,26 +229,27 @@ class LocalMember:
             client.close()
 
     def _others(self) -> EtcdClient:
-        """Return how the members of other nodes are asked: those that began first, since others seldom are any."""
-        urls = tuple(node.client_url for node in self._nodes if node != self._own)
+        """Return a client for the members on other nodes."""
+        others = [node for node in self._nodes if node != self._own]
+        urls = [node.client_url for node in others or [self._own]]
         return EtcdClient(EtcdSettings(urls, key_prefix="objstore/", tls=self._proof.calling))
 
     async def _join(self, *, is_anew: bool = False) -> list[str] | None:
-        if first_members(self._nodes) == (self._own,):
-            self._tell(
-                "etcd_is_lost", "others on the list know a cluster, and this node had its only etcd"
-            )
+        seats = await self._knowledge.seats()
+        if not seats:
+            return None
+        if seats == 1 or len(self._nodes) == 1:
+            self._tell("etcd_is_lost", "the cluster exists, and this node had its only etcd member")
             return None
         client = self._others()
         try:
-            members_max = len(first_members(self._nodes))
-            members = await add_member(client, self._own, members_max=members_max, is_anew=is_anew)
+            members = await add_member(client, self._own, members_max=seats, is_anew=is_anew)
         finally:
             client.close()
         if not members:
             self._tell(
                 "etcd_has_all_members",
-                "this node takes the place of one that is dead after `objstore-node cluster remove`",
+                "this node takes the seat of a dead member after `objstore-node cluster remove`",
             )
             return None
         return self._files.begin_joining(members)

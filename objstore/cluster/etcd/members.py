@@ -9,7 +9,8 @@ refuses to report its cluster, so it counts as offline. No check needs administr
 from __future__ import annotations
 
 import ssl
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections import defaultdict
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -45,8 +46,8 @@ class EtcdTls:
 class EtcdSettings:
     """How to reach the servers and how long to wait for them."""
 
-    endpoints: tuple[str, ...]
-    """URLs, `http://host:2379` or `https://host:2379`, of all members."""
+    endpoints: Sequence[str]
+    """URLs, `http://host:2379` or `https://host:2379`, of all members. They may change, but one must remain."""
     key_prefix: str
     """In front of all keys, printable ASCII, as `objstore/<cluster id>/`: others may use the same servers."""
     user: str = ""
@@ -75,11 +76,12 @@ class Members:
 
     def __init__(self, settings: EtcdSettings, exchange: Exchange) -> None:
         check(settings.endpoints, "etcd needs at least one endpoint")
-        self._endpoints = [parse_endpoint(url) for url in settings.endpoints]
+        self._urls = settings.endpoints
+        self._endpoints = {url: parse_endpoint(url) for url in self._urls}
+        """By configured URL, in order of preference."""
         self._tls = None if settings.tls is None else _context(settings.tls)
         self._exchange = exchange
-        self._first = 0
-        self._idle: dict[str, list[HttpConnection]] = {each.url: [] for each in self._endpoints}
+        self._idle: dict[str, list[HttpConnection]] = defaultdict(list)
         self._checked: set[str] = set()
         self._warned: set[tuple[str, str]] = set()
         self._cluster_id = 0
@@ -88,23 +90,30 @@ class Members:
     def close(self) -> None:
         """Drop the connections that nobody uses; the others are dropped after their use."""
         self._is_closed = True
-        for endpoint in self._endpoints:
+        for endpoint in self._endpoints.values():
             self.forget(endpoint)
 
     def begin_anew(self) -> None:
         """Forget which cluster the servers belonged to."""
         self._cluster_id = 0
-        for endpoint in self._endpoints:
+        for endpoint in self._endpoints.values():
             self.forget(endpoint)
 
     def in_turn(self) -> list[Endpoint]:
-        """Return all servers, the one that is to be asked first at the front."""
-        return self._endpoints[self._first :] + self._endpoints[: self._first]
+        """Return the current servers in order of preference. New ones come last."""
+        urls = dict.fromkeys(self._urls)
+        for url in self._endpoints.keys() - urls.keys():
+            self.forget(self._endpoints.pop(url))
+        for url in urls:
+            if url not in self._endpoints:
+                self._endpoints[url] = parse_endpoint(url)
+        return list(self._endpoints.values())
 
     def pass_over(self, endpoint: Endpoint) -> None:
-        """Ask another one first from now on."""
-        if self._endpoints[self._first] is endpoint:
-            self._first = (self._first + 1) % len(self._endpoints)
+        """Make the preferred server the last choice, if it is this one."""
+        url = next(iter(self._endpoints))
+        if self._endpoints[url] is endpoint:
+            self._endpoints[url] = self._endpoints.pop(url)
 
     def forget(self, endpoint: Endpoint) -> None:
         """Drop what is known of a server that broke off: it may be another one when it comes back."""

@@ -11,12 +11,13 @@ needs a snapshot or when two members have moved. So each member updates its addr
 from __future__ import annotations
 
 from typing import Final
+from urllib.parse import urlsplit
 
 from objstore.cluster.etcd.client import EtcdClient
-from objstore.cluster.etcd.initial_members import NodeAddress
+from objstore.cluster.etcd.initial_members import MEMBER_OFFSET, NodeAddress
 from objstore.cluster.etcd.messages import DeleteReply, MemberFound, MembersReply
 
-__all__ = ["add_member", "correct_address", "list_members", "remove_member"]
+__all__ = ["add_member", "correct_address", "list_members", "member_nodes", "remove_member"]
 
 _LIST: Final = "/v3/cluster/member/list"
 _ADD: Final = "/v3/cluster/member/add"
@@ -27,6 +28,12 @@ _REMOVE: Final = "/v3/cluster/member/remove"
 async def list_members(client: EtcdClient) -> list[MemberFound]:
     """Return all members; raise `Unavailable`."""
     return (await client.read(_LIST, {}, MembersReply)).members
+
+
+async def member_nodes(client: EtcdClient) -> list[NodeAddress]:
+    """Return the peer address of each member's node. Raises `Unavailable`."""
+    urls = [urlsplit(member.urls[0]) for member in await list_members(client)]
+    return [NodeAddress(url.hostname or "", (url.port or 0) - MEMBER_OFFSET) for url in urls]
 
 
 async def correct_address(client: EtcdClient, node: NodeAddress) -> None:
@@ -46,11 +53,9 @@ async def remove_member(client: EtcdClient, member: MemberFound) -> None:
 async def add_member(
     client: EtcdClient, node: NodeAddress, *, members_max: int, is_anew: bool = False
 ) -> str:
-    """Have a node counted that has no data; return the list to start with, nothing where there are enough.
+    """Add a node without data as a member. Return its `--initial-cluster`, or an empty string if all seats are taken.
 
-    `is_anew` says that the number it is counted under has failed, though it may never have served.
-
-    Raises `Unavailable`. Whatever was done before a failure is found and gone on from with the next call.
+    `is_anew` replaces the node's current member even if that has never served. Raises `Unavailable`; the next call resumes.
     """
     members = await list_members(client)
     own = next((each for each in members if node.member_url in each.urls), None)
@@ -63,6 +68,10 @@ async def add_member(
             return ""
         await client.write(_ADD, {"peerURLs": [node.member_url]}, DeleteReply)
         members = await list_members(client)
+        surplus = sorted(members, key=lambda each: (not each.client_urls, each.id))[members_max:]
+        if late := [each for each in surplus if node.member_url in each.urls]:
+            await remove_member(client, late[0])  # Another node took the seat at the same time.
+            return ""
     # A member that was added and has not started yet has no name; any will do.
     names = {url: each.name or url for each in members for url in each.urls}
     names[node.member_url] = str(node)

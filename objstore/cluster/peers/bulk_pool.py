@@ -69,6 +69,7 @@ class BulkPool:
         self._threads = machine.ThreadPool(CONNECTIONS_MAX, thread_name_prefix="bulk")
         self._idle: list[tuple[float, BulkStream]] = []
         self._busy: set[BulkStream] = set()
+        self._is_closed = False
 
     async def exchange(
         self, method: str, body: bytes, payload: Sequence[Buffer] = (), *, deadline_s: float
@@ -79,6 +80,9 @@ class BulkPool:
                 await self._places.acquire()
         except TimeoutError:
             raise SlowDown from None
+        if self._is_closed:
+            self._places.release()
+            raise Unavailable("no longer a peer, nothing was sent", peer=self._address)
         loop = asyncio.get_running_loop()
         order = Order(method, body, sum(map(len, payload)))
         work = self._threads.submit(self._exchange, order, payload, monotonic() + deadline_s)
@@ -87,10 +91,11 @@ class BulkPool:
         return await asyncio.wrap_future(work)
 
     async def close(self) -> None:
-        """Break off what is under way, and wait for its threads."""
+        """Abort the requests in flight and wait for their threads. Later requests raise `Unavailable`."""
+        self._is_closed = True
         for stream in tuple(self._busy):
             stream.break_off()
-        await asyncio.to_thread(self._threads.shutdown, cancel_futures=True)
+        await asyncio.to_thread(self._threads.shutdown)
         for _, stream in self._idle:
             stream.close()
 

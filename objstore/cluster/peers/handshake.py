@@ -104,7 +104,9 @@ class Handshake(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     version: str = ""
     """Of the program."""
     nodes: tuple[str, ...] = ()
-    """The list of all nodes that it was given."""
+    """The founders in its `--join` list. Empty once it knows a cluster, so that older nodes find no difference to theirs."""
+    cluster: str = ""
+    """The ID of its cluster; empty if it has none yet. Older nodes do not send it."""
     objection: str = ""
     """Why the node that was called does not go on."""
     expels: bool = False
@@ -143,7 +145,7 @@ def decode_handshake(content: bytes) -> Handshake:
 
 
 def objection(own: Handshake, other: Handshake) -> str:
-    """Say why these two do not talk, and what to do about it; nothing if they do."""
+    """Return why two nodes must not connect, with the remedy, or an empty string."""
     newest = min(own.protocol_max, other.protocol_max)
     if newest < max(own.protocol_min, other.protocol_min):
         older = min(own, other, key=lambda greeting: greeting.protocol_max)
@@ -156,11 +158,16 @@ def objection(own: Handshake, other: Handshake) -> str:
             "one of them has a copy of the other's directories, which can serve only once. Empty those of the copy, "
             "and it begins as a new machine"
         )
+    if own.cluster and other.cluster and own.cluster != other.cluster:
+        return (
+            f"{own.name} belongs to cluster {own.cluster} and {other.name} to cluster {other.cluster}: "
+            "correct --join and --peer-address, or empty the directories of the node that is to change clusters"
+        )
     return ""
 
 
 def lists_differ(own: Handshake, other: Handshake) -> str:
-    """Say that two nodes were not given the same list. One that holds the other is a cluster that grows, node by node."""
+    """Describe how the founder lists of two nodes conflict. A list that contains the other is no conflict."""
     mine, theirs = set(own.nodes), set(other.nodes)
     if mine <= theirs or theirs <= mine:
         return ""

@@ -67,6 +67,15 @@ class PeerListener:
         self.on_call: Callable[[Handshake], None] = lambda _handshake: None
         """Told of each node that was let in."""
 
+    def callers(self) -> list[Handshake]:
+        """Return the handshakes of the nodes that have an RPC connection to this one."""
+        return [
+            handshake
+            for node_id, guests in self._guests.items()
+            if node_id
+            for handshake in guests.values()
+        ]
+
     async def run(self) -> None:
         """Let others in until cancelled."""
         async with asyncio.TaskGroup() as group:

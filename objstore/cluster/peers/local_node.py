@@ -28,9 +28,9 @@ class NodeRefused(Exception):
         self.is_expelled = is_expelled
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class LocalNode:
-    """One life of this node."""
+    """The identity of this process. `about` is replaced when the node learns its cluster."""
 
     credentials: Sequence[Credentials]
     about: Handshake

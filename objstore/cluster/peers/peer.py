@@ -24,7 +24,7 @@ from objstore.rpc.client import Buffer
 from objstore.rpc.framed_transport import FramedConnection
 from objstore.rpc.method import Method
 
-__all__ = ["BEAT", "Beat", "NodeView", "Peer"]
+__all__ = ["BEAT", "Beat", "NodeView", "Peer", "explain"]
 
 _BEAT_S: Final = 0.5
 _SILENT_S: Final = 10.0
@@ -64,7 +64,7 @@ class NodeView(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Peer:
-    """Another node of the list, for as long as `keep` runs."""
+    """The connections to one other node. Usable while `keep` runs."""
 
     def __init__(
         self, address: str, local: LocalNode, watch: LivenessMonitor, take: TakeBuffer
@@ -86,6 +86,7 @@ class Peer:
         self._connection: FramedConnection | None = None
         self._problem = ""
         self._ahead_ms = 0
+        self._is_dropped = False
         self._called = asyncio.Event()
         self._bulk = BulkPool(address, local, take, expected=lambda: self.node_id)
 
@@ -93,6 +94,11 @@ class Peer:
     def node_id(self) -> NodeId:
         """The id that it said last; empty before."""
         return NodeId("" if self._handshake is None else self._handshake.node_id)
+
+    @property
+    def announced_address(self) -> str:
+        """The `--peer-address` in its last handshake, which differs from `address` if that is an alias."""
+        return "" if self._handshake is None else self._handshake.address
 
     @property
     def objection(self) -> str:
@@ -135,14 +141,21 @@ class Peer:
             zone=handshake.zone,
             version=handshake.version,
             clock_ahead_ms=self._ahead_ms,
-            problem=self.refusal or self._problem,
+            problem=self.refusal or self._problem or self.objection,
         )
 
+    def drop(self) -> None:
+        """Disconnect permanently, which ends `keep`."""
+        self._is_dropped = True
+        self._called.set()
+        if self._connection is not None:
+            self._connection.close()
+
     async def keep(self) -> None:
-        """Keep connected until cancelled."""
+        """Stay connected until dropped or cancelled."""
         pause_s = _PAUSE_FIRST_S
         try:
-            while True:
+            while not self._is_dropped:
                 self._called.clear()
                 try:
                     async with dial(self.address, self._local) as dialed:
@@ -159,6 +172,7 @@ class Peer:
                 await self._pause(_REFUSED_PAUSE_S if self.refusal else pause_s)
                 pause_s = min(max(2 * pause_s, _PAUSE_FIRST_S), _PAUSE_MAX_S)
         finally:
+            self.tried.set()
             await self._bulk.close()
 
     async def _pause(self, pause_s: float) -> None:
@@ -172,7 +186,9 @@ class Peer:
     # --- what comes of calling it
 
     async def _listen(self, dialed: Dialed) -> None:
-        """Ask for signs of life until the connection ends. Raises `Unavailable` when they stay away."""
+        """Send heartbeats until the connection ends. Raises `Unavailable` if one gets no response."""
+        if self._is_dropped:
+            return
         self._meet(dialed.handshake)
         self._read_clock(dialed.reading)
         connection = self._connection = dialed.connection
@@ -182,6 +198,8 @@ class Peer:
             sent_at, begun_s = clock.now(), clock.monotonic_s()
             beat = await BEAT.call(connection, None)
             took_s = clock.monotonic_s() - begun_s
+            # The peer at this node's former address may have removed it from the monitor.
+            self._watch.add(self.node_id)
             self._watch.heard(self.node_id, took_s * 1000)
             self.control_position = beat.control_position
             self._read_clock(ClockReading(sent_at, clock.now(), beat.clock))
@@ -196,12 +214,11 @@ class Peer:
             self._watch.remove(self.node_id)
             self._watch.add(NodeId(handshake.node_id))
         self._handshake = handshake
-        self.refusal = ""
-        self._problem = lists_differ(self._local.about, handshake)
+        self.refusal = self._problem = ""
         self._watch.heard(self.node_id)
         _log.info("node_connected", address=self.address, node=self.node_id)
-        if self._problem:
-            _log.warning("node_has_another_list", address=self.address, cause=self._problem)
+        if self.objection:
+            _log.warning("node_has_another_list", address=self.address, cause=self.objection)
 
     def _read_clock(self, reading: ClockReading) -> None:
         is_new = abs(self._ahead_ms) < CLOCK_ALARM_MS <= abs(reading.ahead_ms)
@@ -218,17 +235,20 @@ class Peer:
         if isinstance(error, ConnectionRefusedError):
             self._watch.refused(self.node_id)
         self.refusal = ""
-        self._problem = _explain(error)
+        self._problem = explain(error)
 
 
-def _explain(error: Exception) -> str:
+def explain(error: Exception) -> str:
+    """Return the likely cause of a failed connection attempt."""
     match error:
         case ConnectionRefusedError():
             return (
                 "nobody listens there: its server does not run, or runs with another --peer-address"
             )
         case socket.gaierror():
-            return "its name is not known here: look for a typo in --join"
+            return (
+                "its name does not resolve here: check DNS, /etc/hosts and the spelling in --join"
+            )
         case TimeoutError():
             return "no answer: the machine is off, the address has a typo, or the port is blocked on the way"
     return str(error) or repr(error)

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import AsyncExitStack, suppress
+from types import TracebackType
 from typing import Final, Self
 
+import msgspec
 import structlog
 
 from objstore.cluster.failure_detector import DetectorSettings
@@ -18,20 +20,27 @@ from objstore.cluster.peers.listener import PeerListener
 from objstore.cluster.peers.liveness import LivenessMonitor
 from objstore.cluster.peers.local_node import LocalNode
 from objstore.cluster.peers.peer import BEAT, Beat, NodeView, Peer
+from objstore.cluster.peers.roster import Report, Roster
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router
+from objstore.tasks import background
 
-__all__ = ["VIEWS", "Peers"]
+__all__ = ["DISCOVER", "VIEWS", "Peers"]
 
 VIEWS: Final = Method[None, list[NodeView]]("nodes", 10.0)
 """Returns a node's `Peers.views`."""
+DISCOVER: Final = Method[None, Report]("cluster.discover", 5.0)
+"""Returns what a node knows about the members or the founders of the cluster."""
 
 _USUAL: Final = DetectorSettings()
 _log = structlog.get_logger("objstore.peers")
 
 
 class Peers:
-    """An async context manager: entered, it listens on its sockets, which it owns, and calls all others of the list."""
+    """An async context manager that owns the listening sockets and stays connected to every node of the roster.
+
+    An unexpected error in the listener or in a peer cancels the block, because an isolated node must not keep running.
+    """
 
     def __init__(
         self,
@@ -39,47 +48,92 @@ class Peers:
         listening: Sequence[socket.socket],
         detector: DetectorSettings = _USUAL,
         take: TakeBuffer = fresh_buffer,
+        roster: Roster | None = None,
     ) -> None:
-        """Make it; what comes over bulk connections lands in memory from `take`."""
+        """`take` allocates the buffers for bulk payloads. Without a `roster`, the nodes are those in the handshake."""
+        about = local.about
+        self.local = local
+        self.roster = roster or Roster(
+            address=about.address, node_id=about.node_id, seeds=about.nodes, provisional=about.nodes
+        )
+        """Call `refresh` after changing it."""
         self.router = Router()
         """The methods that other nodes and the command line can call."""
         self.router.register(BEAT, self._beat)
         self.router.register(VIEWS, self._views)
+        self.router.register(DISCOVER, self._report)
         self.watch = LivenessMonitor(local.clock, detector)
-        self.others: Sequence[Peer] = [
-            Peer(address, local, self.watch, take)
-            for address in local.about.nodes
-            if address != local.about.address
-        ]
+        self._others: list[Peer] = []
+        self.others: Sequence[Peer] = self._others
         """Changes in place when nodes join or leave: keep the reference, and iterate over a copy across an `await`."""
+        self.addresses: Sequence[str] = ()
+        """The addresses of all nodes, including this one. Replaced on each change."""
+        self.surveyed: Mapping[str, str] = {}
+        """The addresses that the seeds announced in the last survey, by node ID."""
         self.control_position: Callable[[], tuple[int, ...]] = tuple
         """Returns what heartbeats report about the local control-store mirror."""
         self.expelled = local.expelled
         """See `LocalNode`. Adding a node ID also ends that node's open connections."""
-        self._local = local
+        self.callers: Callable[[], Sequence[Handshake]] = tuple
+        """Returns the handshakes of the nodes that are connected to the listener."""
         self._take = take
         self._listening = listening
-        self._running: asyncio.Task[None] | None = None
+        self._added: asyncio.Queue[Peer] = asyncio.Queue()
+        self._stack = AsyncExitStack()
+        self.refresh()
 
     @property
     def address(self) -> str:
-        """That of this node."""
-        return self._local.about.address
+        """The address of this node."""
+        return self.local.about.address
 
     async def __aenter__(self) -> Self:
-        self._running = asyncio.get_running_loop().create_task(self._run())
+        for listening in self._listening:
+            self._stack.callback(listening.close)
+        await self._stack.enter_async_context(background(self._run))
         return self
 
-    async def __aexit__(self, *_: object) -> None:
-        if self._running is not None:
-            self._running.cancel()
-            await asyncio.wait([self._running])
-        for listening in self._listening:
-            listening.close()
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        await self._stack.__aexit__(kind, error, trace)
+
+    def refresh(self, cluster: str = "") -> None:
+        """Connect to the nodes that joined the roster, and drop those that left. `cluster` is its ID, once known."""
+        about = self.local.about
+        if self.roster.knows_cluster:
+            cluster = cluster or about.cluster
+            self.local.about = msgspec.structs.replace(about, nodes=(), cluster=cluster)
+        located = dict(self.surveyed)
+        located.update((caller.node_id, caller.address) for caller in self.callers())
+        located.update((p.node_id, p.announced_address) for p in self.others if p.is_connected)
+        addresses = self.roster.addresses(located)
+        if addresses == self.addresses:
+            return
+        self.addresses = addresses
+        former = {peer.address: peer for peer in self.others}
+        self._others[:] = [
+            former.pop(address) if address in former else self._add(address)
+            for address in addresses
+            if address != self.address
+        ]
+        for peer in former.values():
+            _log.info("node_left", address=peer.address, node=peer.node_id)
+            peer.drop()
+            if all(other.node_id != peer.node_id for other in self.others):
+                self.watch.remove(peer.node_id)
+
+    def _add(self, address: str) -> Peer:
+        peer = Peer(address, self.local, self.watch, self._take)
+        self._added.put_nowait(peer)
+        return peer
 
     def views(self) -> list[NodeView]:
-        """Return what is known of all nodes of the list, in its order, this one included."""
-        about = self._local.about
+        """Return the state of every node, including this one, in the order of `addresses`."""
+        about = self.local.about
         local = NodeView(
             address=about.address,
             state="self",
@@ -88,17 +142,17 @@ class Peers:
             version=about.version,
         )
         views = {local.address: local} | {peer.address: peer.view() for peer in self.others}
-        return [views[address] for address in about.nodes]
+        return [views[address] for address in self.addresses]
 
     async def first_contact(self, retry_timeout_s: float) -> tuple[str, ...]:
-        """Call all others once, for so long at most; return why this node must not go on.
+        """Wait until every peer was dialed once, or until the timeout. Return the reasons why this node must not start.
 
-        One node that agrees is enough: what a third one has to object is its own trouble. Nobody there is no objection either.
-        A copy of a node that runs is one too many whoever agrees: both would promise and forget under one name.
+        One peer that accepts this node is enough, and an offline peer does not object. A copy of a running node is always
+        refused, because both would vote under one ID.
         """
         with suppress(TimeoutError):
             async with asyncio.timeout(retry_timeout_s):
-                for peer in self.others:
+                for peer in tuple(self.others):
                     await peer.tried.wait()
         if any(peer.expels for peer in self.others):
             return ()  # `membership.expulsion` records this and stops the node.
@@ -109,28 +163,30 @@ class Peers:
         return tuple(peer.objection for peer in self.others if peer.objection)
 
     async def _run(self) -> None:
-        """Do everything at once until cancelled."""
-        service = BulkService(self._local, self.router, self._take)
+        service = BulkService(self.local, self.router, self._take)
         try:
             async with asyncio.TaskGroup() as group:
-                listener = PeerListener(self._listening, self._local, self.router, service.take)
-                listener.on_call = self._note_call
+                listener = PeerListener(self._listening, self.local, self.router, service.take)
+                listener.on_call, self.callers = self._note_call, listener.callers
                 group.create_task(listener.run())
-                for peer in self.others:
-                    group.create_task(peer.keep())
                 group.create_task(self.watch.run())
-        except Exception:  # noqa: BLE001 - a bug: the node is isolated from here on, and serves what it has
-            _log.exception("peers_ended")
+                while True:
+                    peer = await self._added.get()
+                    group.create_task(peer.keep())
         finally:
             await service.close()
 
     def _note_call(self, handshake: Handshake) -> None:
+        self.refresh()
         for peer in self.others:
             if peer.address == handshake.address:
                 peer.has_called()
 
     async def _beat(self, _request: None) -> Beat:
-        return Beat(self._local.clock.now(), self.control_position())
+        return Beat(self.local.clock.now(), self.control_position())
+
+    async def _report(self, _request: None) -> Report:
+        return self.roster.report(self.addresses)
 
     async def _views(self, _request: None) -> list[NodeView]:
         return self.views()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack, closing
 from functools import partial
 from pathlib import Path
@@ -25,14 +25,17 @@ from objstore.membership.bootstrap import (
 )
 from objstore.membership.control_store import ClusterControl, open_cluster_control
 from objstore.membership.etcd_node import needed_program
-from objstore.membership.join import joined, nodes_notice
+from objstore.membership.gateways import keep_gateway_registered
+from objstore.membership.join import find_cluster, listening, nodes_notice
 from objstore.membership.local_drives import (
     DriveOwner,
     had_catalog_replica,
     name_without_disks,
     owner_of,
 )
+from objstore.membership.member_watch import MemberWatch
 from objstore.membership.standalone_migration import standalone_store
+from objstore.membership.stored_roster import stored_roster
 from objstore.model.names import NodeId
 from objstore.server.request_path import Process
 from objstore.storage.scratch_folder import ScratchFolder
@@ -42,9 +45,15 @@ __all__ = ["join_cluster_node"]
 
 
 async def join_cluster_node(
-    process: Process, settings: Settings, secret: ClusterSecret
+    process: Process,
+    settings: Settings,
+    secret: ClusterSecret,
+    on_listening: Callable[[Peers], None] = lambda _peers: None,
 ) -> tuple[Peers, ClusterControl, DriveOwner]:
-    """Connect to the peers and to etcd. The first node of a new cluster bootstraps it, from its standalone store if any."""
+    """Connect to the peers and to etcd. The first node of a new cluster bootstraps it, from its standalone store if any.
+
+    `on_listening` is called as soon as the peer listener runs, before any wait for other nodes.
+    """
     stack, clock, metrics, readiness = process
     cluster, paths = settings.cluster, settings.storage.dirs
     async with standalone_store(settings, clock, TimedSystem(metrics.flush_seconds)) as standalone:
@@ -54,23 +63,33 @@ async def join_cluster_node(
         if standalone is not None:
             require_first(cluster, standalone)
             node_id = standalone.node
-        readiness.step = "finding the other nodes"
-        peers = await stack.enter_async_context(joined(cluster, node_id, clock))
+        had_replica = await asyncio.to_thread(had_catalog_replica, paths)
+        roster, cluster_id = await asyncio.to_thread(
+            stored_roster, cluster, node_id, paths, had_replica=had_replica
+        )
+        peers = await stack.enter_async_context(listening(cluster, roster, clock, readiness))
+        peers.refresh(cluster_id)
+        on_listening(peers)
+        await process.start(await find_cluster(peers, readiness))
         readiness.add_notice("nodes", partial(nodes_notice, peers))
-        program = await needed_program(cluster) if paths else None
+        program = await needed_program(cluster, roster) if paths else None
         if standalone is not None and not await aiofiles.os.path.exists(paths[0] / FOLDER):
             await require_no_other(cluster, peers, standalone.store_id)
         mirror = await asyncio.to_thread(_mirror_directory, stack, paths)
-        had_replica = await asyncio.to_thread(had_catalog_replica, paths)
         etcd = await stack.enter_async_context(
             open_cluster_control(cluster, peers, mirror, program, clock, had_part=had_replica)
         )
         readiness.add_notice("removed", etcd.removed.notice)
         control = etcd.home.control
+        members = MemberWatch(peers, control)
+        await process.start(members.follow)
         readiness.step = awaited(control.cluster, cluster)
         is_blank = bool(paths) and not (had_replica or marked.store)
         bootstrapper = Bootstrapper(standalone, secret) if standalone or is_blank else None
         await begin_cluster(control, peers, cluster, bootstrapper)
+        await members.load()
+    if not paths:
+        await process.start(partial(keep_gateway_registered, control, node_id, cluster))
     return peers, etcd, DriveOwner(control.cluster, node_id)
 
 

@@ -9,11 +9,14 @@ from __future__ import annotations
 from typing import Final
 
 from objstore.cluster.control.proxy_store import ControlStoreProxy
+from objstore.cluster.live_sequence import LiveSequence
 from objstore.cluster.peers.secret import read_secrets
 from objstore.drives.cluster_drives import ClusterDrives
 from objstore.membership.join import asked_by_worker
+from objstore.membership.member_watch import MemberWatch
 from objstore.metadata.nodes.worker_catalog import MainProcessNode, WorkerCatalog
 from objstore.replication.data_rings import read_rings
+from objstore.rpc.client import RemoteNode
 from objstore.server.request_path import Process
 from objstore.server.workers.messages import Assignment, NodePlace
 from objstore.server.workers.stores import WorkerContext, WorkerStores, open_directories
@@ -31,9 +34,13 @@ async def open_cluster_stores(
     secrets = read_secrets(place.secrets.reveal())
     control = ControlStoreProxy(context.main, context.page)
     peers = await process.stack.enter_async_context(
-        asked_by_worker(assignment.settings.cluster, secrets, process.clock)
+        asked_by_worker(assignment.settings.cluster, secrets, place.node_id, process.clock)
     )
-    catalog = WorkerCatalog(control, [MainProcessNode(context.main, place.node_id), *peers.others])
+    members = MemberWatch(peers, control)
+    await members.load()
+    await process.start(members.follow)
+    main = MainProcessNode(context.main, place.node_id)
+    catalog = WorkerCatalog(control, LiveSequence[RemoteNode](lambda: [main, *peers.others]))
     process.stack.callback(catalog.close)
     await process.start(catalog.map.follow)
     drives = ClusterDrives(context.cluster_id, peers.others, peers.watch, directories.drives)

@@ -12,7 +12,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Final, Self
 
-from objstore.cluster.etcd.initial_members import NodeAddress, Part, founding_list
+from objstore.cluster.etcd.initial_members import NodeAddress, Part, first_members, founding_list
 from objstore.cluster.etcd.local_member import LocalMember, MemberProof
 from objstore.cluster.etcd.members import EtcdSettings
 from objstore.cluster.etcd.program import EtcdProgram
@@ -37,12 +37,16 @@ _BRISK: Final = (
 class _Known:
     """What the nodes know of each other: `Knowledge`."""
 
-    def __init__(self, removed: Collection[NodeAddress]) -> None:
-        self._removed = removed
+    def __init__(
+        self, node: NodeAddress, nodes: Sequence[NodeAddress], removed: Collection[NodeAddress]
+    ) -> None:
+        self._node, self._nodes, self._removed = node, nodes, removed
 
-    def removed(self) -> Collection[NodeAddress]:
-        """See `Knowledge`."""
-        return self._removed
+    async def seats(self) -> int:
+        """See `Knowledge`. The first nodes that were not removed have the seats."""
+        seats = len(first_members(self._nodes))
+        remaining = [node for node in self._nodes if node not in self._removed]
+        return seats if self._node in remaining[:seats] else 0
 
     def has_cluster(self) -> bool:
         """See `Knowledge`."""
@@ -95,7 +99,7 @@ class EtcdNodes:
             node,
             program=self._program,
             proof=MemberProof(*files_for([self._secret], [_HOST]), self._tls),
-            knowledge=_Known(self.removed),
+            knowledge=_Known(node, nodes or self.nodes, self.removed),
         )
         task = asyncio.get_running_loop().create_task(member.run(self._ask))
         self._running[node] = (member, task)

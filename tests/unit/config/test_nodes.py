@@ -68,10 +68,6 @@ def test_one_machine_alone_needs_nothing_of_this() -> None:
     ("change", "why"),
     [
         ({"cluster_secret_file": None}, "belong together: cluster_secret_file missing"),
-        (
-            {"join": ("10.0.0.11", "10.0.0.2")},
-            r"10.0.0.1:9002, is not in the list \(is 10.0.0.11:9002 meant",
-        ),
         ({"join": ("10.0.0.1", "10.0.0.1:9002")}, "10.0.0.1:9002 is given 2 times"),
         ({"join": ("10.0.0.1", "10.0.0.2:port")}, "'10.0.0.2:port' is not HOST:PORT"),
         ({"join": ("10.0.0.1", "http://10.0.0.2")}, "is not HOST:PORT"),

@@ -10,6 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from objstore.cluster.control.store import CLUSTER_KEY
+from objstore.cluster.peers.roster import Roster
 from objstore.cluster.peers.secret import new_secret
 from objstore.config.settings import ClusterSettings
 from objstore.membership.bootstrap import (
@@ -87,7 +88,8 @@ async def begun(folder, etcd, own, *, first="", may_found=True):
     others = [
         Neighbour(f"{name}:9002", first if name == "a" else name) for name in "abc" if name != own
     ]
-    peers = SimpleNamespace(others=others, router=Router())
+    roster = Roster(address=f"{own}:9002", node_id=own, founders=["a:9002", "b:9002", "c:9002"])
+    peers = SimpleNamespace(others=others, router=Router(), roster=roster, address=roster.address)
     founder = Bootstrapper(None, new_secret(bytes(32))) if may_found else None
     folder.mkdir()
     async with following(folder, etcd) as control:

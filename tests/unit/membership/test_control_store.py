@@ -6,6 +6,7 @@ import asyncio
 
 import pytest
 
+from objstore.cluster.peers.roster import Roster
 from objstore.config.settings import ClusterSettings
 from objstore.membership.etcd_node import needed_program
 from objstore.model.startup import StartupError
@@ -23,8 +24,10 @@ def test_only_members_of_an_own_etcd_need_the_program(
     """The fourth node, and all that use an etcd that runs, must not be refused for what they never start."""
     monkeypatch.setenv("PATH", str(tmp_path))
     settings = ClusterSettings(peer_address=f"{NODES[own]}:9002", join=NODES, control=control)
+    founders = [f"{host}:9002" for host in NODES]
+    roster = Roster(address=founders[own], node_id="n", founders=founders)
     if is_needed:
         with pytest.raises(StartupError, match="apt install"):
-            asyncio.run(needed_program(settings))
+            asyncio.run(needed_program(settings, roster))
     else:
-        assert asyncio.run(needed_program(settings)) is None
+        assert asyncio.run(needed_program(settings, roster)) is None

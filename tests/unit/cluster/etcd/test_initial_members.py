@@ -13,7 +13,7 @@ from objstore.cluster.etcd.initial_members import (
     founding_list,
     missing_members,
     next_step,
-    wanted_members,
+    seats_for,
 )
 
 NODES = [NodeAddress(f"10.0.0.{number}", 9002) for number in range(1, 8)]
@@ -28,11 +28,27 @@ def test_an_odd_number_of_the_first_nodes_runs_etcd(nodes, members):
     assert first_members(NODES[:nodes]) == tuple(NODES[:members])
 
 
-def test_the_next_node_of_the_list_takes_the_place_of_a_removed_one():
-    """One alone: where all that wait took it, there would be an even number of members, or too many."""
-    assert wanted_members(NODES[:5], NODES[3:4]) == (*NODES[:3], NODES[4])
-    assert wanted_members(NODES[:4], [NODES[1]]) == (NODES[0], NODES[2], NODES[3])
-    assert wanted_members(NODES[:3], [NODES[1]]) == (NODES[0], NODES[2])
+@pytest.mark.parametrize(
+    ("node", "members", "candidates", "seats"),
+    [
+        (1, [0], [0, 1], 0),  # two members would tolerate no more than one
+        (1, [0], [0, 1, 2], 3),
+        (2, [0, 1], [0, 1, 2], 3),
+        (3, [0, 1, 2], [0, 1, 3], 0),  # an offline member keeps its seat
+        (3, [0, 1], [0, 1, 3], 3),  # until it is removed
+        (3, [0, 1, 2], [0, 1, 2, 3, 4], 5),
+        (2, [0, 1], [0, 1, 3], 0),  # a removed node is no candidate
+        (2, [0, 1, 2], [], 3),  # a member whose drive was replaced
+    ],
+)
+def test_a_node_takes_only_a_vacant_seat(node, members, candidates, seats):
+    members, candidates = ([NODES[n] for n in numbers] for numbers in (members, candidates))
+    assert seats_for(NODES[node], members, candidates) == seats
+
+
+def test_a_vacant_seat_names_the_node_that_should_take_it():
+    assert missing_members(NODES[:4], NODES[:2], NODES[:2]) == (NODES[2],)
+    assert missing_members(NODES[:5], NODES[:3], NODES[:3]) == ()
 
 
 @pytest.mark.parametrize(
@@ -68,7 +84,7 @@ def test_a_blank_node_founds_only_where_nobody_can_know_a_cluster(count, told, s
 def test_a_member_is_missed_where_the_next_one_would_end_the_majority(count, serving, missing):
     """Five do without two of them, three without one; the only one of two nodes cannot be had twice."""
     nodes = NODES[:count]
-    assert len(missing_members(nodes, (), nodes[:serving])) == missing
+    assert len(missing_members(nodes, first_members(nodes), nodes[:serving])) == missing
 
 
 def test_nodes_with_other_lists_found_nothing_together():

@@ -1,0 +1,165 @@
+"""The roster: which nodes belong to the cluster, and which nodes may bootstrap a new one. Pure.
+
+The members are the nodes whose record in the control store is not marked as removed. A node that has no records yet uses
+*provisional* addresses instead: the founders of a new cluster, or the members that a seed reported.
+
+A node that finds its own address in `--join` takes that list as the founders. Any other node surveys its seeds. It joins if a
+seed belongs to a cluster. Otherwise it becomes a founder only if
+
+    * the seeds resolve to this node too, and every address responds, so no silent address can hide a cluster,
+    * at least three of the responding nodes have directories, and
+    * it has published the set of responding nodes, and each of them reports the same set.
+
+A node publishes one set at a time and never changes it after it became a founder. So two sets that contain each other, as when
+addresses are added to a DNS name one by one, cannot both be confirmed. The other nodes adopt the founders that were confirmed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+import msgspec
+
+from objstore.cluster.nodes import REMOVED, NodeRecord
+
+__all__ = ["FOUNDERS_MIN", "Report", "Roster", "Survey"]
+
+FOUNDERS_MIN: Final = 3
+"""The number of nodes with directories that bootstrap a cluster which `--join` does not list node by node."""
+
+
+class Report(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A node's response to a survey."""
+
+    members: tuple[str, ...] = ()
+    """The addresses of all members, if the node's own directories or control store show that a cluster exists."""
+    founders: tuple[str, ...] = ()
+    seen: tuple[str, ...] = ()
+    """The nodes that responded to its last complete survey, including itself."""
+    has_directories: bool = False
+
+
+class Survey(NamedTuple):
+    """The result of calling every address of the seeds once."""
+
+    reports: Mapping[str, Report]
+    """By peer address. Includes the surveying node if a seed resolves to it."""
+    failures: Mapping[str, str]
+    """The cause for each seed that did not resolve, and for each address that did not respond."""
+
+
+@dataclass(kw_only=True)
+class Roster:
+    """One node's knowledge of the membership."""
+
+    address: str
+    node_id: str
+    seeds: Sequence[str] = ()
+    has_directories: bool = False
+    records: Sequence[NodeRecord] = ()
+    provisional: Sequence[str] = ()
+    """Addresses that count as nodes although they may have no record."""
+    founders: Sequence[str] = ()
+    """The nodes that bootstrap the cluster, in order of precedence."""
+    has_cluster: bool = False
+    """This node's directories or control store show that the cluster exists."""
+    is_joining: bool = False
+    """A seed reported that the cluster exists."""
+    _seen: tuple[str, ...] = field(default=(), init=False)
+
+    @property
+    def knows_cluster(self) -> bool:
+        """Whether the cluster is known to exist. From then on this node never bootstraps one."""
+        return self.has_cluster or self.is_joining
+
+    def addresses(self, located: Mapping[str, str]) -> list[str]:
+        """Return the addresses of all nodes, including this one: seeds in their order, then the others.
+
+        `located` has the addresses that running nodes announce, by node ID. They override the records, which cannot be
+        updated while etcd is down.
+        """
+        found, former = {self.address}, set()
+        for record in self.records:
+            if record.address and record.node_id != self.node_id and record.out != REMOVED:
+                found.add(located.get(record.node_id, record.address))
+            former.add(record.address)
+        found.update(address for address in self.provisional if address not in former)
+        listed = [address for address in self.seeds if address in found]
+        return listed + _ordered(found.difference(listed))
+
+    def drop_absent(self, connected: Mapping[str, str]) -> None:
+        """Keep only the provisional nodes that are still starting. Call once the cluster has its first metadata ring.
+
+        `connected` has the node ID of each connected peer, by address.
+        """
+        recorded = {record.node_id for record in self.records if record.address}
+        self.provisional = [
+            address
+            for address in self.provisional
+            if address in connected and connected[address] not in recorded
+        ]
+
+    def report(self, addresses: Sequence[str]) -> Report:
+        """Return the response to another node's survey, given the current `addresses`."""
+        if self.has_cluster:
+            return Report(members=tuple(addresses))
+        return Report(
+            founders=() if self.is_joining else tuple(self.founders),
+            seen=self._seen,
+            has_directories=self.has_directories,
+        )
+
+    def learn(self, survey: Survey) -> str:
+        """Update the roster from a survey. Return what this node waits for, or an empty string if it can continue."""
+        if any(record.address for record in self.records):
+            return ""
+        members = {member for report in survey.reports.values() for member in report.members}
+        if members - {self.address}:
+            self.is_joining = True
+            self.provisional = _ordered(members.union(survey.reports))
+        elif self.has_cluster and not self.founders:
+            self.provisional = _ordered({*self.provisional, *survey.reports})
+        if self.knows_cluster or self.founders:
+            return ""
+        return self._agree_on_founders(survey)
+
+    def _agree_on_founders(self, survey: Survey) -> str:
+        reports = survey.reports
+        if proposals := [report.founders for report in reports.values() if report.founders]:
+            if self.address not in proposals[0]:
+                names = ", ".join(proposals[0])
+                return f"waiting for {names} to create the cluster: {self.address} is not one of them, and joins afterwards"
+            self.founders = self.provisional = proposals[0]
+            return ""
+        published, self._seen = self._seen, ()
+        if survey.failures:
+            causes = "; ".join(f"{seed}: {cause}" for seed, cause in survey.failures.items())
+            return f"waiting for the nodes that --join names: {causes}"
+        if self.address not in reports:
+            return (
+                "waiting for a node in --join to belong to a cluster. To create one with this node, --join must "
+                f"list {self.address} or a name that resolves to it"
+            )
+        self._seen = tuple(_ordered(reports))
+        founders = [address for address in self._seen if reports[address].has_directories]
+        if len(founders) < FOUNDERS_MIN:
+            return (
+                f"waiting for --join to resolve to {FOUNDERS_MIN} nodes with directories, or to a running cluster: found "
+                f"{len(founders)}. To create a smaller cluster, list each node's --peer-address in --join"
+            )
+        if published != self._seen or any(each.seen != published for each in reports.values()):
+            return f"waiting for {', '.join(self._seen)} to find the same nodes: give all of them the same --join"
+        self.founders = self.provisional = founders
+        return ""
+
+    def gateways(self) -> Collection[str]:
+        """Return the addresses at which only nodes without directories are recorded."""
+        storing = {record.address for record in self.records if record.has_drives}
+        return {record.address for record in self.records} - storing
+
+
+def _ordered(addresses: Iterable[str]) -> list[str]:
+    """Sort addresses so that `node-9` comes before `node-10`."""
+    return sorted(addresses, key=lambda address: (len(address), address))

@@ -1,0 +1,64 @@
+"""The member watch: keeps the peers of a process equal to the node records in its control store."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from random import Random
+from typing import Final
+
+from objstore.cluster.control.store import CLUSTER_KEY, ControlStore
+from objstore.cluster.control.view import ControlView
+from objstore.cluster.nodes import NODES, list_nodes
+from objstore.cluster.peers.peers import Peers
+from objstore.cluster.rings import METADATA_RINGS
+from objstore.model.errors import Unavailable
+from objstore.tasks import background
+
+__all__ = ["MemberWatch"]
+
+_REFRESH_S: Final = 1.0
+"""How often changes that are not in the node records are applied, such as the address that a peer announces."""
+
+
+class MemberWatch:
+    """Reads only the local mirror, so it also works while etcd is down."""
+
+    def __init__(self, peers: Peers, control: ControlStore) -> None:
+        self._peers = peers
+        self._control = control
+
+    async def load(self) -> None:
+        """Apply the current records. Raises `Unavailable`."""
+        self._peers.roster.records = tuple((await list_nodes(self._control)).values())
+        await self._refresh()
+
+    async def follow(self) -> None:
+        """Apply every change of the records. Runs until cancelled."""
+        changed = asyncio.Event()
+        jitter = Random()  # noqa: S311 - spreads retries
+        view = ControlView(self._control, NODES, jitter=jitter, on_change=lambda _: changed.set())
+        async with background(view.follow):
+            while True:
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(_REFRESH_S):
+                        await changed.wait()
+                is_changed = changed.is_set()
+                changed.clear()
+                try:
+                    await (self.load() if is_changed else self._refresh())
+                except Unavailable:
+                    changed.set()
+                    await asyncio.sleep(_REFRESH_S)
+
+    async def _refresh(self) -> None:
+        peers, roster = self._peers, self._peers.roster
+        cluster = peers.local.about.cluster
+        if not cluster:
+            items = await self._control.list(CLUSTER_KEY, limit=1)
+            cluster = next((item.value.decode() for item in items if item.key == CLUSTER_KEY), "")
+        roster.has_cluster = roster.has_cluster or bool(cluster)
+        # The first metadata ring waits for the founders, so they count until it exists.
+        if cluster and roster.provisional and await self._control.list(METADATA_RINGS, limit=1):
+            roster.drop_absent({p.address: p.node_id for p in peers.others if p.is_connected})
+        peers.refresh(cluster)
