@@ -24,7 +24,7 @@ import anyio
 
 from objstore.model.instant import Instant
 from objstore.model.limits import KIB, MIB
-from objstore.model.names import DataId, DriveId, NodeId
+from objstore.model.names import DataId, DriveId, NodeId, Zone
 from objstore.model.objects import Scheme
 from objstore.replication import DataStore
 from objstore.storage import DriveIdentity, DriveSettings, PosixDrive, format_drive
@@ -48,6 +48,7 @@ class OneRing:
         self._drives = drives
         self.scheme = scheme
         self.nodes: dict[DriveId, NodeId] = {}
+        self.zones: dict[DriveId, Zone] = {}
         self.leaving: tuple[DriveId, ...] = ()
 
     async def catch_up(self, ring_version: int) -> None: ...

@@ -1,6 +1,9 @@
 """The ring builder: selects the members of the data ring and the metadata ring, and computes their next versions.
 
-Each new ring keeps as many assignments of the previous one as it can. It is validated before anyone can publish it.
+Each new ring keeps as many assignments of the previous one as it can. `rings.publish_ring` validates it.
+
+Only the data ring is weighted by capacity. The catalog's load is requests and syncs, which do not scale with a drive's size, and
+a witness with a small drive must hold its full share of replicas.
 """
 
 from __future__ import annotations
@@ -13,7 +16,9 @@ import msgspec
 
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_records import DRIVES, nodes_of, records_in, slot_of
-from objstore.cluster.nodes import WITNESS, NodeRecord, list_nodes, zones_of
+from objstore.cluster.nodes import DRAINED, REMOVED, WITNESS, NodeRecord, list_nodes, zones_of
+from objstore.cluster.ring_stripes import assign_striped
+from objstore.cluster.rings import METADATA_RINGS, PlacementError, is_balanced, require_valid
 from objstore.model.errors import ObjstoreError
 from objstore.model.names import DriveId, NodeId
 from objstore.placement import (
@@ -24,8 +29,6 @@ from objstore.placement import (
     assign,
     in_domains,
     sort_members,
-    validate,
-    validate_change,
 )
 
 __all__ = [
@@ -44,33 +47,28 @@ METADATA_WIDTH: Final = 3
 """Replicas of a metadata partition."""
 
 
-class PlacementError(ObjstoreError):
-    """The drives cannot form a valid ring. Nothing was published."""
-
-    __slots__ = ("next_step",)
-
-    def __init__(self, message: str = "", /, *, next_step: str = "") -> None:
-        super().__init__(message)
-        self.next_step = next_step
-
-
 def next_ring(
-    newest: Ring | None, members: tuple[Member, ...], *, partitions: int, width: int
+    newest: Ring | None,
+    members: tuple[Member, ...],
+    *,
+    partitions: int,
+    width: int,
+    keeps_slots: bool = True,
+    is_striped: bool = False,
 ) -> Ring | None:
-    """Return the ring that follows `newest`, or None if that already has these members and this width."""
+    """Return the ring that follows `newest`, or None if that already has these members and this width.
+
+    Without `keeps_slots`, the table is computed from scratch. `is_striped` also balances the partitions of each spread bucket.
+    """
     if newest is not None and (newest.members, newest.width) == (members, width):
         return None
     version = 1 if newest is None else newest.version + 1
+    previous = newest if keeps_slots else None
+    build = assign_striped if is_striped else assign
     try:
-        ring = assign(members, newest, partitions_count=partitions, width=width, version=version)
+        return build(members, previous, partitions_count=partitions, width=width, version=version)
     except ObjstoreError as error:
         raise PlacementError(f"the directories form no ring: {error}") from error
-    violations = validate(ring) + ([] if newest is None else validate_change(newest, ring))
-    if violations:
-        raise PlacementError(
-            f"the computed ring is invalid: {violations[0].text}", next_step="report this as a bug"
-        )
-    return ring
 
 
 class DataMembers(NamedTuple):
@@ -78,6 +76,8 @@ class DataMembers(NamedTuple):
 
     members: tuple[Member, ...]
     has_several_nodes: bool
+    retired: frozenset[DriveId]
+    """The members that belong to removed nodes and hold no data any more."""
 
 
 async def data_members(
@@ -86,21 +86,33 @@ async def data_members(
     slots: Collection[DriveId],
     change: Callable[[NodeRecord], NodeRecord],
 ) -> DataMembers:
-    """Keep the members of `newest` and add `slots`. The drives of nodes that take no data are marked as draining.
+    """Keep the members of `newest`, and add `slots` and the drives of all registered cluster nodes that are not removed.
 
-    `change` is applied to each node record first, which allows a dry run.
+    The drives of nodes that take no data are marked as draining. `change` is applied to each node record first, which allows a
+    dry run.
     """
-    nodes = await nodes_of(control, slot_of)
     records = [change(record) for record in (await list_nodes(control)).values()]
+    nodes = await nodes_of(control, slot_of)
     zones = {record.node_id: record.zone for record in records}
     out = {record.node_id for record in records if record.out or WITNESS in record.roles}
+    removed = {record.node_id for record in records if record.out == REMOVED}
+    registered = {record.node_id for record in records if record.address}
     known = {} if newest is None else {member.drive: member for member in newest.members}
-    new = [Member(slot, NodeId(""), ONE_ZONE) for slot in dict.fromkeys(slots) if slot not in known]
+    new = [
+        Member(slot, NodeId(""), ONE_ZONE)
+        for slot in {*slots, *(slot for slot, node in nodes.items() if node in registered)}
+        if slot not in known and nodes.get(slot) not in removed
+    ]
     members = tuple(
         msgspec.structs.replace(member, is_draining=member.node in out)
         for member in in_domains([*known.values(), *new], nodes, zones, alone="node-1")
     )
-    return DataMembers(members, len(set(nodes.values())) > 1)
+    retired = frozenset(
+        slot for slot, member in known.items() if member.is_draining and nodes.get(slot) in removed
+    )
+    if retired and newest is not None and not await is_balanced(control, newest.version):
+        retired = frozenset()
+    return DataMembers(members, len(set(nodes.values())) > 1, retired)
 
 
 async def local_metadata_ring(
@@ -132,6 +144,7 @@ async def cluster_metadata_ring(
         members,
         nodes_min=max(1, min(METADATA_WIDTH, listed_count - gateways)),
         out={node for node, record in nodes.items() if record.out},
+        drained={node for node, record in nodes.items() if record.out == DRAINED},
     )
 
 
@@ -141,29 +154,42 @@ def ring_of_nodes(
     *,
     nodes_min: int,
     out: Collection[NodeId] = (),
+    drained: Collection[NodeId] = (),
 ) -> Ring | None:
-    """Return the next metadata ring, or None while fewer than `nodes_min` nodes have registered.
+    """Return the next metadata ring, or None if nothing changes or fewer than `nodes_min` nodes are available.
 
-    The nodes in `out` are left out if enough others remain.
+    The nodes in `out` leave the ring, except for as many as `nodes_min` requires. Those in `drained` are kept first, because they
+    still run. A node that has left does not return while it is out: it may be gone for good.
     """
-    staying = tuple(member for member in members if member.node not in out)
-    if len({member.node for member in staying}) >= nodes_min:
-        members = staying
-    count = len({member.node for member in members})
+    nodes = {member.node for member in members}
+    placed = nodes if newest is None else nodes & {member.node for member in newest.members}
+    staying = nodes.difference(out)
+    reserve = sorted(placed - staying, key=lambda node: (node not in drained, node))
+    staying.update(reserve[: max(0, nodes_min - len(staying))])
+    members = tuple(member for member in members if member.node in staying)
+    count = len(staying)
     if count < nodes_min or (newest is not None and newest.members == members):
         return None
     return next_ring(
-        newest, members, partitions=METADATA_PARTITIONS, width=min(METADATA_WIDTH, count)
+        newest,
+        members,
+        partitions=METADATA_PARTITIONS,
+        width=min(METADATA_WIDTH, count),
+        is_striped=True,
     )
 
 
 def migrated_metadata_ring(newest: Ring | None, home: DriveId, node: NodeId) -> Ring:
     """Return the first ring of a cluster that continues a standalone store. Every replica stays where it is.
 
-    `newest` is the last ring of that store. Without one, the drive `home` holds the whole catalog.
+    `newest` is the last ring of that store. Without one, the drive `home` holds the whole catalog. The ring is stored
+    with the cluster's initial content instead of by `publish_ring`, so it is validated here. Raises `InvalidRing`.
     """
     if newest is None:
         whole = Member(home, node, ONE_ZONE)
-        return assign([whole], None, partitions_count=METADATA_PARTITIONS, width=1, version=1)
-    members = tuple(msgspec.structs.replace(member, node=node) for member in newest.members)
-    return replace(newest, members=members)
+        ring = assign([whole], None, partitions_count=METADATA_PARTITIONS, width=1, version=1)
+    else:
+        members = tuple(msgspec.structs.replace(member, node=node) for member in newest.members)
+        ring = replace(newest, members=members)
+    require_valid(METADATA_RINGS, None, ring)
+    return ring

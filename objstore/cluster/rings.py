@@ -12,15 +12,46 @@ from typing import Final
 import structlog
 
 from objstore.cluster.control.store import ControlStore
-from objstore.model.errors import check
-from objstore.placement import Ring
+from objstore.model.errors import ObjstoreError, check
+from objstore.placement import Ring, validate, validate_change
 
-__all__ = ["DATA_RINGS", "METADATA_RINGS", "publish_ring", "read_rings", "ring_key", "ring_version"]
+__all__ = [
+    "BALANCED_RING",
+    "DATA_RINGS",
+    "METADATA_RINGS",
+    "InvalidRing",
+    "PlacementError",
+    "is_balanced",
+    "newest_ring",
+    "publish_ring",
+    "read_rings",
+    "require_valid",
+    "ring_key",
+    "ring_version",
+]
 
 DATA_RINGS: Final = "rings/data/"
 METADATA_RINGS: Final = "rings/metadata/"
 """Prefixes of the versions."""
+BALANCED_RING: Final = "data/in-place"
+"""The key of the data ring version that all data matches. The rebalancer writes it."""
 _log = structlog.get_logger("objstore.rings")
+
+
+class PlacementError(ObjstoreError):
+    """The drives cannot form a valid ring. Nothing was published."""
+
+    __slots__ = ("next_step",)
+
+    def __init__(self, message: str = "", /, *, next_step: str = "") -> None:
+        super().__init__(message)
+        self.next_step = next_step
+
+
+class InvalidRing(PlacementError):
+    """A computed ring violates a placement rule."""
+
+    __slots__ = ()
 
 
 def ring_key(prefix: str, version: int) -> str:
@@ -39,13 +70,43 @@ async def read_rings(control: ControlStore, prefix: str) -> dict[int, Ring]:
     return {ring.version: ring for ring in rings}
 
 
+async def newest_ring(control: ControlStore, prefix: str) -> Ring | None:
+    """Return the newest version without decoding the others, or None before the first."""
+    items = await control.list(prefix)
+    return Ring.decode(max(items, key=lambda item: item.key).value) if items else None
+
+
+async def is_balanced(control: ControlStore, ring_version: int) -> bool:
+    """Return whether all data matches the data ring of this version."""
+    if ring_version <= 1:
+        return True
+    item = await control.get(BALANCED_RING)
+    return item is not None and int(item.value) >= ring_version
+
+
+def require_valid(prefix: str, newest: Ring | None, ring: Ring) -> None:
+    """Raise `InvalidRing` unless `ring` obeys every placement rule and may follow `newest`.
+
+    Only the metadata ring may have several slots of a partition on one node. A migrated standalone store starts that way.
+    """
+    violations = validate(ring, distinct_nodes=prefix == DATA_RINGS)
+    if newest is not None:
+        violations += validate_change(newest, ring)
+    if violations:
+        rules = "; ".join(dict.fromkeys(violation.rule.value for violation in violations))
+        raise InvalidRing(
+            f"ring {ring_key(prefix, ring.version)} is invalid and was not published: {violations[0].text} (violated: {rules})",
+            next_step="report this as a bug",
+        )
+
+
 async def publish_ring(
     control: ControlStore, prefix: str, decide: Callable[[Ring | None], Awaitable[Ring | None]]
 ) -> dict[int, Ring]:
-    """Publish what follows on the newest ring, if anything does; return all versions as they are then.
+    """Validate and publish the next ring, if one is needed, and return all versions. Raises `InvalidRing`.
 
-    `decide` gets the newest ring, None before the first, and returns the next one, or None where the newest is right. It is asked
-    again whenever somebody else was quicker.
+    `decide` gets the newest ring, or None before the first. It returns the next ring, or None if no change is needed. It is
+    called again if another node publishes first.
     """
     while True:
         rings = await read_rings(control, prefix)
@@ -54,6 +115,7 @@ async def publish_ring(
         if ring is None:
             return rings
         check(newest is None or ring.version == newest.version + 1, "a ring leaves out a version")
+        require_valid(prefix, newest, ring)
         key = ring_key(prefix, ring.version)
         if await control.put(key, ring.encode(), expected_revision=0) is not None:
             _log.info("ring_published", ring=key, drives=len(ring.members), width=ring.width)

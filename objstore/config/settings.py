@@ -401,7 +401,8 @@ class ClusterSettings:
     )
     zone: str = _setting(
         Kind.TEXT,
-        "What fails together with this node and not with others: a room, a rack, a site.",
+        "The failure zone of this node, such as a rack or a room. Copies, shards and catalog replicas are spread over the zones. "
+        "Changing it moves data. Without it a node keeps its last zone; a node that never had one is in `zone-1`.",
         default="",
     )
 

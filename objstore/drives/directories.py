@@ -37,6 +37,7 @@ from objstore.cluster.drive_records import (
 )
 from objstore.cluster.feature_level import LEVEL_KEY, check_level, join_level
 from objstore.cluster.nodes import GATEWAY, STORAGE, NodeRecord, record_node
+from objstore.drives.capacity import record_capacities
 from objstore.drives.discovery import discover_directories
 from objstore.drives.failed_mount import FailedMount
 from objstore.drives.file_owners import user_name
@@ -191,6 +192,7 @@ class DataDirectories:
                 await mark_for_rebuild(control, site.slot)
             await self.remember(control, site)
         await self.sign(control, self.sites)
+        await record_capacities(control, self)
         with suppress(StorageFull):  # then at the next start
             await record_node(control, self.node_id, _serves_and_stores)
             await join_level(control, self.node_id)

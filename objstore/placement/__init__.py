@@ -11,6 +11,7 @@ from objstore.placement.ring import (
     key_hash64,
 )
 from objstore.placement.validate import Rule, Violation, validate, validate_change
+from objstore.placement.weights import with_weights
 
 __all__ = [
     "DATA_PARTITIONS",
@@ -30,4 +31,5 @@ __all__ = [
     "sort_members",
     "validate",
     "validate_change",
+    "with_weights",
 ]

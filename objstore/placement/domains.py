@@ -13,7 +13,7 @@ from objstore.placement.members import Member, sort_members
 __all__ = ["ONE_ZONE", "count_domains", "in_domains"]
 
 ONE_ZONE: Final = Zone("zone-1")
-"""Where nodes stand whose zone nobody has named."""
+"""The zone of all nodes that were never started with `--zone`."""
 
 
 def in_domains(

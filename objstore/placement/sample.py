@@ -57,7 +57,19 @@ def first_rows(
         for drive in row:
             remaining[drive] -= 1
         rows.append(_lead_in_turn(row, leads, quotas))
+    if domains.zones_count > 1 and domains.zone_cap > 1:
+        return [_alternate_zones(row, domains) for row in rows]
     return rows
+
+
+def _alternate_zones(row: list[int], domains: Domains) -> list[int]:
+    """Order a row so that the zones take turns. The copies of a small object use only the first slots."""
+    seen = [0] * domains.zones_count
+    turn = {}
+    for drive in row:
+        turn[drive] = seen[domains.zone_of[drive]]
+        seen[domains.zone_of[drive]] += 1
+    return sorted(row, key=turn.__getitem__)
 
 
 def _lead_in_turn(row: list[int], leads: list[float], quotas: Sequence[int]) -> list[int]:

@@ -11,6 +11,7 @@ from enum import Enum
 from typing import TypeVar
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from objstore.model.errors import NotEnoughDrives
 from objstore.model.names import PartitionId
@@ -34,7 +35,7 @@ class Rule(Enum):
     ZONE_SPREAD = "no zone holds more of a partition than it must"
     BALANCE = "every drive holds its weighted share, within one slot"
     SUCCESSION = "a ring follows on the previous version with the same partitions"
-    SHARD_ORDER = "a drive that keeps a partition keeps its slot"
+    SHARD_ORDER = "a drive that keeps a partition keeps its slot, unless the ring becomes wider"
 
 
 class Violation(Struct, frozen=True):
@@ -47,16 +48,19 @@ class Violation(Struct, frozen=True):
     partition: PartitionId | None = None
 
 
-def validate(ring: Ring) -> list[Violation]:
-    """Return every violation of the placement rules in one ring; an empty list means it is
-    sound.
+def validate(ring: Ring, *, distinct_nodes: bool = False) -> list[Violation]:
+    """Return every violation of the placement rules in one ring.
+
+    With fewer nodes than slots, a node may hold several slots of a partition. `distinct_nodes` forbids that too.
     """
     violations = [Violation(Rule.MEMBERS, text) for text in member_problems(ring.members)]
     try:
         domains = find_domains(ring.members, width=ring.width)
     except NotEnoughDrives as error:
         return [*violations, *_check_rows(ring, None), Violation(Rule.ENOUGH_DRIVES, str(error))]
-    violations.extend(_check_rows(ring, domains))
+    violations.extend(
+        _check_rows(ring, replace(domains, node_cap=1) if distinct_nodes else domains)
+    )
     if not any(violation.rule is Rule.MEMBERS for violation in violations):
         violations.extend(_check_balance(ring, domains))
     return violations
@@ -71,6 +75,8 @@ def validate_change(previous: Ring, ring: Ring) -> list[Violation]:
     if ring.partitions_count != previous.partitions_count:
         text = f"{previous.partitions_count} partitions became {ring.partitions_count}"
         return [*violations, Violation(Rule.SUCCESSION, text)]
+    if ring.width > previous.width:
+        return violations
     for at in range(ring.partitions_count):
         partition = PartitionId(at)
         slots = {drive: slot for slot, drive in enumerate(previous.homes(partition))}

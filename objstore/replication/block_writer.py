@@ -17,7 +17,7 @@ from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.model.names import DriveId
 from objstore.model.objects import Misplaced
 from objstore.replication.background import Background
-from objstore.replication.domains import Nodes
+from objstore.replication.domains import Nodes, Zones
 from objstore.replication.locations import Drives
 from objstore.replication.write import BlockWrite, Send
 from objstore.storage import NewShard
@@ -51,6 +51,7 @@ class BlockWriter:
         spares: Sequence[DriveId],
         nodes: Nodes,
         *,
+        zones: Zones | None = None,
         has_other_way: bool = False,
     ) -> tuple[Misplaced, ...]:
         """Return once the block is durable, with its shards that are not at home.
@@ -67,7 +68,7 @@ class BlockWriter:
             # path.
             await self._write_alone(homes[0], shards)
             return ()
-        core = BlockWrite(header.scheme, homes, spares, nodes)
+        core = BlockWrite(header.scheme, homes, spares, nodes, zones)
         flight = _Flight(core, shards, self._drives, self._background)
         try:
             await self._wait(core, flight, has_other_way=has_other_way)

@@ -6,7 +6,9 @@ other drives until a replacement takes the slot.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import partial
 from random import Random
 from typing import Final
 
@@ -14,9 +16,18 @@ import structlog
 
 from objstore.cluster.control.store import Change, ControlStore
 from objstore.cluster.control.view import ControlView
+from objstore.cluster.drive_capacities import read_capacities
 from objstore.cluster.nodes import NodeRecord
-from objstore.cluster.ring_builder import PlacementError, data_members, next_ring
-from objstore.cluster.rings import DATA_RINGS, publish_ring, ring_key, ring_version
+from objstore.cluster.ring_builder import data_members, next_ring
+from objstore.cluster.rings import (
+    DATA_RINGS,
+    InvalidRing,
+    PlacementError,
+    publish_ring,
+    require_valid,
+    ring_key,
+    ring_version,
+)
 from objstore.cluster.rings import read_rings as read_all_rings
 from objstore.model.errors import RingUnknown
 from objstore.model.names import DriveId, PartitionId
@@ -25,11 +36,12 @@ from objstore.placement import (
     DATA_PARTITIONS,
     Ring,
     count_domains,
+    with_weights,
 )
 from objstore.replication.coding import require_code
 from objstore.replication.scheme import scheme_for, scheme_for_nodes
 
-__all__ = ["DataRings", "open_rings", "read_rings", "wanted_ring"]
+__all__ = ["DataRings", "open_rings", "read_rings", "update_ring", "wanted_ring"]
 
 
 _COPIES: Final = scheme_for(3)
@@ -57,8 +69,12 @@ class DataRings:
         several = count_domains(ring.members) < len(ring.members)
         self.nodes = {member.drive: member.node for member in ring.members if several}
         """What fails together; nothing where each drive fails alone."""
-        self.leaving = frozenset(member.drive for member in ring.members if member.is_draining)
-        """Drives that get nothing new."""
+        active = {member.drive: member.zone for member in ring.members if not member.is_draining}
+        self.zones = active if len(set(active.values())) > 1 else {}
+        """The zone of each active drive; empty if there is only one zone."""
+        known = {member.drive for each in self._rings.values() for member in each.members}
+        self.leaving = frozenset(known.difference(active))
+        """The drives that take no new data: draining members and former members."""
 
     @property
     def first_scheme(self) -> Scheme:
@@ -107,28 +123,61 @@ async def read_rings(control: ControlStore) -> DataRings:
 
 
 async def open_rings(control: ControlStore, slots: Collection[DriveId]) -> DataRings:
-    """Return the data rings, adding a version where the last one is not that of all known drives and these slots."""
+    """Publish a ring for the recorded drives and `slots` if one is needed, and return all versions. Raises `PlacementError`.
 
-    async def decide(newest: Ring | None) -> Ring | None:
-        return await wanted_ring(control, newest, slots)
+    If the new ring is invalid, the previous one stays in use, so the node can still start. `update_ring` reports the cause.
+    """
+    try:
+        rings = await publish_ring(control, DATA_RINGS, partial(_next_ring, control, slots=slots))
+    except InvalidRing as error:
+        rings = await read_all_rings(control, DATA_RINGS)
+        if not rings:
+            raise
+        _log.error("ring_rejected", cause=error.message)
+    return DataRings(rings, control)
 
-    return DataRings(await publish_ring(control, DATA_RINGS, decide), control)
+
+async def update_ring(control: ControlStore) -> None:
+    """Publish a ring if the newest one no longer matches the recorded drives and nodes. Raises `PlacementError`."""
+    await publish_ring(control, DATA_RINGS, partial(_next_ring, control))
 
 
 async def wanted_ring(
+    control: ControlStore, newest: Ring | None, *, change: Callable[[NodeRecord], NodeRecord]
+) -> Ring | None:
+    """Dry run: return the validated ring that `change` to the node records would cause, or None. Raises `PlacementError`."""
+    ring = await _next_ring(control, newest, change=change)
+    if ring is not None:
+        require_valid(DATA_RINGS, newest, ring)
+    return ring
+
+
+async def _next_ring(
     control: ControlStore,
     newest: Ring | None,
-    slots: Collection[DriveId] = (),
     *,
+    slots: Collection[DriveId] = (),
     change: Callable[[NodeRecord], NodeRecord] = lambda record: record,
 ) -> Ring | None:
-    """Return the ring that follows `newest`, or None if nothing changes. Raises `PlacementError`.
-
-    `change` is applied to each node record first, which allows a dry run.
-    """
-    members, has_several = await data_members(control, newest, slots, change)
+    members, has_several, retired = await data_members(control, newest, slots, change)
     scheme = _scheme_for(newest, count_domains(members), has_several=has_several)
-    return next_ring(newest, members, partitions=DATA_PARTITIONS, width=scheme.width)
+    members = with_weights(members, await read_capacities(control), width=scheme.width)
+    # Retired drives leave with the next change. A ring only for that would cost a walk of the catalog, and older releases would
+    # add them again at every start.
+    if newest is not None and (newest.members, newest.width) == (members, scheme.width):
+        return None
+    # A wider code rewrites all large objects anyway. Keeping the old slots would confine small objects, which use only the first
+    # slots, to the old drives.
+    is_wider_code = newest is not None and scheme.k > 1 and scheme.width > newest.width
+    # A large change takes seconds, during which heartbeats must continue.
+    return await asyncio.to_thread(
+        next_ring,
+        newest,
+        tuple(member for member in members if member.drive not in retired),
+        partitions=DATA_PARTITIONS,
+        width=scheme.width,
+        keeps_slots=not is_wider_code,
+    )
 
 
 def _scheme_for(newest: Ring | None, drives_count: int, *, has_several: bool) -> Scheme:

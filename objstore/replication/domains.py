@@ -10,13 +10,15 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TypeAlias
 
-from objstore.model.names import DriveId, NodeId
+from objstore.model.names import DriveId, NodeId, Zone
 from objstore.model.objects import Scheme
 
-__all__ = ["Nodes", "count_by_node", "is_safe", "node_of"]
+__all__ = ["Nodes", "Zones", "count_by_node", "count_by_zone", "is_safe", "node_of"]
 
 Nodes: TypeAlias = Mapping[DriveId, NodeId]
 """The node of each drive, where nodes have several; a drive that is not named fails alone."""
+Zones: TypeAlias = Mapping[DriveId, Zone]
+"""The zone of each drive; empty if there is only one zone. Zones guide the choice of handoff drives, not the quorum."""
 
 
 def node_of(drive: DriveId, nodes: Nodes) -> NodeId:
@@ -27,6 +29,11 @@ def node_of(drive: DriveId, nodes: Nodes) -> NodeId:
 def count_by_node(drives: Iterable[DriveId], nodes: Nodes) -> Counter[NodeId]:
     """Return how many of some drives each node has."""
     return Counter(node_of(drive, nodes) for drive in drives)
+
+
+def count_by_zone(drives: Iterable[DriveId], zones: Zones) -> Counter[Zone | None]:
+    """Return how many of the drives are in each zone."""
+    return Counter(map(zones.get, drives))
 
 
 def is_safe(scheme: Scheme, places: Mapping[int, Sequence[DriveId]], nodes: Nodes) -> bool:

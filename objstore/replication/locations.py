@@ -13,7 +13,7 @@ import xxhash
 from objstore.model.errors import ObjstoreError
 from objstore.model.names import DataId, DriveId
 from objstore.model.objects import Extent, Scheme
-from objstore.replication.domains import Nodes
+from objstore.replication.domains import Nodes, Zones
 from objstore.replication.read_times import ReadTimes
 from objstore.storage import Drive, ShardId
 
@@ -60,6 +60,9 @@ class ShardLocations(Protocol):
     def nodes(self) -> Nodes:
         """What fails together."""
         ...
+
+    @property
+    def zones(self) -> Zones: ...
 
     @property
     def leaving(self) -> Collection[DriveId]:

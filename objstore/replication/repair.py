@@ -33,7 +33,7 @@ from objstore.model.errors import (
 from objstore.model.names import DriveId
 from objstore.model.objects import Extent, Misplaced
 from objstore.replication.coding import decode, encode
-from objstore.replication.domains import count_by_node, node_of
+from objstore.replication.domains import count_by_node, count_by_zone, node_of
 from objstore.replication.gather import gather
 from objstore.replication.locations import (
     Drives,
@@ -72,6 +72,7 @@ class BlockRepair:
         self._places = located(homes, extent, block)
         self._ids = shard_ids(extent, block)
         self._nodes = homes.nodes
+        self._zones = homes.zones
         self._leaving = homes.leaving
 
     async def run(self, expected: DriveId | None = None) -> tuple[Misplaced, ...]:
@@ -185,11 +186,14 @@ class BlockRepair:
             taken = [drive for drive in self._places if drive is not None]
             others_than = (*self._homes, *taken, *self._leaving)
             spares = handoff_drives(self._drives, others_than, self._name)
-            if self._nodes:
+            if self._nodes or self._zones:
                 others = (d for s, d in enumerate(self._places) if d is not None and s != shard)
                 left = [drive for drive in others if drive not in self._lost_drives]
                 crowd = count_by_node(left, self._nodes)
-                spares.sort(key=lambda drive: crowd[node_of(drive, self._nodes)])
+                in_zone = count_by_zone(left, self._zones)
+                spares.sort(
+                    key=lambda d: (crowd[node_of(d, self._nodes)], in_zone[self._zones.get(d)])
+                )
             wished.extend((place, *spares))
         return [
             drive

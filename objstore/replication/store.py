@@ -429,7 +429,12 @@ class DataStore:
         leaving = self._homes.leaving
         spares = [d for d in handoff_drives(self._drives, homes, name) if d not in leaving]
         return await self._writer.write(
-            shards, homes, spares, self._homes.nodes, has_other_way=has_other_way
+            shards,
+            homes,
+            spares,
+            self._homes.nodes,
+            zones=self._homes.zones,
+            has_other_way=has_other_way,
         )
 
     async def _abandon(self, upload: _Upload) -> None:

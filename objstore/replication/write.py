@@ -5,8 +5,9 @@
     durable  -> settled   no write is in flight
 
 Every shard is first sent to its primary drive. A drive that fails, or that times out while the block is not yet durable, is
-replaced by a handoff drive on the node with the fewest shards of the block. The quorum is never lowered. `misplaced` reports
-shards that ended up on a handoff drive or nowhere, and `strays` reports copies that no record will point to.
+replaced by a handoff drive on the node with the fewest shards of the block, preferably in the zone with the fewest. The quorum is
+never lowered. `misplaced` reports shards that ended up on a handoff drive or nowhere, and `strays` reports copies that no record
+will point to.
 
 Pure: the driver (`objstore.replication.block_writer`) does the I/O and keeps the time.
 """
@@ -20,7 +21,14 @@ import msgspec
 from objstore.model.errors import ObjstoreError, QuorumNotReached, StorageFull, check
 from objstore.model.names import DriveId
 from objstore.model.objects import Misplaced, Scheme
-from objstore.replication.domains import Nodes, count_by_node, is_safe, node_of
+from objstore.replication.domains import (
+    Nodes,
+    Zones,
+    count_by_node,
+    count_by_zone,
+    is_safe,
+    node_of,
+)
 
 __all__ = ["BlockWrite", "Send"]
 
@@ -41,6 +49,7 @@ class BlockWrite:
         homes: Sequence[DriveId],
         spares: Sequence[DriveId],
         nodes: Nodes | None = None,
+        zones: Zones | None = None,
     ) -> None:
         check(
             len(dict.fromkeys((*homes, *spares))) == len(homes) + len(spares),
@@ -50,6 +59,7 @@ class BlockWrite:
         self._homes = tuple(homes[: scheme.width])
         self._spares = list(reversed(spares))
         self._nodes = nodes or {}
+        self._zones = zones or {}
         self._failed: list[DriveId] = []
         self._in_flight: dict[Send, None] = {}
         self._stored: dict[int, list[DriveId]] = {}
@@ -180,17 +190,18 @@ class BlockWrite:
         return (send,)
 
     def _take_spare(self) -> DriveId:
-        """Take the next spare; of several nodes one that has least of the block, and then one that has not failed."""
-        if not self._nodes:
+        """Take a handoff drive, ranked by the shards on its node, the failures of its node, and the shards in its zone."""
+        if not (self._nodes or self._zones):
             return self._spares.pop()
         stored = [drive for drives in self._stored.values() for drive in drives]
         under_way = [send.drive for send in self._in_flight]
         crowd = count_by_node((*stored, *under_way), self._nodes)
+        in_zone = count_by_zone((*stored, *under_way), self._zones)
         failures = count_by_node(self._failed, self._nodes)
 
-        def burden(drive: DriveId) -> tuple[int, int]:
+        def burden(drive: DriveId) -> tuple[int, int, int]:
             node = node_of(drive, self._nodes)
-            return crowd[node], failures[node]
+            return crowd[node], failures[node], in_zone[self._zones.get(drive)]
 
         spare = min(reversed(self._spares), key=burden)
         self._spares.remove(spare)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from objstore.drives.capacity import CapacityJob
 from objstore.jobs.bucket_recovery import BucketRecovery
+from objstore.jobs.data_ring import DataRingJob
 from objstore.jobs.drive_gauges import DriveGauges
 from objstore.jobs.gc import GarbageCollector, TrashPurger
 from objstore.jobs.job import Job
@@ -71,5 +73,7 @@ def node_jobs(
         UsageSampler(control, registry, catalog, clock),
         ShareCounterJob(path.gateway.fetches),
         DriveGauges(local.drives),
+        CapacityJob(control, local),
+        DataRingJob(control),
         *backend.jobs,
     ]

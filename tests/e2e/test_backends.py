@@ -24,7 +24,14 @@ from tests.tiers import system_rows
 PARTITIONS = 256
 BACKENDS = {"single": (1, 1), "multidrive": (1, 3), "cluster": (3, 1)}
 """Nodes, and drives per node."""
-COORDINATOR_JOBS = {"rebuilder", "mover", "sweeper", "bucket-recovery", "growth-sampler"}
+COORDINATOR_JOBS = {
+    "rebuilder",
+    "mover",
+    "sweeper",
+    "bucket-recovery",
+    "growth-sampler",
+    "data-ring",
+}
 TAGS = {"TagSet": [{"Key": "state", "Value": "recovered"}]}
 """A bucket that is marked for deletion rejects configuration changes."""
 NODE_JOBS = {
@@ -32,6 +39,7 @@ NODE_JOBS = {
     "garbage-collector",
     "trash-purger",
     "drive-gauges",
+    "drive-capacity",
     "metrics-history",
     "share-counters",
 }

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from objstore.model.errors import RingUnknown
-from objstore.model.names import DriveId, NodeId
+from objstore.model.names import DriveId, NodeId, Zone
 from objstore.model.objects import Scheme
 
 
@@ -24,6 +24,7 @@ class PlainRing:
     ) -> None:
         self.scheme = scheme
         self.nodes = nodes or {}
+        self.zones: Mapping[DriveId, Zone] = {}
         self.leaving: frozenset[DriveId] = frozenset()
         self.known: tuple[int, ...] = (self.version,)
         """Versions that were heard of; a test may forget them."""

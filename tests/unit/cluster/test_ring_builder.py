@@ -1,14 +1,12 @@
-"""The ring builder never returns a ring that breaks a placement rule."""
+"""The ring builder: next versions, and the nodes of the metadata ring."""
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import pytest
 
-from objstore.cluster import ring_builder
-from objstore.cluster.ring_builder import PlacementError, next_ring
-from objstore.placement import Member, assign
+from objstore.cluster.ring_builder import migrated_metadata_ring, next_ring, ring_of_nodes
+from objstore.cluster.rings import InvalidRing, PlacementError
+from objstore.placement import Member, Ring
 from objstore.placement.ring import pack_table
 
 MEMBERS = tuple(Member(f"d{number}", f"n{number}", "zone") for number in range(3))
@@ -25,10 +23,22 @@ def test_too_few_drives_are_a_placement_error():
         next_ring(None, MEMBERS, partitions=8, width=4)
 
 
-def test_a_wrong_table_is_rejected(monkeypatch):
-    def both_copies_on_one_drive(*arguments, **options):
-        return replace(assign(*arguments, **options), table=pack_table([(0, 0)] * 8))
+def test_a_migrated_ring_is_validated():
+    wrong = Ring(1, 8, 2, MEMBERS, pack_table([(0, 0)] * 8))
+    with pytest.raises(InvalidRing, match="drive d0 stands in 2 slots"):
+        migrated_metadata_ring(wrong, "", "n0")
 
-    monkeypatch.setattr(ring_builder, "assign", both_copies_on_one_drive)
-    with pytest.raises(PlacementError, match="drive d0 stands in 2 slots"):
-        next_ring(None, MEMBERS, partitions=8, width=2)
+
+def test_a_node_that_left_the_metadata_ring_does_not_return_while_it_is_out():
+    """Node a is gone for good. When b is removed too, the ring must not fall back to all recorded nodes."""
+    four = tuple(Member(f"d-{node}", node, "zone") for node in "abcd")
+    ring = ring_of_nodes(ring_of_nodes(None, four, nodes_min=3), four, nodes_min=3, out={"a"})
+    assert [member.node for member in ring.members] == ["b", "c", "d"]
+    assert ring_of_nodes(ring, four, nodes_min=3, out={"a", "b"}) is None
+
+
+def test_a_drained_node_keeps_its_replicas_instead_of_a_lost_one():
+    four = tuple(Member(f"d-{node}", node, "zone") for node in "abcd")
+    before = ring_of_nodes(None, four, nodes_min=3)
+    ring = ring_of_nodes(before, four, nodes_min=3, out={"a", "b"}, drained={"b"})
+    assert [member.node for member in ring.members] == ["b", "c", "d"]

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from objstore.cluster.control.sqlite_store import SqliteControlStore
-from objstore.cluster.rings import DATA_RINGS, publish_ring, read_rings
-from objstore.placement import Member, assign
+from objstore.cluster.rings import DATA_RINGS, InvalidRing, publish_ring, read_rings
+from objstore.placement import Member, Ring, assign
+from objstore.placement.ring import pack_table
 
 
 def wants(drive):
@@ -40,5 +43,36 @@ def test_nodes_that_publish_at_once_agree_in_the_end(tmp_path):
             before = await control.revision()
             await publish_ring(control, DATA_RINGS, wants("d0"))
             assert await control.revision() == before
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize(
+    ("nodes", "zones", "weights", "rows", "cause"),
+    [
+        (
+            "abcd",
+            "zzzz",
+            (1, 1, 1, 1),
+            [(0, 0), (1, 2), (1, 3), (2, 3)],
+            "drive d0 stands in 2 slots",
+        ),
+        ("aabb", "zzzz", (1, 1, 1, 1), [(0, 1), (2, 3)] * 2, "node a holds 2, at most 1"),
+        ("aaaa", "zzzz", (1, 1, 1, 1), [(0, 1), (2, 3)] * 2, "node a holds 2, at most 1"),
+        ("abcd", "xxyy", (1, 1, 1, 1), [(0, 1), (2, 3)] * 2, "zone x holds 2, at most 1"),
+        ("abcd", "zzzz", (1, 1, 1, 3), [(0, 1), (2, 3)] * 2, "drive d3 holds 2 slots, share 4.00"),
+    ],
+)
+def test_an_invalid_ring_is_never_stored(tmp_path, nodes, zones, weights, rows, cause):
+    members = tuple(Member(f"d{at}", nodes[at], zones[at], weights[at]) for at in range(4))
+
+    async def decide(_newest):
+        return Ring(1, 4, 2, members, pack_table(rows))
+
+    async def story():
+        async with SqliteControlStore.open(tmp_path / "control.sqlite") as control:
+            with pytest.raises(InvalidRing, match=cause):
+                await publish_ring(control, DATA_RINGS, decide)
+            assert await read_rings(control, DATA_RINGS) == {}
 
     asyncio.run(story())

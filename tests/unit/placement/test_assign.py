@@ -82,8 +82,8 @@ def test_same_input_same_ring_in_every_process():
     """
     ring = assign(reversed(cluster(12, nodes=6, zones=2)), None, version=1, **SIZES)
     following = assign(cluster(13), ring, version=2, **SIZES)
-    assert xxhash.xxh3_64_hexdigest(ring.table) == "6c7d3a8a3af32fa0"
-    assert xxhash.xxh3_64_hexdigest(following.table) == "74307147b52ca781"
+    assert xxhash.xxh3_64_hexdigest(ring.table) == "7eed86fc0fa38a94"
+    assert xxhash.xxh3_64_hexdigest(following.table) == "d0fc887b1c14fcac"
 
 
 def test_what_makes_no_ring_is_refused_with_all_reasons():

@@ -189,3 +189,10 @@ def test_a_second_copy_on_the_same_node_does_not_end_the_search():
     core.on_stored(double)
     assert not core.is_durable
     assert core.on_failed(second, GONE) == (Send(1, DriveId("d")),)
+
+
+def test_a_handoff_drive_is_taken_from_the_zone_that_lost_its_copy():
+    zones = dict(zip(drives("abcdef"), "xyzxyz", strict=True))
+    core = BlockWrite(Scheme(1, 2), drives("abc"), drives("def"), zones=zones)
+    *_, third = core.start()
+    assert core.on_failed(third, GONE) == (Send(2, DriveId("f")),)

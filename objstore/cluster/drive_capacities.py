@@ -1,0 +1,63 @@
+"""Drive capacities in the control store: one item `capacities/<slot>` for each drive, from which ring weights are derived.
+
+They are separate from the drive records, because older releases rewrite those and would drop a new field.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgspec
+
+from objstore.cluster.control.store import ControlStore
+from objstore.model.names import DriveId
+from objstore.model.versioned import RecordCodec
+
+__all__ = ["CAPACITIES", "DriveCapacity", "read_capacities", "record_capacity"]
+
+CAPACITIES: Final = "capacities/"
+_GROWN: Final = 1.05
+_SHRUNK: Final = 0.75
+
+
+class DriveCapacity(msgspec.Struct, frozen=True, array_like=True):
+    """The size of a drive's filesystem, and the number of its node's drives on that filesystem."""
+
+    drive_id: DriveId
+    filesystem_bytes: int
+    drives_count: int
+
+
+_CODEC = RecordCodec(DriveCapacity, version=1)
+
+
+async def read_capacities(control: ControlStore) -> dict[DriveId, int]:
+    """Return the capacity in bytes of every slot that has reported one."""
+    capacities = {}
+    for item in await control.list(CAPACITIES):
+        record = _CODEC.decode(item.value)
+        slot = DriveId(item.key.removeprefix(CAPACITIES))
+        capacities[slot] = record.filesystem_bytes // record.drives_count
+    return capacities
+
+
+async def record_capacity(
+    control: ControlStore, slot: DriveId, measured: DriveCapacity, *, is_count_complete: bool
+) -> None:
+    """Store a measurement if it differs significantly from the recorded one.
+
+    ZFS and btrfs report sizes that vary with use. The recorded size of a drive therefore rises after 5% of growth but falls only
+    after a loss of 25%, so it settles at the top of such a range. `is_count_complete` is false while one of the node's drives is
+    offline. That drive may share the filesystem, so the count is not lowered then.
+    """
+    item = await control.get(CAPACITIES + slot)
+    recorded = None if item is None else _CODEC.decode(item.value)
+    size, count = measured.filesystem_bytes, measured.drives_count
+    if recorded is not None and recorded.drive_id == measured.drive_id:
+        if _SHRUNK <= size / recorded.filesystem_bytes <= _GROWN:
+            size = recorded.filesystem_bytes
+        if not is_count_complete:
+            count = max(count, recorded.drives_count)
+    record = DriveCapacity(measured.drive_id, size, count)
+    if record != recorded:
+        await control.put(CAPACITIES + slot, _CODEC.encode(record))

@@ -1,0 +1,85 @@
+"""Capacity measurement: a node records the sizes of its drives at startup and while it runs, for the weights of the data ring."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, Protocol
+
+from objstore.cluster.control.store import ControlStore
+from objstore.cluster.drive_capacities import DriveCapacity, record_capacity
+from objstore.drives.mounts import Mount, mount_of, read_mounts
+from objstore.jobs.job import Job, JobState, Scope
+from objstore.model.errors import ObjstoreError, StorageFull
+from objstore.model.names import DriveId
+from objstore.storage.posix_drive import PosixDrive
+
+__all__ = ["CapacityJob", "record_capacities"]
+
+_TIMEOUT_S: Final = 5.0
+
+
+class _Directory(Protocol):
+    directory: Path
+    drive_id: DriveId
+    slot: DriveId
+    drive: PosixDrive | None
+    device: int
+
+
+class _Directories(Protocol):
+    """The part of `DataDirectories` that is measured."""
+
+    @property
+    def sites(self) -> Sequence[_Directory]: ...
+
+    @property
+    def unnamed(self) -> Mapping[DriveId, str]: ...
+
+
+async def record_capacities(control: ControlStore, directories: _Directories) -> None:
+    """Measure the drives that are in service. Drives on one filesystem share it equally; offline drives keep their records."""
+    sizes = await asyncio.gather(*map(_filesystem_bytes, directories.sites))
+    online = [(site, size) for site, size in zip(directories.sites, sizes, strict=True) if size]
+    mounts = await asyncio.to_thread(read_mounts)
+    filesystems = await asyncio.to_thread(lambda: [_filesystem(site, mounts) for site, _ in online])
+    counts = Counter(filesystems)
+    is_complete = all(sizes) and not directories.unnamed
+    for (site, size), filesystem in zip(online, filesystems, strict=True):
+        measured = DriveCapacity(site.drive_id, size, counts[filesystem])
+        with suppress(StorageFull):  # The next measurement tries again.
+            await record_capacity(control, site.slot, measured, is_count_complete=is_complete)
+
+
+async def _filesystem_bytes(site: _Directory) -> int:
+    """Return 0 if the drive is offline, does not respond or reports no size."""
+    with suppress(ObjstoreError, TimeoutError):
+        if site.drive is not None:
+            async with asyncio.timeout(_TIMEOUT_S):
+                return (await site.drive.usage()).total_bytes
+    return 0
+
+
+def _filesystem(site: _Directory, mounts: Mapping[Path, Mount]) -> str:
+    return mount_of(site.directory, mounts).device or str(site.device)
+
+
+class CapacityJob(Job):
+    """Records the capacity of drives that are resized or replaced while the node runs."""
+
+    name = "drive-capacity"
+    scope = Scope.NODE
+    interval_s = 30.0
+    first_delay_s = 30.0
+
+    def __init__(self, control: ControlStore, directories: _Directories) -> None:
+        super().__init__()
+        self._control = control
+        self._directories = directories
+
+    async def work(self) -> JobState:
+        await record_capacities(self._control, self._directories)
+        return JobState.IDLE

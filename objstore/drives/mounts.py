@@ -1,0 +1,47 @@
+"""The mount table of Linux, `/proc/self/mountinfo`."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final, NamedTuple
+
+__all__ = ["MOUNTS", "Mount", "mount_of", "read_mounts"]
+
+MOUNTS: Final = Path("/proc/self/mountinfo")
+_ESCAPED: Final = re.compile(r"\\([0-7]{3})")
+
+
+class Mount(NamedTuple):
+    """One line of the table."""
+
+    point: Path
+    kind: str = ""
+    source: str = ""
+    """The directory of the filesystem that is mounted."""
+    device: str = ""
+    """`major:minor`. Unlike `st_dev`, it is the same for all subvolumes of a btrfs filesystem."""
+
+
+def read_mounts(table: Path = MOUNTS) -> dict[Path, Mount]:
+    """Return the mounts by mount point; none if the table cannot be read."""
+    try:
+        lines = table.read_text(encoding="utf-8", errors="replace").splitlines()
+        return {mount.point: mount for mount in map(_parse, lines)}
+    except (OSError, ValueError):
+        return {}
+
+
+def mount_of(directory: Path, mounts: Mapping[Path, Mount]) -> Mount:
+    """Return the mount that contains a directory. Its fields are empty if it is unknown."""
+    path = directory.resolve()
+    found = (mounts[above] for above in (path, *path.parents) if above in mounts)
+    return next(found, Mount(Path("/")))
+
+
+def _parse(line: str) -> Mount:
+    before, _, after = line.partition(" - ")
+    _, _, device, source, point, *_ = before.split(" ")
+    point = _ESCAPED.sub(lambda found: chr(int(found[1], 8)), point)
+    return Mount(Path(point), after.split(" ")[0], source, device)

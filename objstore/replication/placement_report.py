@@ -1,0 +1,232 @@
+"""Placement report for operators: the usable capacity of a data ring, and the effect of losing a zone.
+
+The report describes the rings. It applies to stored data once the rebalancer has finished.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Mapping, Sequence
+from typing import Final
+
+import msgspec
+
+from objstore.cluster.control.store import ControlStore
+from objstore.cluster.drive_capacities import read_capacities
+from objstore.cluster.drive_records import nodes_of, slot_of
+from objstore.cluster.nodes import list_nodes
+from objstore.cluster.rings import METADATA_RINGS, newest_ring
+from objstore.model.names import DriveId, Zone
+from objstore.model.objects import Scheme
+from objstore.placement import ONE_ZONE, Ring
+from objstore.replication.scheme import scheme_for, scheme_of_class
+
+__all__ = [
+    "PlacementReport",
+    "RingCapacity",
+    "ZoneTolerance",
+    "placement_report",
+    "ring_capacity",
+    "zone_tolerance",
+]
+
+_BALANCED_MIN: Final = 0.8
+"""The report warns if less than this fraction of the raw capacity can be filled evenly."""
+_FIRST_FULL: Final = 1.05
+"""Drives that fill within this factor of the first one are named with it."""
+
+
+class RingCapacity(msgspec.Struct, frozen=True, kw_only=True):
+    """The capacity of the active drives of a data ring."""
+
+    raw_bytes: int
+    usable_bytes: int
+    """The object bytes that fit before the first drive is full."""
+    utilization: float
+    """The fraction of the raw capacity in use at that point."""
+    first_full: tuple[DriveId, ...]
+
+
+class ZoneTolerance(msgspec.Struct, frozen=True, kw_only=True):
+    """The zones in use and, for each function of the cluster, the zones whose loss would break it."""
+
+    zones: tuple[Zone, ...]
+    data: tuple[Zone, ...]
+    """Fully written objects would be unreadable."""
+    recent_writes: tuple[Zone, ...]
+    """Objects that have only their write quorum would be unreadable."""
+    catalog: tuple[Zone, ...]
+    """A metadata partition would lose its majority."""
+    etcd: tuple[Zone, ...]
+    new_writes: tuple[Zone, ...]
+    """The remaining nodes could not form a write quorum for data."""
+
+    @property
+    def is_readable(self) -> bool:
+        """Whether the catalog and all fully written data stay readable without any one zone."""
+        return not (self.data or self.catalog or self.etcd)
+
+
+class PlacementReport(msgspec.Struct, frozen=True, kw_only=True):
+    """The placement section of `cluster status` and `cluster plan`."""
+
+    capacity: RingCapacity | None = None
+    """None while a drive has not reported its capacity."""
+    zones: ZoneTolerance | None = None
+    """None if all nodes are in one zone."""
+    lines: tuple[str, ...] = ()
+    """The same as sentences, with remedies."""
+
+
+async def placement_report(
+    control: ControlStore,
+    ring: Ring,
+    *,
+    is_reduced: bool = False,
+    etcd_addresses: Collection[str] = (),
+) -> PlacementReport:
+    """Describe a data ring, which may be the result of a dry run, together with the current metadata ring.
+
+    `etcd_addresses` are the peer addresses of the nodes that run an etcd member.
+    """
+    records = (await list_nodes(control)).values()
+    addresses = {record.node_id: record.address for record in records}
+    nodes = await nodes_of(control, slot_of)
+
+    def nodes_with(drives: Collection[DriveId]) -> str:
+        found = {nodes[drive] for drive in drives if drive in nodes}
+        return ", ".join(sorted(addresses.get(node) or node for node in found))
+
+    scheme = scheme_of_class(scheme_for(ring.width), is_reduced=is_reduced)
+    active = [member for member in ring.members if not member.is_draining]
+    capacities = await read_capacities(control)
+    capacity = ring_capacity(ring, capacities, scheme)
+    lines: list[str] = []
+    if capacity is None:
+        unknown = nodes_with([m.drive for m in active if not capacities.get(m.drive)])
+        lines.append(
+            f"Drive weights are not updated, because a drive on {unknown} has not reported its capacity. "
+            "Upgrade the node, or bring the drive online."
+        )
+    else:
+        lines += _capacity_lines(capacity, nodes_with(capacity.first_full))
+    etcd_zones = [record.zone for record in records if record.address in etcd_addresses]
+    zones = zone_tolerance(ring, await newest_ring(control, METADATA_RINGS), scheme, etcd_zones)
+    if zones is not None:
+        lines += _zone_lines(zones)
+        if unlabeled := nodes_with([m.drive for m in active if m.zone == ONE_ZONE]):
+            lines.append(
+                f"The default zone {ONE_ZONE} contains {unlabeled}. If that is not intended, restart each with --zone."
+            )
+    return PlacementReport(capacity=capacity, zones=zones, lines=tuple(lines))
+
+
+def ring_capacity(
+    ring: Ring, capacities: Mapping[DriveId, int], scheme: Scheme
+) -> RingCapacity | None:
+    """Return how much fits on a ring, or None if the capacity of an active drive is unknown. Pure."""
+    sizes = {m.drive: capacities.get(m.drive, 0) for m in ring.members if not m.is_draining}
+    if not all(sizes.values()):
+        return None
+    slots_count = ring.partitions_count * ring.width
+    full_at = {
+        member.drive: sizes[member.drive] * slots_count // load
+        for member, load in zip(ring.members, ring.loads(), strict=True)
+        if load
+    }
+    stored_bytes, raw_bytes = min(full_at.values()), sum(sizes.values())
+    return RingCapacity(
+        raw_bytes=raw_bytes,
+        usable_bytes=stored_bytes * scheme.k // scheme.width,
+        utilization=stored_bytes / raw_bytes,
+        first_full=tuple(d for d, at in full_at.items() if at <= stored_bytes * _FIRST_FULL),
+    )
+
+
+def zone_tolerance(
+    data: Ring, metadata: Ring | None, scheme: Scheme, etcd_zones: Sequence[Zone] = ()
+) -> ZoneTolerance | None:
+    """Return what the loss of each zone would break, or None if there is only one zone. Pure.
+
+    `scheme` is that of large objects. Small objects are `scheme.m + 1` copies, which survive whenever the shards do.
+    """
+    shards = _most_slots(data)
+    replicas = Counter[Zone]() if metadata is None else _most_slots(metadata)
+    replicas_count = 0 if metadata is None else metadata.width
+    zones = tuple(sorted({*shards, *replicas}))
+    if len(zones) == 1:
+        return None
+    return ZoneTolerance(
+        zones=zones,
+        data=tuple(z for z in zones if shards[z] > scheme.m),
+        recent_writes=tuple(z for z in zones if scheme.durable_shards_min - shards[z] < scheme.k),
+        catalog=tuple(z for z in zones if 0 < replicas_count <= 2 * replicas[z]),
+        etcd=tuple(z for z in zones if 0 < len(etcd_zones) <= 2 * etcd_zones.count(z)),
+        new_writes=tuple(z for z in zones if not _is_writable_without(data, z)),
+    )
+
+
+def _most_slots(ring: Ring) -> Counter[Zone]:
+    """Return the largest number of slots of one partition in each zone."""
+    most = Counter[Zone]()
+    for zones in {tuple(sorted(ring.members[at].zone for at in row)) for row in ring.rows()}:
+        most |= Counter(zones)
+    return most
+
+
+def _is_writable_without(ring: Ring, zone: Zone) -> bool:
+    """Return whether the other zones can hold a write quorum that survives the loss of one more node (`domains.is_safe`)."""
+    scheme = scheme_for(ring.width)
+    drives = Counter(m.node for m in ring.members if not m.is_draining and m.zone != zone)
+    for per_node in range(1, scheme.m + 1):
+        shards = min(scheme.width, sum(min(count, per_node) for count in drives.values()))
+        if shards >= scheme.durable_shards_min and shards - per_node >= scheme.k:
+            return True
+    return scheme.m == 0 and bool(drives)
+
+
+def _capacity_lines(capacity: RingCapacity, first_full: str) -> list[str]:
+    lines = [f"Usable capacity: {_size(capacity.usable_bytes)} of {_size(capacity.raw_bytes)} raw."]
+    if capacity.utilization < _BALANCED_MIN:
+        lines.append(
+            f"Drives on {first_full} will be full when {capacity.utilization:.0%} of the raw capacity is used, because "
+            "spreading over nodes and zones takes priority over drive size. Add capacity to these nodes or their zones."
+        )
+    return lines
+
+
+def _zone_lines(tolerance: ZoneTolerance) -> list[str]:
+    if not tolerance.is_readable:
+        failures = (
+            (
+                tolerance.data,
+                "some objects would be unreadable. Spread the nodes evenly over more zones",
+            ),
+            (
+                tolerance.catalog,
+                "the catalog would lose its majority. Put a node or a witness into a third zone",
+            ),
+            (tolerance.etcd, "etcd would lose its majority. Run its members in three zones"),
+        )
+        return [f"Without zone {' or '.join(zones)}, {text}." for zones, text in failures if zones]
+    lines = [
+        f"Data and the catalog stay readable without any one zone ({', '.join(tolerance.zones)})."
+    ]
+    if tolerance.recent_writes:
+        lines.append(
+            f"An object that was acknowledged with a shard missing needs zone {' and '.join(tolerance.recent_writes)} "
+            "until it is repaired."
+        )
+    if tolerance.new_writes:
+        lines.append(
+            f"Without zone {' or '.join(tolerance.new_writes)}, too few nodes would remain to store large objects."
+        )
+    return lines
+
+
+def _size(size_bytes: float) -> str:
+    for unit in ("MiB", "GiB", "TiB"):
+        if (value := size_bytes / (1 << 20)) < (1 << 10):
+            return f"{value:.1f} {unit}"
+        size_bytes /= 1 << 10
+    return f"{size_bytes / (1 << 20):.1f} PiB"

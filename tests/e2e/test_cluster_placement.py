@@ -1,0 +1,65 @@
+"""Zones and drive sizes on real nodes, including a rollback of one node to a release without weights."""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+
+import pytest
+
+from objstore.model.limits import KIB
+from objstore.storage.layout import read_identity
+from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster, extract_release, wait_until
+from tests.kit.s3_twin.arena import quick_directory
+from tests.needs import MOUNTING, require
+
+pytestmark = pytest.mark.system
+
+ZONES = "abcc"
+TMPFS_MIB = {2: 256, 3: 1792}
+OBJECTS_COUNT = 60
+
+
+class SizedCluster(MixedCluster):
+    """The nodes of zone c have their drives on private tmpfs mounts."""
+
+    prefix: tuple[str, ...] = ()
+
+    def start(self, node, code=CURRENT, options=()):
+        if node in TMPFS_MIB:
+            script = f'mount -t tmpfs -o size={TMPFS_MIB[node]}m none "$0" && exec "$@"'
+            self.prefix = (*MOUNTING, "sh", "-c", script, str(self.directories(node)[0]))
+        super().start(node, code, (*options, "--zone", ZONES[node]))
+        self.prefix = ()
+
+    def _command(self, words):
+        return [*self.prefix, *super()._command(words)]
+
+
+def blocks_of(cluster, key):
+    cluster.client(0, attempts=5).put_object(Bucket="racks", Key=key, Body=bytes(300 * KIB))
+    return cluster.admin(0, f"explain?bucket=racks&key={key}")["blocks"]
+
+
+def test_copies_follow_zones_and_drive_sizes():
+    require("etcd")
+    require("mounting")
+    require("release")
+    with quick_directory() as folder, SizedCluster(folder, nodes=4) as cluster:
+        cluster.start_all()
+        cluster.client(0, attempts=5).create_bucket(Bucket="racks")
+        only_in_zone = {read_identity(cluster.directories(node)[0]).drive_id for node in (0, 1)}
+        version = json.loads(cluster.cluster_command(0, "plan", "--json").stdout)["ring_version"]
+        wait_until(lambda: blocks_of(cluster, "probe")[0]["ring_version"] == version, "the ring")
+
+        in_zone_c = Counter()
+        for number in range(OBJECTS_COUNT):
+            [block] = blocks_of(cluster, f"key-{number}")
+            slots = {shard["slot"] for shard in block["shards"]}
+            assert slots > only_in_zone
+            in_zone_c.update(slots - only_in_zone)
+        assert max(in_zone_c.values()) > 0.65 * OBJECTS_COUNT
+
+        for code in (extract_release(folder / "release"), CURRENT):
+            cluster.restart(1, code)
+            assert blocks_of(cluster, "probe")[0]["ring_version"] == version
