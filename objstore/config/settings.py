@@ -370,14 +370,14 @@ class ClusterSettings:
 
     peer_address: str = _setting(
         Kind.ADDRESS,
-        "Where other nodes reach this one: an address of this machine, as `join` names it.",
+        "The address at which other nodes reach this one: an IP address or name of this machine, with a port.",
         default="",
     )
     join: tuple[str, ...] = _setting(
         Kind.TEXTS,
-        "Addresses of all nodes, this one among them; the same list everywhere, without a port they have the one of "
-        "`peer_address`. All serve one store, and of three with directories any one may be lost. The first one begins it, with "
-        "the store that it has had alone, if any.",
+        "Seeds: the addresses of one or more running nodes, or a DNS name that resolves to them. The default port is that of "
+        "`peer_address`. To create a cluster, give its first nodes the same list of all of them, or one name that resolves to at "
+        "least three. The first node of a list may bring its standalone store.",
         default=(),
     )
     cluster_secret_file: Path | None = _setting(
@@ -387,9 +387,9 @@ class ClusterSettings:
     )
     control: str = _setting(
         Kind.TEXT,
-        "Where the nodes of `join` keep what all must agree on. `own` has the first one, three or five of the list start the "
-        "`etcd` of their machine, on the two ports above that of `peer_address`; `etcd://HOST:2379,...` takes one that runs, "
-        "with `?prefix=`, `ca=`, `cert=`, `key=`, `user:password@`.",
+        "The control store of the cluster. With `own`, one, three or five nodes run the `etcd` of their machine on the two ports "
+        "above that of `peer_address`. `etcd://HOST:2379,...` uses an existing one, with `?prefix=`, `ca=`, `cert=`, `key=`, "
+        "`user:password@`.",
         default="own",
         danger="Everybody on the machine sees a password in a command: put it into the environment or the file.",
     )
