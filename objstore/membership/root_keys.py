@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import os
 import tempfile
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -43,7 +43,7 @@ from objstore.model.names import NodeId
 from objstore.model.startup import StartupError
 from objstore.service.iam.sealing import Sealer
 
-__all__ = ["KEY", "record_root_key", "seal_keys_of", "shared_root_keys"]
+__all__ = ["KEY", "record_root_key", "seal_keys_of", "shared_root_keys", "unseal_root_keys"]
 
 KEY: Final = "keys/root"
 
@@ -178,3 +178,18 @@ def _open(sealed: bytes, secret: ClusterSecret) -> str:
         return Sealer(secret.value, os.urandom).open(sealed, KEY)
     except CorruptRecord:
         return ""
+
+
+def unseal_root_keys(content: Mapping[str, bytes], secrets: Sequence[ClusterSecret]) -> RootKeys:
+    """Return the stored root keys and the store key from an export of the control store. Raises `StartupError`."""
+    items = [Item(key, value, 0) for key, value in content.items() if key.startswith(KEY)]
+    for _, text in _opening(items, secrets).values():
+        keys = msgspec.json.decode(text, type=_Keys)
+        secret_key, store_key = Secret(keys.secret_key), Secret(keys.store_key)
+        return RootKeys(
+            keys.access_key, secret_key, KeyOrigin.STORED, Path(ROOT_KEYS_FILE), store_key
+        )
+    raise StartupError(
+        "the cluster secret does not open the root keys of the cluster",
+        next_step="use the cluster secret file of a running node",
+    )

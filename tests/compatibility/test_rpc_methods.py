@@ -28,6 +28,14 @@ ADDED = {
         [b""],
         [pack({"level": 1, "supported": 2, "outdated": [OUTDATED]})],
     ),
+    "cluster.discover": (
+        Method,
+        [b""],
+        [
+            pack({"members": ["a:1"]}),
+            pack({"founders": ["a:1"], "seen": ["a:1"], "has_directories": True}),
+        ],
+    ),
     "cluster.policy_warnings": (Method, [b""], [pack([WARNING])]),
     "cluster.finalize": (Method, [b""], [pack({"level": 2, "previous": 1})]),
     "cluster.problems": (
@@ -39,6 +47,12 @@ ADDED = {
         Method,
         [b""],
         [pack({"failed_checks": {"a": "b"}, "notices": {"c": "d"}, "settings": {"region": "r"}})],
+    ),
+    "replicas.availability": (Method, [b""], [pack([[0, 7], 2])]),
+    "steward.relay": (
+        Method,
+        [pack(["n", ["r"], {0: 1}, {}, ["m"], {}, {}, 1, [2], 3])],
+        [pack({0: "r"})],
     ),
     "worker.await-iam-write": (Method, [pack(["iam/key", 7, True])], [b""]),
     "worker.propagate-iam-write": (Method, [pack(["iam/key", 7, False])], [b""]),

@@ -162,8 +162,7 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
     """Join the cluster. Return when every metadata partition has a leader."""
     secrets = _secrets(settings)
     diagnosis = Diagnosis(process.readiness)
-    peers, etcd, owner = await join_cluster_node(process, settings, secrets[0])
-    diagnosis.serve(peers)
+    peers, etcd, owner = await join_cluster_node(process, settings, secrets[0], diagnosis.serve)
     control = etcd.home.control
     retrying = RetryingControlStore(control)
     process.readiness.step = "opening the directories"
