@@ -8,7 +8,7 @@ records, and its drives are rebuilt from the other nodes.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from hashlib import blake2b
 from pathlib import Path
@@ -34,14 +34,14 @@ from objstore.cluster.nodes import (
 from objstore.config.nodes import own_node
 from objstore.config.settings import ClusterSettings, Settings
 from objstore.drives.directories import DataDirectories
-from objstore.drives.discovery import discover_directories, read_elsewhere
+from objstore.drives.discovery import discover_directories, missing_mount, read_elsewhere
 from objstore.drives.file_limit import drive_settings
 from objstore.drives.startup_plan import DirectoryProbe, StartupPlan, decide, most_named
 from objstore.membership.gateways import register_gateway
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.errors import DriveUnavailable
 from objstore.model.instant import Clock
-from objstore.model.names import NodeId, Zone
+from objstore.model.names import DriveId, NodeId, Zone
 from objstore.model.startup import StartupError
 from objstore.service.registry import BUCKETS
 from objstore.storage.layout import read_identity
@@ -109,11 +109,7 @@ async def open_local_drives(
         lambda: discover_directories(directories, known, own=owner.node)
     )
     if inherited and not any(probe.drive for probe in seen):
-        is_removed = all(node.out == REMOVED for node in replaced)
-        seen = [
-            _as_replacement(probe, inherited.values(), own_node(cluster), is_removed=is_removed)
-            for probe in seen
-        ]
+        seen = await anyio.to_thread.run_sync(_as_replacement, seen, inherited, replaced)
     opening = decide(seen, known_here)
     if opening.store not in {"", owner.store}:
         raise StartupError(
@@ -148,21 +144,32 @@ async def _replaced_nodes(
 
 
 def _as_replacement(
-    probe: DirectoryProbe, former: Iterable[DriveRecord], address: str, *, is_removed: bool
-) -> DirectoryProbe:
-    """Allow an empty directory of a replacement node to be formatted, unless a missing mount is the likelier cause."""
-    if probe.cause or probe.is_prepared:
-        return probe
-    if probe.doubt:
-        return replace(probe, cause=f"it is empty, and {probe.doubt}: mount its drive")
-    was_mount = any(each.path == probe.path and each.inode in _ROOT_INODES for each in former)
-    if was_mount and not is_removed:
-        cause = (
-            "a filesystem was mounted here, and now none is: mount it. To use the directory as it is, stop this node, "
-            f"run `objstore-node cluster remove {address}`, and start it again"
-        )
-        return replace(probe, cause=cause)
-    return replace(probe, is_prepared=True)
+    seen: Sequence[DirectoryProbe],
+    former: Mapping[DriveId, DriveRecord],
+    replaced: Sequence[NodeRecord],
+) -> list[DirectoryProbe]:
+    """Allow the empty directories of a replacement node to be formatted, unless a mount seems to be missing. Blocks."""
+    paths = [Path(probe.path) for probe in seen]
+    mounts = {record.path for record in former.values() if record.inode in _ROOT_INODES}
+    is_removed = all(node.out == REMOVED for node in replaced)
+
+    def cause_of(probe: DirectoryProbe) -> str:
+        if probe.cause or probe.is_prepared:
+            return probe.cause
+        if missing := missing_mount(Path(probe.path), paths):
+            return f"it is empty, and {missing}: mount its drive"
+        if probe.path in mounts and not is_removed:
+            return (
+                "a filesystem was mounted here, and now none is: mount it. To use the directory as it is, stop this "
+                f"node, run `objstore-node cluster remove {replaced[0].address}`, and start it again"
+            )
+        return ""
+
+    causes = map(cause_of, seen)
+    return [
+        replace(probe, cause=cause, is_prepared=not cause)
+        for probe, cause in zip(seen, causes, strict=True)
+    ]
 
 
 def name_without_disks(address: str) -> NodeId:

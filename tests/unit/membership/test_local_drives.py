@@ -7,13 +7,15 @@ import shutil
 from contextlib import asynccontextmanager
 
 import pytest
+from msgspec.structs import replace
 
 from objstore.clock import SystemClock
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME, SqliteControlStore
 from objstore.cluster.drive_records import DRIVES, records_in
-from objstore.cluster.nodes import GATEWAY, NEW, list_nodes
+from objstore.cluster.nodes import GATEWAY, NEW, NODES, REMOVED, list_nodes, record_node
 from objstore.config.settings import build_settings
 from objstore.drives.cluster_drives import DIRECTORIES, register_drives
+from objstore.membership.gateways import keep_gateway_registered
 from objstore.membership.local_drives import (
     DriveOwner,
     had_catalog_replica,
@@ -27,6 +29,7 @@ from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.names import NodeId
 from objstore.model.startup import StartupError
 from objstore.storage.system import SYSTEM
+from objstore.tasks import background
 from tests.kit.fakes.router_client import RouterClient, router_with
 from tests.unit.membership.conftest import add_node
 
@@ -74,11 +77,13 @@ class Start:
     def __init__(self, settings, control):
         self.settings = settings
         self.control = control
+        self.new_name = "first"
+        """The node ID for empty directories."""
 
     @asynccontextmanager
     async def opened(self, *, store=STORE):
         """Open the directories for the length of a block."""
-        name = owner_of(self.settings.storage.dirs).node or NodeId(f"node-{store}")
+        name = owner_of(self.settings.storage.dirs).node or NodeId(self.new_name)
         owner = DriveOwner(store, name)
         sites = await open_local_drives(
             self.settings, SystemClock(), SYSTEM, control=self.control, owner=owner
@@ -139,6 +144,60 @@ def test_a_machine_with_new_disks_is_the_one_at_its_address(settings) -> None:
         records = records_in(await start.control.list(DRIVES))
         assert {record.node for record in records.values()} == {other_name}
         assert name == other_name
+
+    serve(settings, scenario)
+
+
+@pytest.mark.parametrize(
+    ("was_mount", "out", "cause"),
+    [(False, "", ""), (True, REMOVED, ""), (True, "", "`objstore-node cluster remove b:1`")],
+)
+def test_a_replacement_is_formatted_unless_a_mount_is_missing(
+    settings, monkeypatch, was_mount, out, cause
+) -> None:
+    async def scenario(start):
+        slots, name, _ = await start.run()
+        await record_node(start.control, name, lambda record: replace(record, out=out))
+        roots = {directory.stat().st_ino for directory in settings.storage.dirs if was_mount}
+        monkeypatch.setattr("objstore.membership.local_drives._ROOT_INODES", roots)
+        for directory in settings.storage.dirs:
+            directory.rename(directory.with_suffix(".old"))
+        start.new_name = "second"
+        drives, _, away = await start.run()
+        assert drives.keys() == slots.keys()
+        assert [cause in text for text in away.values()] == ([True, True] if cause else [])
+        assert (drives == slots) == bool(cause)
+        (record,) = (await list_nodes(start.control)).values()
+        assert (record.node_id, record.out) == ("second", "")
+
+    serve(settings, scenario)
+
+
+def test_a_node_that_gets_the_address_of_another_leaves_its_drives_alone(settings) -> None:
+    """Containers swap addresses when they restart."""
+
+    async def scenario(start):
+        first = await start.run()
+        drive = await add_node(start.control, 7, address="b:1")
+        assert await start.run() == first
+        assert records_in(await start.control.list(DRIVES))[drive].node == "n7"
+        assert list(await list_nodes(start.control)) == ["first", "n7"]
+
+    serve(settings, scenario)
+
+
+def test_a_gateway_that_was_forgotten_registers_again(settings, monkeypatch) -> None:
+    monkeypatch.setattr("objstore.membership.gateways._CHECK_S", 0.01)
+
+    async def scenario(start):
+        control = start.control
+        async with background(lambda: keep_gateway_registered(control, "g", settings.cluster)):
+            for _ in range(2):
+                async with asyncio.timeout(60):
+                    while not any(r.level for r in (await list_nodes(control)).values()):  # noqa: ASYNC110 - polls
+                        await asyncio.sleep(0.01)
+                assert (await list_nodes(control))["g"].address == "b:1"
+                await control.delete(NODES + "g")
 
     serve(settings, scenario)
 

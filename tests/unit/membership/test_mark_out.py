@@ -5,13 +5,14 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from objstore.cluster.nodes import list_nodes
+from objstore.cluster.nodes import GATEWAY, REMOVED, list_nodes
 from objstore.cluster.peers.peer import NodeView
-from objstore.membership.mark_out import ABSENT_S, MarkOutJob
+from objstore.membership.mark_out import ABSENT_S, GATEWAY_ABSENT_S, MarkOutJob
 from objstore.model.errors import Unavailable
+from objstore.model.features import SUPPORTED_LEVEL
 from objstore.replication.data_rings import read_rings
 from tests.kit.fakes.peer_nodes import SetClock
-from tests.unit.membership.conftest import address_of
+from tests.unit.membership.conftest import add_node, address_of
 
 
 def views(gone):
@@ -83,3 +84,21 @@ def test_nothing_moves_where_that_is_wrong_or_does_not_help(play, nodes, misses)
         assert await watched.out(2 * ABSENT_S) == ([], [])
 
     play(scenario, nodes)
+
+
+def test_offline_gateways_are_forgotten_and_have_no_vote(play) -> None:
+    async def scenario(control):
+        watched = Watched(control, 10)
+        for peer in watched.peers[2:]:
+            peer.is_there = False
+        current = {"roles": (GATEWAY,), "level": SUPPORTED_LEVEL}
+        for number in range(4, 8):  # Only node 4 is online.
+            await add_node(control, number, **current)
+        await add_node(control, 8, **current, out=REMOVED)
+        await add_node(control, 9, roles=(GATEWAY,), level=SUPPORTED_LEVEL - 1)
+        await watched.out(GATEWAY_ABSENT_S - 1)
+        assert len(await list_nodes(control)) == 9
+        await watched.out(2)
+        assert list(await list_nodes(control)) == ["n0", "n1", "n2", "n4", "n8", "n9"]
+
+    play(scenario, 3)

@@ -1,0 +1,74 @@
+"""The roster: who counts as a node, and that surveys never bootstrap two clusters."""
+
+from __future__ import annotations
+
+from random import Random
+
+import pytest
+
+from objstore.cluster.nodes import GATEWAY, REMOVED, STORAGE, NodeRecord
+from objstore.cluster.peers.roster import Report, Roster, Survey
+
+
+def test_members_come_from_the_records_and_founders_count_while_they_start() -> None:
+    roster = Roster(address="b", node_id="B", seeds="cbaxy", provisional="abcxy")
+    roster.records = [
+        NodeRecord("A", "a", roles=(STORAGE,)),
+        NodeRecord("B", "former", roles=(STORAGE,)),
+        NodeRecord("C", "c", roles=(STORAGE,), out=REMOVED),
+        NodeRecord("D", "d", roles=(GATEWAY,)),
+        NodeRecord("registering"),
+    ]
+    assert roster.addresses({}) == [*"baxyd"]
+    roster.drop_absent({"a": "A", "x": "X"})
+    assert roster.addresses({"D": "moved", "C": "c", "stranger": "s"}) == [*"bax", "moved"]
+    assert "d" in roster.gateways()
+
+
+@pytest.mark.parametrize(
+    ("reports", "cause"),
+    [
+        ({"a": Report()}, "--join must list b or a name that resolves to it"),
+        ({"a": Report(founders=("a", "c"))}, "b is not one of them"),
+        ({name: Report(has_directories=name != "c") for name in "abc"}, "found 2"),
+    ],
+)
+def test_a_node_that_cannot_bootstrap_says_why(reports, cause) -> None:
+    roster = Roster(address="b", node_id="B", has_directories=True)
+    for _ in range(3):
+        assert cause in roster.learn(Survey(reports, {}))
+    assert not roster.founders
+
+
+def test_a_running_cluster_is_joined_although_other_seeds_are_silent() -> None:
+    roster = Roster(address="d", node_id="D")
+    assert roster.learn(Survey({"a": Report(members=("a", "b"))}, {"c": "no answer"})) == ""
+    assert (roster.is_joining, roster.founders, roster.addresses({})) == (True, (), [*"abd"])
+
+
+@pytest.mark.parametrize("seed", range(50))
+def test_addresses_that_appear_one_by_one_lead_to_one_list_of_founders(seed) -> None:
+    """Each node has a DNS cache of its own, and the calls of different surveys interleave or fail."""
+    chance = Random(seed)
+    names = chance.sample("abcdefg", 7)
+    rosters = {name: Roster(address=name, node_id=name, has_directories=True) for name in names}
+    resolved = dict.fromkeys(names, 0)
+
+    def surveys(name):
+        while not rosters[name].founders:
+            resolved[name] = min(len(names), resolved[name] + (chance.random() < 0.3))
+            reports, failures = {}, {}
+            for other in chance.sample(names[: resolved[name]], resolved[name]):
+                if chance.random() < 0.02:
+                    failures[other] = "no answer"
+                else:
+                    reports[other] = rosters[other].report(())
+                yield
+            rosters[name].learn(Survey(reports, failures))
+            yield
+
+    running = [surveys(name) for name in names]
+    for _ in range(3_000):
+        next(chance.choice(running), None)
+    (founders,) = {tuple(roster.founders) for roster in rosters.values() if roster.founders}
+    assert all(tuple(rosters[name].founders) == founders for name in founders)
