@@ -6,6 +6,7 @@ Every implementation guarantees:
     * Reads are linearizable: they see every command acknowledged before they began.
     * A read of a bucket that is missing, closed or re-created raises `NoSuchBucket`.
     * LIST, GET and version listings read the same rows.
+    * A read of several partitions is linearizable for each of them, but it is not one snapshot of all.
     * No cursor outlives a call. A page visits rows in slices of at most `SLICE_ROWS_MAX`.
 """
 
@@ -30,7 +31,15 @@ from objstore.model.objects import (
     Versioning,
 )
 
-__all__ = ["ANY_TIME_MS", "Catalog", "ListPage", "UploadsPage", "VersionState", "VersionsPage"]
+__all__ = [
+    "ANY_TIME_MS",
+    "Catalog",
+    "ListPage",
+    "PartitionState",
+    "UploadsPage",
+    "VersionState",
+    "VersionsPage",
+]
 
 ANY_TIME_MS: Final = 2**62
 """Later than whatever a clock has said, also one that was ahead."""
@@ -41,6 +50,16 @@ class VersionState(Struct, frozen=True):
 
     versioning: Versioning
     version: ObjectVersion | None
+
+
+class PartitionState(Struct, frozen=True, array_like=True):
+    """The state of a bucket in one of its partitions."""
+
+    partition: PartitionId
+    versioning: Versioning
+    generation: int
+    """Orders the versioning changes of a spread bucket."""
+    usage: Usage
 
 
 class ListPage(Struct, frozen=True):
@@ -139,6 +158,10 @@ class Catalog(Protocol):
 
     async def usage(self, bucket: BucketRecord) -> Usage:
         """Return exact counters."""
+        ...
+
+    async def partition_states(self, bucket: BucketRecord) -> Sequence[PartitionState]:
+        """Return the state of every partition of a spread bucket, in any order. Older nodes do not know this read."""
         ...
 
     async def submit_to(self, partition: PartitionId, command: Command) -> CommandResult:

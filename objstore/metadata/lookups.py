@@ -9,26 +9,41 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from functools import partial
-from heapq import merge
 from operator import attrgetter
 from pathlib import Path
 from types import MappingProxyType, TracebackType
-from typing import Any, Final, Protocol, Self
+from typing import Any, Final, Protocol, Self, TypeVar
 
 import xxhash
 
-from objstore.metadata.catalog import ListPage, UploadsPage, VersionsPage, VersionState
+from objstore.metadata.catalog import (
+    ListPage,
+    PartitionState,
+    UploadsPage,
+    VersionsPage,
+    VersionState,
+)
 from objstore.metadata.listing import Page, Position, Row, Steps, start_after, walk
+from objstore.metadata.pages import (
+    CURRENT_PAGES,
+    UPLOAD_PAGES,
+    VERSION_PAGES,
+    PageKind,
+    PageRequest,
+    merged_page,
+)
 from objstore.metadata.partitioning import partition_of, partitions_of
 from objstore.metadata.queues import Queue, oldest
 from objstore.metadata.sqlite.reader import BucketPartitionView, CatalogReader
 from objstore.metadata.sqlite.reference_walk import Reference, ReferencePosition
+from objstore.metadata.sqlite.statements import SHARDS_AT_ONCE
 from objstore.metadata.state_machine.commands import Command, CommandResult, Garbage
 from objstore.metadata.state_machine.records import UPLOAD_CODEC, RepairItem, RepairPosition
 from objstore.metadata.unreplicated.writer import CatalogWriter
 from objstore.metadata.version_cache import VersionCache
 from objstore.model.errors import (
     BucketNotEmpty,
+    DriveUnavailable,
     InvalidPart,
     NoSuchBucket,
     NoSuchUpload,
@@ -41,13 +56,15 @@ from objstore.observability.catalog_stats import CatalogStats
 
 __all__ = ["CatalogStore", "SqlCatalog", "Store", "Stores", "Writer", "sum_usages"]
 
+P = TypeVar("P")
+
 _START: Final[Mapping[PartitionId, Any]] = MappingProxyType({})
 _FIRST_REPAIR: Final[RepairPosition] = (Instant(-1), DataId(b""), -1)
 """Before every entry of the repair queue."""
 SCANS_PER_TURN: Final = 8
 """Scans that a page may make before it lets the event loop go on."""
 
-_Scan = Callable[[CatalogReader, int, Position, bytes, int], Sequence[Row]]
+_Scan = Callable[[CatalogReader, Sequence[int], Position, bytes, int], Sequence[Row]]
 
 
 class Writer(Protocol):
@@ -138,24 +155,10 @@ class CatalogStore:
 
 
 class _ShardsCursor:
-    """The rows of all shards of a bucket in one order (a cursor of `objstore.metadata.listing`)."""
+    """The rows of some partitions of a bucket in one file (a cursor of `objstore.metadata.listing`)."""
 
-    def __init__(self, scan: _Scan, shards: Sequence[tuple[CatalogReader, int]]) -> None:
-        self._scan = scan
-        self._shards = shards
-
-    def scan(self, start: Position, upper: bytes, limit: int) -> Sequence[Row]:
-        """Return the first rows over all shards; a key is in one shard only."""
-        if len(self._shards) == 1:
-            reader, shard = self._shards[0]
-            return self._scan(reader, shard, start, upper, limit)
-        pages = [self._scan(reader, shard, start, upper, limit) for reader, shard in self._shards]
-        rows: list[Row] = []
-        for row in merge(*pages, key=_key):
-            rows.append(row)
-            if len(rows) == limit:
-                break
-        return rows
+    def __init__(self, scan: _Scan, reader: CatalogReader, shards: Sequence[int]) -> None:
+        self.scan = partial(scan, reader, shards)
 
 
 class SqlCatalog:
@@ -170,7 +173,7 @@ class SqlCatalog:
     ) -> None:
         """Read and write files; what is looked up is kept in `versions`, which must hear of every commit.
 
-        Of buckets only what is in the partitions `among` is listed and counted; None for all.
+        Listings and usage cover only the partitions `among`, which must belong to the bucket; None for all.
         """
         self._among = among
         self._stores = _ByModulo(stores) if isinstance(stores, Sequence) else stores
@@ -252,13 +255,17 @@ class SqlCatalog:
         self, bucket: BucketRecord, *, prefix: bytes, delimiter: bytes, after: bytes, limit: int
     ) -> ListPage:
         """See `Catalog`."""
-        cursor = self._cursor(bucket, CatalogReader.scan_current)
-        start = start_after(after, prefix=prefix, delimiter=delimiter)
-        page = await _page(walk(cursor, start, prefix=prefix, delimiter=delimiter, limit=limit))
-        next_after = None
-        if page.is_truncated and page.last is not None:
-            next_after = page.last if isinstance(page.last, bytes) else page.last[0]
-        return ListPage(page.rows, page.common_prefixes, next_after)
+
+        async def read(partitions: Sequence[PartitionId], after: bytes, limit: int) -> ListPage:
+            cursor = self._cursor(bucket, partitions, CatalogReader.scan_current)
+            start = start_after(after, prefix=prefix, delimiter=delimiter)
+            page = await _page(walk(cursor, start, prefix=prefix, delimiter=delimiter, limit=limit))
+            next_after = None
+            if page.is_truncated and page.last is not None:
+                next_after = page.last if isinstance(page.last, bytes) else page.last[0]
+            return ListPage(page.rows, page.common_prefixes, next_after)
+
+        return await self._list(bucket, CURRENT_PAGES, read, after, limit)
 
     async def list_versions(
         self,
@@ -270,20 +277,27 @@ class SqlCatalog:
         limit: int,
     ) -> VersionsPage:
         """See `Catalog`. A marker whose version is gone goes on at the newest version of its key: nothing is missed."""
-        cursor = self._cursor(bucket, CatalogReader.scan_versions)
-        start = self._start_of_versions(bucket, prefix, delimiter, after)
-        page = await _page(walk(cursor, start, prefix=prefix, delimiter=delimiter, limit=limit))
-        next_marker = None
-        if page.is_truncated and page.last is not None:
-            last = page.last
-            next_marker = (last, None) if isinstance(last, bytes) else (last[0], last[8])
-        # Behind a marker that is there nothing is the latest. Who deletes all others must not be shown the latest as one.
-        inside = start.key if start.sub not in (None, SEQUENCE_END) else None
-        return VersionsPage(_version_rows(page.rows, inside), page.common_prefixes, next_marker)
+
+        async def read(
+            partitions: Sequence[PartitionId], after: tuple[bytes, VersionId | None], limit: int
+        ) -> VersionsPage:
+            cursor = self._cursor(bucket, partitions, CatalogReader.scan_versions)
+            start = self._start_of_versions(bucket, partitions, prefix, delimiter, after)
+            page = await _page(walk(cursor, start, prefix=prefix, delimiter=delimiter, limit=limit))
+            next_marker = None
+            if page.is_truncated and page.last is not None:
+                last = page.last
+                next_marker = (last, None) if isinstance(last, bytes) else (last[0], last[8])
+            # No version after an existing marker is the latest. A client that deletes noncurrent versions relies on that.
+            inside = start.key if start.sub not in (None, SEQUENCE_END) else None
+            return VersionsPage(_version_rows(page.rows, inside), page.common_prefixes, next_marker)
+
+        return await self._list(bucket, VERSION_PAGES, read, after, limit)
 
     def _start_of_versions(
         self,
         bucket: BucketRecord,
+        partitions: Sequence[PartitionId],
         prefix: bytes,
         delimiter: bytes,
         after: tuple[bytes, VersionId | None],
@@ -293,7 +307,7 @@ class SqlCatalog:
             return start_after(key, prefix=prefix, delimiter=delimiter)
         partition = partition_of(bucket.bucket_id, bucket.spread, ObjectKey(key))
         sequence = None
-        if self._among is None or partition in self._among:
+        if partition in partitions:
             reader = self._stores.at(partition).reader
             sequence = reader.sequence_of(self._shard(bucket, partition), key, version_id)
         if sequence is None:
@@ -310,16 +324,38 @@ class SqlCatalog:
         limit: int,
     ) -> UploadsPage:
         """See `Catalog`."""
-        cursor = self._cursor(bucket, CatalogReader.scan_uploads)
-        key, upload_id = after
-        start = start_after(key, prefix=prefix, delimiter=delimiter, sub=upload_id or None)
-        page = await _page(walk(cursor, start, prefix=prefix, delimiter=delimiter, limit=limit))
-        last = page.last
-        marker = None
-        if last is not None:
-            marker = (last, None) if isinstance(last, bytes) else (last[0], UploadId(last[2]))
-        uploads = [UPLOAD_CODEC.decode(row[1]) for row in page.rows]
-        return UploadsPage(uploads, page.common_prefixes, page.is_truncated, marker)
+
+        async def read(
+            partitions: Sequence[PartitionId], after: tuple[bytes, UploadId | None], limit: int
+        ) -> UploadsPage:
+            cursor = self._cursor(bucket, partitions, CatalogReader.scan_uploads)
+            key, upload_id = after
+            start = start_after(key, prefix=prefix, delimiter=delimiter, sub=upload_id or None)
+            page = await _page(walk(cursor, start, prefix=prefix, delimiter=delimiter, limit=limit))
+            last = page.last
+            marker = None
+            if last is not None:
+                marker = (last, None) if isinstance(last, bytes) else (last[0], UploadId(last[2]))
+            uploads = [UPLOAD_CODEC.decode(row[1]) for row in page.rows]
+            return UploadsPage(uploads, page.common_prefixes, page.is_truncated, marker)
+
+        return await self._list(bucket, UPLOAD_PAGES, read, after, limit)
+
+    async def _list(
+        self,
+        bucket: BucketRecord,
+        kind: PageKind[P],
+        read: Callable[[Sequence[PartitionId], Any, int], Awaitable[P]],
+        after: object,
+        limit: int,
+    ) -> P:
+        """Merge the pages of the files that serve the bucket."""
+        groups = self._by_file(bucket)
+
+        async def fetch(requests: Sequence[PageRequest]) -> Sequence[P]:
+            return [await read(groups[one.source], one.after, one.limit) for one in requests]
+
+        return await merged_page(kind, [len(group) for group in groups], fetch, after, limit)
 
     async def find_upload(
         self, bucket: BucketRecord, key: ObjectKey, upload_id: UploadId
@@ -358,9 +394,21 @@ class SqlCatalog:
 
     async def usage(self, bucket: BucketRecord) -> Usage:
         """See `Catalog`."""
-        return sum_usages(
-            self._view(bucket, partition).usage for partition in self._partitions(bucket)
-        )
+        return sum_usages(state.usage for state in await self.partition_states(bucket))
+
+    async def partition_states(self, bucket: BucketRecord) -> Sequence[PartitionState]:
+        """See `Catalog`."""
+        states = []
+        for group in self._by_file(bucket):
+            try:
+                views = self._reader(group).shards(bucket.bucket_id, group)
+            except NoSuchBucket as error:
+                raise _no_bucket(bucket) from error
+            states += [
+                PartitionState(partition, view.versioning, view.generation, view.usage)
+                for partition, view in zip(group, views, strict=True)
+            ]
+        return states
 
     async def garbage(
         self, *, before_ms: int, limit: int, after: Mapping[PartitionId, int] = _START
@@ -425,16 +473,32 @@ class SqlCatalog:
         reader = self._stores.at(partition).reader
         return reader, self._shard(bucket, partition)
 
-    def _cursor(self, bucket: BucketRecord, scan: _Scan) -> _ShardsCursor:
-        shards = [
-            (self._stores.at(partition).reader, self._shard(bucket, partition))
-            for partition in self._partitions(bucket)
-        ]
-        return _ShardsCursor(scan, shards)
+    def _cursor(
+        self, bucket: BucketRecord, partitions: Sequence[PartitionId], scan: _Scan
+    ) -> _ShardsCursor:
+        reader = self._reader(partitions)
+        try:
+            return _ShardsCursor(scan, reader, reader.shard_numbers(bucket.bucket_id, partitions))
+        except NoSuchBucket as error:
+            raise _no_bucket(bucket) from error
 
-    def _partitions(self, bucket: BucketRecord) -> Sequence[PartitionId]:
-        partitions = partitions_of(bucket.bucket_id, bucket.spread)
-        return partitions if self._among is None else [p for p in partitions if p in self._among]
+    def _reader(self, group: Sequence[PartitionId]) -> CatalogReader:
+        """Return the reader of a group from `_by_file`. Raises `DriveUnavailable` if a leader has moved since."""
+        reader, *others = {self._stores.at(partition).reader for partition in group}
+        if others:
+            raise DriveUnavailable("a partition has moved to another drive")
+        return reader
+
+    def _by_file(self, bucket: BucketRecord) -> list[list[PartitionId]]:
+        """Return the partitions to read, in groups that one statement on one file can list."""
+        files: dict[CatalogReader, list[PartitionId]] = {}
+        for partition in self._among or partitions_of(bucket.bucket_id, bucket.spread):
+            files.setdefault(self._stores.at(partition).reader, []).append(partition)
+        return [
+            group[start : start + SHARDS_AT_ONCE]
+            for group in files.values()
+            for start in range(0, len(group), SHARDS_AT_ONCE)
+        ]
 
 
 SEQUENCE_END: Final = 2**62
@@ -493,8 +557,3 @@ def _named(error: BaseException, bucket: BucketRecord) -> BaseException:
     if isinstance(error, NoSuchBucket | BucketNotEmpty):
         return type(error)(bucket_name=bucket.name)
     return error
-
-
-def _key(row: Row) -> bytes:
-    key: bytes = row[0]
-    return key

@@ -42,8 +42,12 @@ class Feature(NamedTuple):
 BASE_LEVEL: Final = 1
 """The level of a store that has not used any of the features."""
 
-SPREAD_BUCKETS: Final = Feature("buckets in several partitions", 2, ())
-"""`BucketRecord.spread` above 1. Older releases store that field, but do not handle such a bucket correctly."""
+SPREAD_BUCKETS: Final = Feature(
+    "buckets in several partitions",
+    2,
+    ("FenceShard", "UnfenceShard", "DropFencedShard", "AdvanceVersioning"),
+)
+"""Also `BucketRecord.spread` above 1. Older releases store that field, but do not handle such a bucket correctly."""
 
 FEATURES: Final = (
     SPREAD_BUCKETS,

@@ -1,31 +1,51 @@
 """The cluster catalog: sends each request to the leader of its partition, on this node or another.
 
 A call that finds no leader, or loses its connection, is retried with the same operation ID until the retry timeout, so a client
-sees only latency. A listing requests a page from each node that leads partitions of the bucket, and merges the pages.
+sees only latency. A listing of a spread bucket requests a page from each node that leads some of it, and merges the pages.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
+from functools import partial
 from time import monotonic
 from typing import Any, Final, TypeVar
 
 from msgspec.msgpack import Decoder, encode
 
-from objstore.metadata.catalog import ListPage, UploadsPage, VersionsPage, VersionState
+from objstore.consensus import ReplicaId
+from objstore.metadata.catalog import (
+    ListPage,
+    PartitionState,
+    UploadsPage,
+    VersionsPage,
+    VersionState,
+)
 from objstore.metadata.lookups import SqlCatalog, sum_usages
+from objstore.metadata.nodes.bucket_read import BucketRead
 from objstore.metadata.nodes.host import NodeHost
 from objstore.metadata.nodes.local_partitions import (
+    GATHER,
     READ,
     SUBMIT,
+    GatherRequest,
     LocalPartitions,
     PartitionRequest,
     Submitted,
+    Votes,
 )
-from objstore.metadata.nodes.pages import merge_lists, merge_uploads, merge_versions
 from objstore.metadata.nodes.partition_map import PartitionMap
+from objstore.metadata.nodes.quorum_read import Claim
 from objstore.metadata.nodes.requests import LARGE, Walk, position_bytes, position_of
+from objstore.metadata.pages import (
+    CURRENT_PAGES,
+    UPLOAD_PAGES,
+    VERSION_PAGES,
+    PageKind,
+    PageRequest,
+    merged_page,
+)
 from objstore.metadata.partitioning import partition_of, partitions_of
 from objstore.metadata.replicas.catalog import given_up, turned_away
 from objstore.metadata.replicas.host import RETRY_TIMEOUT_S
@@ -46,6 +66,8 @@ LOOK_S: Final = 0.05
 """How often it is asked again while a leader is about to begin."""
 RPC_BYTES_MAX: Final = 256 * 1024
 """A longer request would delay heartbeats."""
+FRAMED_ROWS_MAX: Final = 16
+"""A page of so few entries stays below `RPC_BYTES_MAX`."""
 
 _STATE: Final = Decoder(VersionState)
 _LIST: Final = Decoder(ListPage)
@@ -55,6 +77,7 @@ _UPLOAD: Final = Decoder(Upload)
 _PARTS: Final = Decoder(list[Part])
 _VERSIONING: Final = Decoder(Versioning)
 _USAGE: Final = Decoder(Usage)
+_PARTITION_STATES: Final = Decoder(list[PartitionState])
 _EXTENTS: Final = Decoder(tuple[list[Extent], bytes])
 _REFERENCES: Final = Decoder(tuple[list[Reference], bytes])
 
@@ -125,8 +148,7 @@ class ClusterCatalog:
     ) -> ListPage:
         """See `Catalog`."""
         shape = {"prefix": prefix, "delimiter": delimiter, "after": after, "limit": limit}
-        pages = await self._of_bucket("list_current", _LIST, bucket, **shape)
-        return pages[0] if len(pages) == 1 else merge_lists(pages, limit)
+        return await self._list("list_current", _LIST, CURRENT_PAGES, bucket, shape)
 
     async def list_versions(
         self,
@@ -139,8 +161,7 @@ class ClusterCatalog:
     ) -> VersionsPage:
         """See `Catalog`."""
         shape = {"prefix": prefix, "delimiter": delimiter, "after": after, "limit": limit}
-        pages = await self._of_bucket("list_versions", _VERSIONS, bucket, **shape)
-        return pages[0] if len(pages) == 1 else merge_versions(pages, limit)
+        return await self._list("list_versions", _VERSIONS, VERSION_PAGES, bucket, shape)
 
     async def list_uploads(
         self,
@@ -153,17 +174,22 @@ class ClusterCatalog:
     ) -> UploadsPage:
         """See `Catalog`."""
         shape = {"prefix": prefix, "delimiter": delimiter, "after": after, "limit": limit}
-        pages = await self._of_bucket("list_uploads", _UPLOADS, bucket, **shape)
-        return pages[0] if len(pages) == 1 else merge_uploads(pages, limit)
+        return await self._list("list_uploads", _UPLOADS, UPLOAD_PAGES, bucket, shape)
 
     async def usage(self, bucket: BucketRecord) -> Usage:
         """See `Catalog`."""
-        return sum_usages(await self._of_bucket("usage", _USAGE, bucket))
+        if bucket.spread == 1:
+            return await self._of_first_partition("usage", _USAGE, bucket)
+        return sum_usages(await self._of_all_leaders("usage", _USAGE, bucket))
+
+    async def partition_states(self, bucket: BucketRecord) -> Sequence[PartitionState]:
+        """See `Catalog`."""
+        found = await self._of_all_leaders("partition_states", _PARTITION_STATES, bucket)
+        return [state for of_node in found for state in of_node]
 
     async def versioning(self, bucket: BucketRecord) -> Versioning:
         """See `Catalog`."""
-        partition = partitions_of(bucket.bucket_id, bucket.spread)[0]
-        return await self._of_partition("versioning", _VERSIONING, partition, {"bucket": bucket})
+        return await self._of_first_partition("versioning", _VERSIONING, bucket)
 
     # --- what waits for somebody: each node sees to what it leads
 
@@ -252,23 +278,87 @@ class ClusterCatalog:
 
         return await self._retrying([partition], look)
 
-    async def _of_bucket(
+    async def _of_first_partition(
         self, name: str, decoder: Decoder[T], bucket: BucketRecord, **more: Any
+    ) -> T:
+        partition = partitions_of(bucket.bucket_id, bucket.spread)[0]
+        return await self._of_partition(name, decoder, partition, {"bucket": bucket, **more})
+
+    async def _of_all_leaders(
+        self, name: str, decoder: Decoder[T], bucket: BucketRecord
     ) -> Sequence[T]:
-        """Ask each node for what it leads of a bucket."""
+        """Return one result for each node that leads partitions of a spread bucket."""
         partitions = partitions_of(bucket.bucket_id, bucket.spread)
-        arguments = {"bucket": bucket, **more}
 
         async def look() -> Sequence[T]:
-            led: dict[RemoteNode | None, list[PartitionId]] = {}
-            for partition in partitions:
-                led.setdefault(self._leader(partition), []).append(partition)
-            calls = [
-                self._read(node, name, of_node, decoder, arguments) for node, of_node in led.items()
-            ]
-            return await asyncio.gather(*calls)
+            read, weights = self._bucket_read(name, decoder, partitions)
+            return await read.call({node: {"bucket": bucket} for node in range(len(weights))})
 
         return await self._retrying(partitions, look)
+
+    async def _list(
+        self,
+        name: str,
+        decoder: Decoder[T],
+        kind: PageKind[T],
+        bucket: BucketRecord,
+        shape: Mapping[str, Any],
+    ) -> T:
+        if bucket.spread == 1:
+            return await self._of_first_partition(name, decoder, bucket, **shape)
+        partitions = partitions_of(bucket.bucket_id, bucket.spread)
+
+        async def look() -> T:
+            read, weights = self._bucket_read(name, decoder, partitions)
+
+            async def fetch(requests: Sequence[PageRequest]) -> Sequence[T]:
+                return await read.call(
+                    {
+                        source: {**shape, "bucket": bucket, "after": after, "limit": limit}
+                        for source, after, limit in requests
+                    }
+                )
+
+            return await merged_page(kind, weights, fetch, shape["after"], shape["limit"])
+
+        return await self._retrying(partitions, look)
+
+    def _bucket_read(
+        self, name: str, decoder: Decoder[T], partitions: Sequence[PartitionId]
+    ) -> tuple[BucketRead[T], Sequence[int]]:
+        """Prepare a read from the current leaders. Also return how many of the partitions each node leads."""
+        names, ring = self._map.names, self._map.ring
+        claims = [Claim(p, (named := names[p]).epoch, named.leader) for p in partitions]
+        by_replica: dict[ReplicaId, list[PartitionId]] = {}
+        for claim in claims:
+            by_replica.setdefault(claim.leader, []).append(claim.partition)
+        led: dict[RemoteNode | None, list[PartitionId]] = {}
+        for group in by_replica.values():
+            led.setdefault(self._leader(group[0]), []).extend(group)
+        # If at most one node is left out, the responses include a majority of every three voters.
+        if ring is None or len({member.node for member in ring.members}) > len(led) + 1:
+            claims = []
+        nodes = [partial(self._gather, node, name, group, decoder) for node, group in led.items()]
+        return BucketRead(nodes, claims), [len(group) for group in led.values()]
+
+    async def _gather(
+        self,
+        node: RemoteNode | None,
+        name: str,
+        partitions: Sequence[PartitionId],
+        decoder: Decoder[T],
+        arguments: Mapping[str, Any],
+        claims: Sequence[Claim],
+    ) -> tuple[T, Votes]:
+        if node is None:
+            return await self._led.gather(name, partitions, arguments, claims)
+        request = GatherRequest(
+            PartitionRequest(name, tuple(partitions), encode(arguments)), claims
+        )
+        is_large = arguments.get("limit", 0) > FRAMED_ROWS_MAX
+        call = GATHER.call(node, request, framed_bytes_max=0 if is_large else RPC_BYTES_MAX)
+        response = await self._unless_moved(partitions, call)
+        return decoder.decode(response.result), response.votes
 
     def _leader(self, partition: PartitionId) -> RemoteNode | None:
         """Return the other node that leads a partition, None for this one; raise `NotLeader` where nobody can be asked."""

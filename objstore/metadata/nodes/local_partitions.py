@@ -1,6 +1,7 @@
 """The partitions that this node leads, as served to its own gateway and to those of other nodes.
 
-A request for any other partition fails at once, and the caller retries. Every read first passes a quorum read check.
+A request for any other partition fails at once, and the caller retries. Every read passes a quorum read check, here or,
+for `GATHER`, at the caller (`objstore.metadata.nodes.bucket_read`).
 """
 
 from __future__ import annotations
@@ -10,7 +11,9 @@ from typing import Any, Final
 
 import msgspec
 
+from objstore.consensus import ReplicaId
 from objstore.metadata.nodes.host import NodeHost
+from objstore.metadata.nodes.quorum_read import Claim, obeys
 from objstore.metadata.nodes.requests import Walk, arguments_decoder, position_bytes, position_of
 from objstore.metadata.replicas.catalog import ReplicatedCatalog
 from objstore.metadata.state_machine.commands import AnyCommand, Command, CommandResult
@@ -18,7 +21,18 @@ from objstore.model.names import PartitionId
 from objstore.rpc.method import SizedMethod
 from objstore.rpc.router import Router
 
-__all__ = ["READ", "SUBMIT", "WALKS", "LocalPartitions", "PartitionRequest", "Submitted"]
+__all__ = [
+    "GATHER",
+    "READ",
+    "SUBMIT",
+    "WALKS",
+    "GatherRequest",
+    "Gathered",
+    "LocalPartitions",
+    "PartitionRequest",
+    "Submitted",
+    "Votes",
+]
 
 
 WALKS: Final = frozenset({"extents", "readable", "references"})
@@ -41,6 +55,30 @@ class Submitted(msgspec.Struct, frozen=True, array_like=True):
     command: AnyCommand
 
 
+class GatherRequest(msgspec.Struct, frozen=True, array_like=True):
+    """A read of a spread bucket, with the leaders that the caller offers to confirm."""
+
+    read: PartitionRequest
+    claims: Sequence[Claim]
+
+
+class Votes(msgspec.Struct, frozen=True, array_like=True):
+    """One node's contribution to the caller's quorum read check."""
+
+    unproven: dict[PartitionId, Sequence[ReplicaId]]
+    """The partitions that were read without a check, with their voters."""
+    confirmed: dict[ReplicaId, list[PartitionId]]
+    """For each local replica, the partitions whose claim it confirms."""
+
+
+class Gathered(msgspec.Struct, frozen=True, array_like=True):
+    """The encoded return value of a read, and the node's votes."""
+
+    result: msgspec.Raw
+    votes: Votes
+
+
+GATHER: Final = SizedMethod[GatherRequest, Gathered]("led.gather", 15.0)
 READ: Final = SizedMethod[PartitionRequest, bytes]("led.read", 15.0)
 """The response is the encoded return value, whose type depends on the `Catalog` method."""
 SUBMIT: Final = SizedMethod[Submitted, CommandResult]("led.submit", 15.0)
@@ -58,6 +96,7 @@ class LocalPartitions:
 
     def register(self, router: Router) -> None:
         router.register(READ, self._read)
+        router.register(GATHER, self._gather)
         router.register(SUBMIT, lambda request: self.submit(request.partition, request.command))
 
     async def read(
@@ -67,6 +106,33 @@ class LocalPartitions:
         await self._host.prove(partitions)
         if name == "find":
             return await self._catalog.find(**arguments)
+        return await self._look_through(name, partitions, arguments)
+
+    async def gather(
+        self,
+        name: str,
+        partitions: Sequence[PartitionId],
+        arguments: Mapping[str, Any],
+        claims: Sequence[Claim],
+    ) -> tuple[Any, Votes]:
+        """Read like `read`, but leave the check to the caller for each partition that is led here as it claims."""
+        host, votes = self._host, Votes({}, {})
+        for store in host.stores:
+            promises = store.promises
+            confirmed = [claim for claim in claims if obeys(promises, claim)]
+            votes.confirmed[store.replica] = [claim.partition for claim in confirmed]
+            for claim in confirmed:
+                partition = claim.partition
+                is_leader = claim.leader == store.replica and host.is_serving(partition)
+                if is_leader and partition in partitions and host.at(partition) is store:
+                    votes.unproven[partition] = host.voters_of(partition)
+        if others := [partition for partition in partitions if partition not in votes.unproven]:
+            await host.prove(others)
+        return await self._look_through(name, partitions, arguments), votes
+
+    async def _look_through(
+        self, name: str, partitions: Sequence[PartitionId], arguments: Mapping[str, Any]
+    ) -> Any:
         return await self._catalog.look_through(
             partitions, lambda catalog: getattr(catalog, name)(**arguments)
         )
@@ -83,5 +149,16 @@ class LocalPartitions:
                 request.name, request.partitions, {**where, "limit": walk.limit}
             )
             return msgspec.msgpack.encode((found, position_bytes(after)))
-        arguments = msgspec.structs.asdict(arguments_decoder(request.name).decode(request.question))
-        return msgspec.msgpack.encode(await self.read(request.name, request.partitions, arguments))
+        result = await self.read(request.name, request.partitions, _arguments(request))
+        return msgspec.msgpack.encode(result)
+
+    async def _gather(self, request: GatherRequest) -> Gathered:
+        read = request.read
+        result, votes = await self.gather(
+            read.name, read.partitions, _arguments(read), request.claims
+        )
+        return Gathered(msgspec.Raw(msgspec.msgpack.encode(result)), votes)
+
+
+def _arguments(request: PartitionRequest) -> dict[str, Any]:
+    return msgspec.structs.asdict(arguments_decoder(request.name).decode(request.question))

@@ -18,6 +18,7 @@ from typing import Any, Final, Protocol, TypeVar
 
 from objstore.metadata.catalog import (
     ListPage,
+    PartitionState,
     UploadsPage,
     VersionsPage,
     VersionState,
@@ -288,6 +289,10 @@ class ReplicatedCatalog:
     async def usage(self, bucket: BucketRecord) -> Usage:
         """See `Catalog`."""
         return await self._look_through(bucket, lambda: self._reads.usage(bucket))
+
+    async def partition_states(self, bucket: BucketRecord) -> Sequence[PartitionState]:
+        """See `Catalog`."""
+        return await self._look_through(bucket, lambda: self._reads.partition_states(bucket))
 
     async def garbage(
         self, *, before_ms: int, limit: int, after: Mapping[PartitionId, int] = _START

@@ -23,6 +23,7 @@ from objstore.metadata.replicas.partition import read_entry
 from objstore.metadata.sqlite.extent_owners import Owner
 from objstore.metadata.sqlite.file import open_catalog_reader
 from objstore.metadata.state_machine.commands import (
+    AdvanceVersioning,
     Command,
     CompleteUpload,
     MoveShards,
@@ -38,7 +39,7 @@ from objstore.model.objects import Extent, ExtentBody, Versioning
 __all__ = ["UnappliedWrites", "read_unapplied"]
 
 _CURSORS: Final = "SELECT partition, applied, epoch FROM partitions"
-_VERSIONED: Final = "SELECT bucket_id FROM shards WHERE partition=? AND versioning=?"
+_VERSIONED: Final = "SELECT bucket_id FROM shards WHERE partition=? AND instr(versioning, ?)=1"
 # Epochs never decrease along a log, so an entry of an earlier epoch than the applied state can never be committed.
 _TAIL: Final = (
     "SELECT epoch, entry, payload FROM replica_log "
@@ -62,7 +63,7 @@ class UnappliedWrites:
         for command in commands:
             bucket = command.bucket_id
             match command:
-                case SetVersioning():
+                case SetVersioning() | AdvanceVersioning():
                     enabled[bucket] = command.versioning is Versioning.ENABLED
                 case PutVersion(version=version) if isinstance(version.body, ExtentBody):
                     version_id = version.version_id if enabled.get(bucket) else NULL_VERSION

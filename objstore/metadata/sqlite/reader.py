@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
 import apsw
 import msgspec
@@ -23,6 +23,7 @@ from objstore.metadata.sqlite.reference_walk import (
     ReferencePosition,
     read_references,
 )
+from objstore.metadata.sqlite.shard_columns import versioning_in
 from objstore.metadata.state_machine.commands import Garbage
 from objstore.metadata.state_machine.records import (
     EMPTY_INLINE,
@@ -49,14 +50,13 @@ from objstore.model.objects import (
 
 __all__ = ["BucketPartitionView", "CatalogReader"]
 
-_VERSIONING: Final = {state.value: state for state in Versioning}
-
 
 class BucketPartitionView(NamedTuple):
     """A reader's view of a bucket partition: its number, versioning state and usage."""
 
     number: int
     versioning: Versioning
+    generation: int
     usage: Usage
 
 
@@ -89,7 +89,24 @@ class CatalogReader:
         row = self._execute(sql.READ_SHARD, (bucket_id, partition)).get
         if row is None or not row[1]:
             raise NoSuchBucket
-        return BucketPartitionView(row[0], _VERSIONING[row[2]], Usage(*row[3:]))
+        return BucketPartitionView(row[0], *versioning_in(row[2]), Usage(*row[3:]))
+
+    def shards(
+        self, bucket_id: BucketId, partitions: Sequence[PartitionId]
+    ) -> list[BucketPartitionView]:
+        """Return several partitions of a bucket from one snapshot. Raises `NoSuchBucket` if one is missing or closed."""
+        found: dict[Any, Any] = {
+            row[0]: row for row in self._execute(sql.READ_SHARDS, (bucket_id,))
+        }
+        return [
+            BucketPartitionView(row[1], *versioning_in(row[2]), Usage(*row[3:]))
+            for row in _each_of(found, partitions)
+        ]
+
+    def shard_numbers(self, bucket_id: BucketId, partitions: Sequence[PartitionId]) -> list[int]:
+        """Return only the numbers of what `shards` returns."""
+        rows: list[Any] = self._execute(sql.READ_SHARD_NUMBERS, (bucket_id,)).fetchall()
+        return _each_of(dict(rows), partitions)
 
     # --- versions
 
@@ -104,7 +121,7 @@ class CatalogReader:
         row = self._execute(sql.FIND_CURRENT, (key, bucket_id, partition)).get
         if row is None or not row[0]:
             raise NoSuchBucket
-        versioning = _VERSIONING[row[1]]
+        versioning = versioning_in(row[1])[0]
         if row[2] is not None and (version_id is None or row[3] == version_id):
             return versioning, _version(key, row)
         if versioning is Versioning.UNSET:
@@ -124,7 +141,7 @@ class CatalogReader:
             row = self._execute(sql.FIND_CURRENT, (key, bucket_id, partition)).get
             if row is None or not row[0]:
                 raise NoSuchBucket
-            versioning = _VERSIONING[row[1]]
+            versioning = versioning_in(row[1])[0]
             if row[2] is not None and version_id in {None, row[3]}:
                 return versioning, _version(key, row)
             if version_id is None:
@@ -139,28 +156,36 @@ class CatalogReader:
 
     # --- ordered scans, for `listing.walk`
 
-    def scan_current(self, shard: int, start: Position, upper: bytes, limit: int) -> list[Row]:
+    def scan_current(
+        self, shards: Sequence[int], start: Position, upper: bytes, limit: int
+    ) -> list[Row]:
         """Return rows of current objects, shaped as `ListRow`."""
         # Keys are unique here: behind a row means behind its key.
         key = start.key if start.sub is None else start.key + b"\x00"
-        return self._execute(sql.LIST_CURRENT, (shard, key, upper, limit)).fetchall()
+        terms = (key, None, upper, limit, *shards)
+        return self._execute(sql.list_current(len(shards)), terms).fetchall()
 
-    def scan_versions(self, shard: int, start: Position, upper: bytes, limit: int) -> list[Row]:
+    def scan_versions(
+        self, shards: Sequence[int], start: Position, upper: bytes, limit: int
+    ) -> list[Row]:
         """Return rows of all versions, newest first within a key; the last column is the sequence."""
-        if start.sub is None:
-            return self._execute(sql.LIST_VERSIONS, (shard, start.key, upper, limit)).fetchall()
-        rows = self._execute(
-            sql.LIST_VERSIONS_OF_KEY, (shard, start.key, start.sub, limit)
-        ).fetchall()
+        key = start.key
+        rows: list[Row] = []
+        if start.sub is not None:
+            inside = (key, start.sub, upper, limit, *shards)
+            rows = self._execute(sql.list_versions_of_key(len(shards)), inside).fetchall()
+            key += b"\x00"
         if len(rows) < limit:
-            rest = (shard, start.key + b"\x00", upper, limit - len(rows))
-            rows += self._execute(sql.LIST_VERSIONS, rest).fetchall()
+            rest = (key, None, upper, limit - len(rows), *shards)
+            rows += self._execute(sql.list_versions(len(shards)), rest).fetchall()
         return rows
 
-    def scan_uploads(self, shard: int, start: Position, upper: bytes, limit: int) -> list[Row]:
+    def scan_uploads(
+        self, shards: Sequence[int], start: Position, upper: bytes, limit: int
+    ) -> list[Row]:
         """Return (key, record, upload id) of open uploads."""
-        after = (start.key, start.sub or "")
-        return self._execute(sql.LIST_UPLOADS, (shard, *after, upper, limit)).fetchall()
+        terms = (start.key, start.sub or "", upper, limit, *shards)
+        return self._execute(sql.list_uploads(len(shards)), terms).fetchall()
 
     def sequence_of(self, shard: int, key: bytes, version_id: VersionId) -> int | None:
         """Return the sequence of a version, None if it is not there."""
@@ -235,6 +260,13 @@ class CatalogReader:
         """Return the partitions that have state in this file, and how far each is."""
         rows: list[Any] = self._execute(sql.SELECT_PARTITIONS).fetchall()
         return dict(rows)
+
+
+def _each_of(found: dict[PartitionId, Any], partitions: Sequence[PartitionId]) -> list[Any]:
+    try:
+        return [found[partition] for partition in partitions]
+    except KeyError:
+        raise NoSuchBucket from None
 
 
 def _version(key: bytes, row: tuple[Any, ...]) -> ObjectVersion:

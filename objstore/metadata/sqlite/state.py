@@ -13,6 +13,7 @@ import apsw
 
 from objstore.metadata.sqlite import statements as sql
 from objstore.metadata.sqlite.row_buffer import RowBuffer
+from objstore.metadata.sqlite.shard_columns import deletion_in, state_columns, versioning_in
 from objstore.metadata.state_machine.objects import has_lost_shards
 from objstore.metadata.state_machine.records import (
     COMPLETED_CODEC,
@@ -30,7 +31,7 @@ from objstore.model.errors import check
 from objstore.model.instant import Instant
 from objstore.model.limits import PARTS_MAX
 from objstore.model.names import BucketId, DataId, ObjectKey, PartitionId, UploadId, VersionId
-from objstore.model.objects import Extent, Upload, Versioning
+from objstore.model.objects import Extent, Upload
 
 __all__ = ["InlineIds", "SqlState"]
 
@@ -91,8 +92,7 @@ class SqlState:
             self._execute(
                 sql.SAVE_SHARD,
                 (
-                    shard.is_open,
-                    shard.versioning.value,
+                    *state_columns(shard),
                     usage.objects,
                     usage.versions,
                     usage.delete_markers,
@@ -136,9 +136,16 @@ class SqlState:
             row = self._execute(sql.SELECT_SHARD, (bucket_id, self.partition)).get
             if row is None:
                 return None
-            number, is_open, versioning, *usage = row
+            number, is_open, text, *usage = row
+            versioning, generation = versioning_in(text)
             shard = BucketPartition(
-                number, bucket_id, bool(is_open), Versioning(versioning), UsageCounters(*usage)
+                number,
+                bucket_id,
+                bool(is_open),
+                versioning,
+                UsageCounters(*usage),
+                deletion_in(is_open),
+                generation,
             )
             self._shards[bucket_id] = shard
         return shard

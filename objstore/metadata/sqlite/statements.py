@@ -4,6 +4,7 @@
 
 from __future__ import annotations
 
+from functools import cache
 from typing import Final
 
 _VERSION: Final = (
@@ -148,34 +149,13 @@ FIND_VERSION: Final = FIND_CURRENT.replace(
 READ_SHARD: Final = (
     f"SELECT number, is_open, versioning, {_USAGE} FROM shards WHERE bucket_id=? AND partition=?"
 )
-_LIST: Final = (
-    "key, last_modified, etag, size, storage_class, checksum_algorithm, checksum_type, owner"
+READ_SHARDS: Final = (
+    f"SELECT partition, number, versioning, {_USAGE} FROM shards WHERE bucket_id=? AND is_open"
 )
-LIST_CURRENT: Final = (
-    f"SELECT {_LIST} FROM objects WHERE shard=? AND key>=? AND key<? ORDER BY key LIMIT ?"
-)
-_LIST_VERSION: Final = f"{_LIST}, version_id, is_delete_marker, sequence"
-LIST_VERSIONS: Final = (
-    f"SELECT * FROM (SELECT {_LIST_VERSION} FROM objects "
-    "WHERE shard=?1 AND key>=?2 AND key<?3 ORDER BY key LIMIT ?4) "
-    f"UNION ALL SELECT * FROM (SELECT {_LIST_VERSION} FROM versions "
-    "WHERE shard=?1 AND key>=?2 AND key<?3 ORDER BY key, sequence DESC LIMIT ?4) "
-    "ORDER BY key, sequence DESC LIMIT ?4"
-)
-LIST_VERSIONS_OF_KEY: Final = (
-    f"SELECT * FROM (SELECT {_LIST_VERSION} FROM objects "
-    "WHERE shard=?1 AND key=?2 AND sequence<?3) "
-    f"UNION ALL SELECT * FROM (SELECT {_LIST_VERSION} FROM versions "
-    "WHERE shard=?1 AND key=?2 AND sequence<?3 ORDER BY sequence DESC LIMIT ?4) "
-    "ORDER BY sequence DESC LIMIT ?4"
-)
+READ_SHARD_NUMBERS: Final = "SELECT partition, number FROM shards WHERE bucket_id=? AND is_open"
 SEQUENCE_OF: Final = (
     "SELECT sequence FROM objects WHERE shard=?1 AND key=?2 AND version_id=?3 UNION ALL "
     "SELECT sequence FROM versions WHERE shard=?1 AND key=?2 AND version_id=?3"
-)
-LIST_UPLOADS: Final = (
-    "SELECT key, record, upload_id FROM uploads WHERE shard=? AND (key, upload_id)>(?,?) AND key<? "
-    "ORDER BY key, upload_id LIMIT ?"
 )
 READ_UPLOAD: Final = "SELECT record FROM uploads WHERE shard=? AND key=? AND upload_id=?"
 _READ_PART: Final = (
@@ -194,6 +174,50 @@ READ_REPAIRS: Final = (
     "SELECT since, bucket_id, key, version_id, upload_id, record FROM repair "
     "WHERE partition=? AND (since, data_id, part)>(?,?,?) ORDER BY since, data_id, part LIMIT ?"
 )
+
+# --- listings of several bucket partitions at once
+#
+# Parameters: ?1 first key, ?2 position within that key, ?3 upper bound, ?4 limit, then one number for each bucket partition.
+# Every term is read in the order of its primary key, so SQLite merges the terms lazily and reads no more rows than it returns.
+
+SHARDS_AT_ONCE: Final = 32
+_LIST: Final = (
+    "key, last_modified, etag, size, storage_class, checksum_algorithm, checksum_type, owner"
+)
+_LIST_VERSION: Final = f"{_LIST}, version_id, is_delete_marker, sequence"
+
+
+def _merged(shards: int, columns: str, tables: str, where: str, order: str) -> str:
+    terms = (
+        f"SELECT {columns} FROM {table} WHERE shard=?{5 + number} AND {where}"
+        for number in range(shards)
+        for table in tables.split()
+    )
+    return f"{' UNION ALL '.join(terms)} ORDER BY {order} LIMIT ?4"
+
+
+@cache
+def list_current(shards: int) -> str:
+    return _merged(shards, _LIST, "objects", "key>=?1 AND key<?3", "key")
+
+
+@cache
+def list_versions(shards: int) -> str:
+    where = "key>=?1 AND key<?3"
+    return _merged(shards, _LIST_VERSION, "objects versions", where, "key, sequence DESC")
+
+
+@cache
+def list_versions_of_key(shards: int) -> str:
+    where = "key=?1 AND sequence<?2"
+    return _merged(shards, _LIST_VERSION, "objects versions", where, "sequence DESC")
+
+
+@cache
+def list_uploads(shards: int) -> str:
+    where = "(key, upload_id)>(?1,?2) AND key<?3"
+    return _merged(shards, "key, record, upload_id", "uploads", where, "key, upload_id")
+
 
 # --- a walk over everything that refers to bytes on drives (`objstore.metadata.sqlite.reference_walk`)
 

@@ -13,14 +13,19 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from objstore.metadata.state_machine.bucket_partitions import (
+    advance_versioning,
     close_shard,
+    drop_fenced_shard,
     drop_shard,
+    fence_shard,
     open_shard,
     reopen_shard,
     set_versioning,
+    unfence_shard,
 )
 from objstore.metadata.state_machine.commands import (
     AbortUpload,
+    AdvanceVersioning,
     CloseShard,
     Command,
     CommandResult,
@@ -28,7 +33,9 @@ from objstore.metadata.state_machine.commands import (
     CreateUpload,
     DeleteKey,
     DeleteVersion,
+    DropFencedShard,
     DropShard,
+    FenceShard,
     ForgetGarbage,
     MoveShards,
     OpenShard,
@@ -39,6 +46,7 @@ from objstore.metadata.state_machine.commands import (
     ReplaceExtent,
     SetTags,
     SetVersioning,
+    UnfenceShard,
     UpdateAttributes,
 )
 from objstore.metadata.state_machine.maintenance import (
@@ -61,7 +69,8 @@ from objstore.metadata.state_machine.uploads import (
     create_upload,
     put_part,
 )
-from objstore.model.errors import NoSuchBucket
+from objstore.model.errors import NoSuchBucket, OperationAborted
+from objstore.model.objects import Versioning
 
 __all__ = ["apply"]
 
@@ -71,6 +80,7 @@ _ON_STATE: Final[dict[type[Command], Callable[[CatalogState, Any], CommandResult
     CloseShard: close_shard,
     ReopenShard: reopen_shard,
     DropShard: drop_shard,
+    DropFencedShard: drop_fenced_shard,
     ForgetGarbage: forget_garbage,
     RaiseFence: raise_fence,
 }
@@ -78,6 +88,9 @@ _ON_SHARD: Final[
     dict[type[Command], Callable[[CatalogState, BucketPartition, Any], CommandResult]]
 ] = {
     SetVersioning: set_versioning,
+    AdvanceVersioning: advance_versioning,
+    FenceShard: fence_shard,
+    UnfenceShard: unfence_shard,
     PutVersion: put_version,
     DeleteKey: delete_key,
     DeleteVersion: delete_version,
@@ -100,4 +113,12 @@ def apply(state: CatalogState, command: Command) -> CommandResult:
     shard = state.shard(command.bucket_id)
     if shard is None or not shard.is_open:
         raise NoSuchBucket
+    if shard.deletion and _adds_content(shard, command):
+        raise OperationAborted(deletion=shard.deletion)
     return on_shard(state, shard, command)
+
+
+def _adds_content(shard: BucketPartition, command: Command) -> bool:
+    if type(command) is DeleteKey:
+        return shard.versioning is not Versioning.UNSET
+    return type(command) in {PutVersion, CreateUpload, CompleteUpload}

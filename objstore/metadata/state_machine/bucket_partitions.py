@@ -1,14 +1,22 @@
-"""Commands on a bucket partition: open, close, reopen and drop (the fence of DeleteBucket), and versioning. Pure."""
+"""Commands on a bucket partition: creation, deletion and versioning. Pure.
+
+A bucket in one partition is deleted by close and drop. A spread bucket uses fences that name their deletion, because its
+partitions have to agree (`objstore.service.spread_deletion`).
+"""
 
 from __future__ import annotations
 
 from objstore.metadata.state_machine.commands import (
+    AdvanceVersioning,
     CloseShard,
     Done,
+    DropFencedShard,
     DropShard,
+    FenceShard,
     OpenShard,
     ReopenShard,
     SetVersioning,
+    UnfenceShard,
 )
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
 from objstore.model.errors import (
@@ -19,7 +27,18 @@ from objstore.model.errors import (
 )
 from objstore.model.objects import Versioning
 
-__all__ = ["close_shard", "drop_shard", "open_shard", "reopen_shard", "set_versioning"]
+__all__ = [
+    "advance_versioning",
+    "close_shard",
+    "drop_fenced_shard",
+    "drop_shard",
+    "fence_shard",
+    "open_shard",
+    "reopen_shard",
+    "set_versioning",
+    "unfence_shard",
+    "versioning_rank",
+]
 
 DONE = Done()
 
@@ -73,4 +92,53 @@ def set_versioning(state: CatalogState, shard: BucketPartition, command: SetVers
         raise IllegalVersioningConfiguration
     shard.versioning = command.versioning
     state.save_shard(shard)
+    return DONE
+
+
+def fence_shard(state: CatalogState, shard: BucketPartition, command: FenceShard) -> Done:
+    """Reserve a bucket partition without versions and delete markers for a deletion."""
+    usage = shard.usage
+    if usage.versions or usage.delete_markers or (usage.uploads and command.spares_uploads):
+        raise BucketNotEmpty
+    if shard.deletion not in {0, command.deletion}:
+        raise OperationAborted(deletion=shard.deletion)
+    shard.deletion = command.deletion
+    state.save_shard(shard)
+    return DONE
+
+
+def unfence_shard(state: CatalogState, shard: BucketPartition, command: UnfenceShard) -> Done:
+    """Remove the fence of a deletion. The fence of any other deletion stays."""
+    if shard.deletion == command.deletion:
+        shard.deletion = 0
+        state.save_shard(shard)
+    return DONE
+
+
+def drop_fenced_shard(state: CatalogState, command: DropFencedShard) -> Done:
+    """Remove a fenced bucket partition. Repeating this changes nothing."""
+    shard = state.shard(command.bucket_id)
+    if shard is None:
+        return DONE
+    if not shard.deletion or command.deletion not in {None, shard.deletion}:
+        raise OperationAborted
+    if shard.usage.uploads:
+        state.remove_uploads(shard, command.at)
+    state.drop_shard(shard)
+    return DONE
+
+
+def versioning_rank(generation: int, versioning: Versioning) -> tuple[int, bool]:
+    """Return the sort key of a versioning change. Of two concurrent changes, enabling wins because it loses no data."""
+    return generation, versioning is Versioning.ENABLED
+
+
+def advance_versioning(
+    state: CatalogState, shard: BucketPartition, command: AdvanceVersioning
+) -> Done:
+    """Keep the later of two versioning states, so that all partitions converge whatever the order of arrival."""
+    wanted = versioning_rank(command.generation, command.versioning)
+    if wanted > versioning_rank(shard.generation, shard.versioning):
+        shard.generation, shard.versioning = command.generation, command.versioning
+        state.save_shard(shard)
     return DONE

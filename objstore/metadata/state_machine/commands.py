@@ -34,6 +34,7 @@ __all__ = [
     "FREEING",
     "GROWING",
     "AbortUpload",
+    "AdvanceVersioning",
     "AnyCommand",
     "CloseShard",
     "Command",
@@ -46,7 +47,9 @@ __all__ = [
     "DeleteVersion",
     "Deleted",
     "Done",
+    "DropFencedShard",
     "DropShard",
+    "FenceShard",
     "ForgetGarbage",
     "Garbage",
     "MoveShards",
@@ -57,6 +60,7 @@ __all__ = [
     "ReopenShard",
     "SetTags",
     "SetVersioning",
+    "UnfenceShard",
     "UpdateAttributes",
     "Written",
     "weight_of",
@@ -95,6 +99,39 @@ class SetVersioning(Command, frozen=True, array_like=True, tag=True, kw_only=Tru
     """Change the versioning state of the shard. -> `Done`."""
 
     versioning: Versioning
+
+
+class FenceShard(Command, frozen=True, array_like=True, tag=True, kw_only=True):
+    """Reserve an empty partition of a spread bucket for one deletion. -> `Done` | `BucketNotEmpty` | `OperationAborted`.
+
+    Reads and open uploads are unaffected. Commands that add content, and other deletions, are rejected with `OperationAborted`,
+    whose detail `deletion` names the holder.
+    """
+
+    deletion: int
+    """The ID of one attempt to delete the bucket; positive."""
+    spares_uploads: bool = False
+    """Whether open uploads count as content."""
+
+
+class UnfenceShard(Command, frozen=True, array_like=True, tag=True, kw_only=True):
+    """Remove the fence of this deletion, if it is there. -> `Done` | `NoSuchBucket`."""
+
+    deletion: int
+
+
+class DropFencedShard(Command, frozen=True, array_like=True, tag=True, kw_only=True):
+    """Remove a fenced bucket partition and abort its open uploads. -> `Done` | `OperationAborted`."""
+
+    deletion: int | None
+    """The deletion that must hold the fence; None for any."""
+
+
+class AdvanceVersioning(Command, frozen=True, array_like=True, tag=True, kw_only=True):
+    """Set the versioning state of a partition of a spread bucket, unless it has a later one. -> `Done`."""
+
+    versioning: Versioning
+    generation: int
 
 
 class PutVersion(Command, frozen=True, array_like=True, tag=True, kw_only=True):
@@ -285,7 +322,17 @@ class Garbage(msgspec.Struct, frozen=True, array_like=True):
     extent: Extent
 
 
-FREEING: Final = (DeleteKey, DeleteVersion, AbortUpload, ForgetGarbage, CloseShard, DropShard)
+FREEING: Final = (
+    DeleteKey,
+    DeleteVersion,
+    AbortUpload,
+    ForgetGarbage,
+    CloseShard,
+    DropShard,
+    FenceShard,
+    UnfenceShard,
+    DropFencedShard,
+)
 """Commands that make room, and so must get through where a drive is full."""
 AnyCommand: TypeAlias = (
     OpenShard
@@ -306,6 +353,10 @@ AnyCommand: TypeAlias = (
     | RaiseFence
     | ReplaceExtent
     | UpdateAttributes
+    | FenceShard
+    | UnfenceShard
+    | DropFencedShard
+    | AdvanceVersioning
 )
 """Every command there is: what a proposal may hold."""
 GROWING: Final = (PutVersion, PutPart, CreateUpload, SetTags, UpdateAttributes)

@@ -62,6 +62,10 @@ class BucketPartition(Struct):
     is_open: bool = True
     versioning: Versioning = Versioning.UNSET
     usage: UsageCounters = field(default_factory=UsageCounters)
+    deletion: int = 0
+    """The deletion that has fenced this partition of a spread bucket; 0 for none."""
+    generation: int = 0
+    """Orders the versioning changes of a spread bucket."""
 
 
 class CatalogState(Protocol):

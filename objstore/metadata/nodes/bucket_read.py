@@ -1,0 +1,59 @@
+"""One read of a spread bucket: a call to each node that leads some of its partitions.
+
+The quorum read check (`objstore.metadata.nodes.quorum_read`) needs a majority of each partition's voters to confirm its leader
+after the read began. In a small cluster the read calls those voters anyway, because they lead other partitions of the bucket. So
+the request names the leaders that the caller expects, every response says which of them the node confirms, and the caller counts.
+That takes one round trip and no further RPC. A node whose result lacks a majority is called again and does the check itself.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from typing import Any, Generic, TypeVar
+
+from objstore.consensus import ReplicaId
+from objstore.metadata.nodes.local_partitions import Votes
+from objstore.metadata.nodes.quorum_read import Claim, is_proven
+from objstore.model.names import PartitionId
+
+__all__ = ["BucketRead", "NodeRead"]
+
+T = TypeVar("T")
+
+NodeRead = Callable[[Mapping[str, Any], Sequence[Claim]], Coroutine[Any, Any, tuple[T, Votes]]]
+"""Reads the partitions that one node leads, given the arguments of a `Catalog` method and the claims."""
+
+
+class BucketRead(Generic[T]):
+    """Use one instance for one client request: its confirmations count for later rounds, too."""
+
+    def __init__(self, nodes: Sequence[NodeRead[T]], claims: Sequence[Claim]) -> None:
+        self._nodes = nodes
+        self._claims = claims
+        self._confirmed: dict[PartitionId, set[ReplicaId]] = {c.partition: set() for c in claims}
+
+    async def call(self, arguments: Mapping[int, Mapping[str, Any]]) -> list[T]:
+        """Call nodes by index, concurrently. Return their results in the order of `arguments`."""
+        results = await self._round(arguments, self._claims)
+        for _, votes in results.values():
+            for replica, partitions in votes.confirmed.items():
+                for partition in partitions:
+                    self._confirmed[partition].add(replica)
+        unproven = {
+            node: arguments[node]
+            for node, (_, votes) in results.items()
+            if not all(
+                is_proven(voters, self._confirmed[partition])
+                for partition, voters in votes.unproven.items()
+            )
+        }
+        if unproven:
+            results |= await self._round(unproven, ())
+        return [result for result, _ in results.values()]
+
+    async def _round(
+        self, arguments: Mapping[int, Mapping[str, Any]], claims: Sequence[Claim]
+    ) -> dict[int, tuple[T, Votes]]:
+        calls = (self._nodes[node](of_node, claims) for node, of_node in arguments.items())
+        return dict(zip(arguments, await asyncio.gather(*calls), strict=True))

@@ -1,0 +1,38 @@
+"""The encoding of the columns `is_open` and `versioning` of a bucket partition.
+
+The columns of a table are part of the snapshot format, which older nodes must read during a rolling upgrade. The extra state of
+spread buckets therefore extends the values of two columns. Other buckets never have such values.
+
+    is_open      1 open, 0 closed, -N open and fenced by deletion N
+    versioning   the state, followed by "/N" from generation 1 on
+"""
+
+from __future__ import annotations
+
+from functools import lru_cache
+
+from objstore.metadata.state_machine.state import BucketPartition
+from objstore.model.objects import Versioning
+
+__all__ = ["deletion_in", "state_columns", "versioning_in"]
+
+
+def state_columns(shard: BucketPartition) -> tuple[int, str]:
+    """Return the values of `is_open` and `versioning`."""
+    text = shard.versioning.value
+    return (
+        -shard.deletion if shard.deletion else int(shard.is_open),
+        f"{text}/{shard.generation}" if shard.generation else text,
+    )
+
+
+def deletion_in(is_open: int) -> int:
+    """Return the deletion that holds the fence, or 0."""
+    return max(0, -is_open)
+
+
+@lru_cache(maxsize=64)
+def versioning_in(text: str) -> tuple[Versioning, int]:
+    """Return the versioning state and its generation."""
+    state, _, generation = text.partition("/")
+    return Versioning(state), int(generation or 0)
