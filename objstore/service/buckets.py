@@ -9,7 +9,6 @@ import anyio.lowlevel
 import msgspec
 
 from objstore.metadata.catalog import Catalog
-from objstore.metadata.state_machine.commands import SetVersioning
 from objstore.model.errors import (
     BucketAlreadyExists,
     BucketAlreadyOwnedByYou,
@@ -139,6 +138,7 @@ class BucketService:
             raise InvalidBucketAclWithObjectOwnership
         existing = await self._registry.find(request.bucket)
         if existing is None:
+            is_spread = self._spread > 1 and await self._registry.may_spread()
             record = BucketRecord(
                 name=request.bucket,
                 bucket_id=self._ids.bucket(),
@@ -146,7 +146,7 @@ class BucketService:
                 owner_account=call.identity.account_id,
                 created=call.now,
                 region=self._region_of_new(request.location_constraint),
-                spread=self._spread,
+                spread=self._spread if is_spread else 1,
                 tags=request.tags,
                 ownership=ownership,
                 acl=acl,
@@ -181,19 +181,13 @@ class BucketService:
 
     async def get_bucket_versioning(self, call: Call, _: BucketInput) -> GetBucketVersioningOutput:
         """Return the versioning state (s3 rule 4.15.1)."""
-        return GetBucketVersioningOutput(await self._catalog.versioning(call.bucket))
+        return GetBucketVersioningOutput(await self._registry.versioning.get(call.bucket, call.now))
 
     async def put_bucket_versioning(
         self, call: Call, request: PutBucketVersioningInput
     ) -> EmptyOutput:
         """Enable or suspend versioning; in force for every write that begins after the answer."""
-        await self._catalog.submit_all(
-            call.bucket,
-            SetVersioning,
-            op_id=self._ids.op(),
-            at=call.now,
-            versioning=request.versioning,
-        )
+        await self._registry.versioning.put(call.bucket, request.versioning, call.now)
         return EmptyOutput()
 
     async def get_bucket_tagging(self, call: Call, request: BucketInput) -> TaggingOutput:

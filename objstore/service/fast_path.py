@@ -51,7 +51,7 @@ ALLOWED_FIELDS: Final[Mapping[type[Struct], frozenset[str]]] = {
     | {"key", "version_id", "last_modified", "is_delete_marker", "sequence"}
     | {"size", "etag", "body", "checksum"},
     BucketRecord: frozenset(
-        {"name", "bucket_id", "owner", "owner_account", "created", "region", "spread"}
+        {"name", "bucket_id", "owner", "owner_account", "created", "region"}
         | {"tags", "is_deleting", "cors", "quota"}
         | {"policy", "policy_ids", "public_access_block", "ownership", "acl"}
     ),

@@ -200,6 +200,8 @@ class ObjectService:
         entries = request.entries
         results: list[DeleteResult | None] = [None] * len(entries)
         left = iter(_in_order(entries))
+        # Each partition commits its own batch, so a spread bucket needs more deletes in flight to fill them.
+        at_once = _DELETES_AT_ONCE * min(call.bucket.spread, 8)
 
         async def delete() -> None:
             for indexes in left:
@@ -207,7 +209,7 @@ class ObjectService:
                     results[index] = await self._delete_entry(call, entries[index])
 
         async with anyio.create_task_group() as group:
-            for _ in range(min(_DELETES_AT_ONCE, len(entries))):
+            for _ in range(min(at_once, len(entries))):
                 group.start_soon(delete)
         return DeleteObjectsOutput([r for r in results if r is not None], request.is_quiet)
 

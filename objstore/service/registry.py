@@ -9,6 +9,8 @@ deletion. The drop is the commit point. It is rejected if a concurrent delete fo
 partition, and a dropped one accepts no writes. After the drop the name can only be removed, and only from this bucket, never from
 a later bucket of the same name.
 
+A spread bucket has the same mark, but its partitions are fenced and dropped as `objstore.service.spread_deletion` describes.
+
 Records are cached only if this registry makes all changes. That is safe because the fields that writes depend on never change for
 a bucket ID, and the catalog rejects writes to a deleted bucket. If other processes also change buckets, every lookup reads the
 control store. That takes a few microseconds and needs no cache invalidation.
@@ -35,11 +37,14 @@ from objstore.model.errors import (
     ObjstoreError,
     OperationAborted,
 )
+from objstore.model.features import SPREAD_BUCKETS
 from objstore.model.instant import Instant
 from objstore.model.names import BucketId, BucketName, CanonicalId
 from objstore.model.objects import BucketRecord
 from objstore.model.versioned import RecordCodec
+from objstore.service.bucket_versioning import BucketVersioning
 from objstore.service.ports import Ids
+from objstore.service.spread_deletion import SpreadDeletion
 
 __all__ = ["BUCKETS", "BUCKETS_AT_ONCE", "BucketRegistry", "configuration_prefix", "read_buckets"]
 
@@ -48,6 +53,7 @@ CONFIGURATIONS: Final = "bucket-configurations/"
 _CODEC = RecordCodec(BucketRecord, version=1)
 BUCKETS_AT_ONCE: Final = 1_000
 """Read before others get their turn: that takes 4 ms."""
+_DELETION_TRIES: Final = 3
 _TRIES_MAX: Final = 16
 """Of one change, where other processes change the same bucket."""
 
@@ -74,6 +80,7 @@ class BucketRegistry:
         self._catalog = catalog
         self._ids = ids
         self._features = FeatureGate(control)
+        self.versioning = BucketVersioning(control, catalog, ids)
         self._is_alone = is_alone
         self._known: dict[str, BucketRecord] = {}
         self._changing = anyio.Lock()
@@ -137,6 +144,10 @@ class BucketRegistry:
             after = page[-1].name
             await anyio.lowlevel.checkpoint()
 
+    async def may_spread(self) -> bool:
+        """Return whether the feature level allows a new bucket to have several partitions."""
+        return await self._features.is_available(SPREAD_BUCKETS)
+
     async def publish(self, record: BucketRecord, now: Instant) -> bool:
         """Create the bucket; False if the name is taken."""
         await self._features.admit(record)
@@ -175,6 +186,8 @@ class BucketRegistry:
 
     async def remove(self, record: BucketRecord, now: Instant) -> None:
         """Delete an empty bucket; raise `BucketNotEmpty` and leave it as it was otherwise."""
+        if record.spread > 1:
+            await SpreadDeletion(self._catalog, self._ids, record, now).require_empty()
         item = await self._item(record)
         marked = msgspec.structs.replace(_CODEC.decode(item.value), is_deleting=True)
         revision = await self._swap(item, marked)
@@ -221,6 +234,36 @@ class BucketRegistry:
     async def _finish_removal(
         self, marked: BucketRecord, revision: int, now: Instant, *, is_late: bool = False
     ) -> None:
+        drop = self._drop_partition if marked.spread == 1 else self._drop_spread_partitions
+        await drop(marked, revision, now, is_late=is_late)
+        self.forget(marked.name)
+        await self._delete_configurations(marked)
+        await self._unpublish(marked)
+
+    async def _drop_spread_partitions(
+        self, marked: BucketRecord, revision: int, now: Instant, *, is_late: bool
+    ) -> None:
+        """Make attempts until one has an outcome. Of concurrent requests, only the one with the latest mark tries again."""
+        steps = SpreadDeletion(self._catalog, self._ids, marked, now)
+        for _ in range(_DELETION_TRIES):
+            try:
+                deletion = await steps.fence(spares_uploads=is_late)
+            except ObjstoreError:
+                with suppress(ObjstoreError):  # else recovery does it
+                    await self._unmark(marked, revision)
+                raise
+            with suppress(OperationAborted):
+                await steps.commit(deletion)
+                return
+            item = await self._control.get(BUCKETS + marked.name)
+            if item is None or item.revision != revision:
+                break
+        await self._unmark(marked, revision)
+        raise OperationAborted(bucket_name=marked.name)
+
+    async def _drop_partition(
+        self, marked: BucketRecord, revision: int, now: Instant, *, is_late: bool
+    ) -> None:
         try:
             await self._catalog.submit_all(
                 marked, CloseShard, op_id=self._ids.op(), at=now, spares_uploads=is_late
@@ -236,13 +279,13 @@ class BucketRegistry:
         except OperationAborted:
             await self._take_back(marked, revision, now)
             raise
-        self.forget(marked.name)
-        await self._delete_configurations(marked)
-        await self._unpublish(marked)
 
     async def _take_back(self, marked: BucketRecord, revision: int, now: Instant) -> None:
         """Make a marked bucket usable again; a later removal that has marked it anew decides for itself."""
         await self._catalog.submit_all(marked, ReopenShard, op_id=self._ids.op(), at=now)
+        await self._unmark(marked, revision)
+
+    async def _unmark(self, marked: BucketRecord, revision: int) -> None:
         record = msgspec.structs.replace(marked, is_deleting=False)
         key = BUCKETS + marked.name
         await self._control.put(key, _CODEC.encode(record), expected_revision=revision)

@@ -48,6 +48,7 @@ from objstore.service.iam.share_counters import ShareCounters
 from objstore.service.identities import ROOT, Identities, UserEntry
 from objstore.service.ports import DataStore, Ids
 from objstore.service.registry import BucketRegistry
+from objstore.service.spread_writes import with_spread_writes
 
 __all__ = ["Gateway", "GatewayParts", "open_gateway"]
 
@@ -112,6 +113,8 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
     directory.fixed_account = identities.account_named
     directory.fixed_secret = identities.fixed_secret
     identities.sessions = Sessions(sealer, directory, identities.caller_of)
+    quotas = AccountQuotas(directory.quota_of, registry, parts.catalog, parts.clock)
+    catalog = with_spread_writes(catalog, parts.ids, lambda: quotas.under_way)
     services = Services(
         settings,
         registry=registry,
@@ -134,7 +137,6 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
         names=names,
         console_url=_console_url(settings.listen),
     )
-    quotas = AccountQuotas(directory.quota_of, registry, parts.catalog, parts.clock)
     fetches = ShareCounters(parts.control, directory)
     pipeline = _pipeline(parts, edge, services, quotas, fetches, hash_pool)
     fast_path = _fast_path(parts, edge, pipeline, directory)

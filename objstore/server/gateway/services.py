@@ -11,6 +11,7 @@ from objstore.cluster.control.store import ControlStore
 from objstore.cluster.feature_level import FeatureGate
 from objstore.config.settings import Settings
 from objstore.metadata.catalog import Catalog
+from objstore.metadata.partitioning import CLUSTER_SPREAD
 from objstore.model.errors import check
 from objstore.s3.operations import OPERATIONS
 from objstore.s3.signature.outcome import RegionPolicy
@@ -65,7 +66,7 @@ class Services:
             catalog,
             ids,
             regions=RegionPolicy(settings.s3.region, settings.s3.region_strict),
-            spread=1,
+            spread=CLUSTER_SPREAD if settings.cluster.join else 1,
             ownership="BucketOwnerPreferred" if settings.s3.takes_acls else "",
         )
         updater = AttributeUpdater(catalog, ids, FeatureGate(control))

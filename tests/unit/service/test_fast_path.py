@@ -16,7 +16,11 @@ from objstore.service.fast_path import ALLOWED_FIELDS, BODY_BYTES_MAX, FastObjec
 
 NEW = NewObject(SystemMetadata(content_type="text/plain"), (("a", "b"),), (("t", "1"),))
 
-FULL_PIPELINE_FIELDS = {BucketRecord: {"configurations"}, NewObject: set(), ObjectVersion: set()}
+FULL_PIPELINE_FIELDS = {
+    BucketRecord: {"configurations", "spread"},
+    NewObject: set(),
+    ObjectVersion: set(),
+}
 """Fields that are deliberately missing from the fast path's allowlist."""
 
 
