@@ -125,6 +125,8 @@ class Pipeline:
         self._request_prefix = host_id[:4].hex().upper()
         self._requests_count = 0
         self.is_draining = False
+        self.require_current: Callable[[], None] = lambda: None
+        """Raises `Unavailable` while this node's copy of keys and policies is known to be outdated."""
 
     async def __call__(self, scope: MutableMapping[str, Any], receive: Receive, send: Send) -> None:
         exchange = _Exchange(self, scope, receive, send)
@@ -222,6 +224,7 @@ class _Exchange:
         if operation.names_region:
             # Also for a bucket that is not there: nobody learns that without a signature.
             self._region = app._region
+        app.require_current()
         now = app._clock.now()
         proof: Authenticated | Anonymous = Anonymous(Payload(PayloadMode.UNSIGNED))
         known: Caller | None = scope.get(CALLER)

@@ -14,6 +14,7 @@ import aiofiles.os
 from objstore.cluster.control.etcd_mirror import EtcdMirror
 from objstore.cluster.etcd.program import EtcdProgram
 from objstore.cluster.etcd.store import EtcdControlStore
+from objstore.cluster.failure_detector import Health
 from objstore.cluster.peers.peers import Peers
 from objstore.config.control_address import (
     parse_control,
@@ -21,10 +22,14 @@ from objstore.config.control_address import (
 from objstore.config.settings import ClusterSettings
 from objstore.drives.control_mirror import FOLDER
 from objstore.membership.control_directory import ControlDirectory, Resident
+from objstore.membership.control_health import ControlHealth
+from objstore.membership.control_repair import ControlRepair
+from objstore.membership.control_sync import PeerSync
 from objstore.membership.etcd_node import EtcdNode
 from objstore.membership.recovery import Recovery
 from objstore.membership.removal import EtcdMembership, RemovedNodes
 from objstore.model.instant import Clock
+from objstore.observability.health import Readiness
 
 __all__ = ["ClusterControl", "open_cluster_control"]
 
@@ -38,6 +43,8 @@ class ClusterControl(NamedTuple):
     """None where nodes use an etcd of somebody else."""
     missing: Callable[[], Awaitable[tuple[str, ...]]]
     """Whose etcd would have to serve, so that any one machine can be lost."""
+    report_to: Callable[[Readiness], None]
+    """Adds the checks and notices of the control store."""
 
 
 @asynccontextmanager
@@ -77,11 +84,21 @@ async def open_cluster_control(
         node.control = control
         removal = RemovedNodes(control, peers.roster.node_id, peers.address)
         await stack.enter_async_context(Resident(removal.follow))
-        following = await stack.enter_async_context(Resident(control.follow))
+        control.on_wrong_etcd = source.forget_servers
+        peers.control_position = lambda: tuple(control.position)
+        repair = ControlRepair(source)
+        repair.register(peers.router)
+        sync = PeerSync(
+            control, peers.others, repair, lambda node: peers.watch.health(node) is Health.ALIVE
+        )
+        sync.register(peers.router)
+        following = await stack.enter_async_context(Resident(sync.run))
+        health = ControlHealth(control, repair, source.check_space)
+        await stack.enter_async_context(Resident(health.watch_space))
         node.home = ControlDirectory(control, folder, following, member)
         await stack.enter_async_context(node.home)
         recovery = Recovery(node.home, source, peers.others, clock, node.seat(program))
         recovery.register(peers.router)
         await node.check_cluster(control)
         membership = None if named else EtcdMembership(node.etcd())
-        yield ClusterControl(node.home, removal, membership, node.missing)
+        yield ClusterControl(node.home, removal, membership, node.missing, health.report_to)

@@ -14,7 +14,7 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
 from objstore.model import errors as model
 from objstore.model.errors import ObjstoreError
@@ -375,13 +375,15 @@ ERROR_CODES: Final[dict[type[ObjstoreError], S3ErrorCode]] = {
 
 
 def error_code(error: ObjstoreError | type[ObjstoreError]) -> S3ErrorCode:
-    """Return the row of an error: its own, or that of the nearest class above it."""
+    """Return the row of an error: its own, or that of its nearest base class.
+
+    An error with the detail `component` has a message that was written for clients, so it is shown.
+    """
     kind = error if isinstance(error, type) else type(error)
-    for ancestor in kind.__mro__:
-        row = ERROR_CODES.get(ancestor)
-        if row is not None:
-            return row
-    return ERROR_CODES[ObjstoreError]
+    row = next(ERROR_CODES[ancestor] for ancestor in kind.__mro__ if ancestor in ERROR_CODES)
+    if row.is_internal and not isinstance(error, type) and "component" in error.detail:
+        return structs.replace(row, is_internal=False)
+    return row
 
 
 def error_reply(

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
-from objstore.cluster.control.store import ControlStore
+from objstore.cluster.control.store import ControlStore, MirroredStore
 from objstore.config.root_keys import RootKeys
 from objstore.config.settings import Settings
 from objstore.drives.write_fence import write_fence
@@ -96,6 +96,8 @@ async def open_request_path(
     )
     gateway = process.stack.enter_context(open_gateway(parts))
     process.readiness.on_drain(gateway.pipeline.drain)
+    if isinstance(stores.control, MirroredStore):
+        gateway.pipeline.require_current = stores.control.require_current
     await process.start(
         process.metrics.sample_loop_lag, gateway.directory.follow, stores.rings.follow
     )

@@ -9,6 +9,7 @@ import pytest
 import structlog
 
 from objstore.api.respond import StreamAborted
+from objstore.cluster.control.problems import BEHIND, public_error
 from objstore.model.errors import AccessDenied
 from objstore.s3 import rules
 from objstore.testing.raw_client import RawCall
@@ -274,6 +275,25 @@ def test_draining_node_takes_no_new_work(run):
         answer = await web.ask("PUT", "/box/k", body=b"v")
         assert (answer.status, answer.code) == (503, "ServiceUnavailable")
         assert (await web.as_user("x", "y" * 10).ask("GET", "/box")).status == 403
+
+    run(story)
+
+
+def test_a_node_with_outdated_keys_serves_only_its_health_endpoints(run):
+    def refuse():
+        raise public_error(BEHIND)
+
+    async def story(web):
+        web.node.app.s3.require_current = refuse
+        form = [("content-type", "application/x-www-form-urlencoded")]
+        for answer in (
+            await web.ask("GET", "/box"),
+            await web.ask("POST", "/", headers=form, body=b"Action=GetCallerIdentity"),
+            await web.ask("GET", "/_/api/v1/buckets"),
+            await web.send(web.signed("GET", "/"), app=web.node.console),
+        ):
+            assert (answer.status, b"lacks changes" in answer.body) == (503, True)
+        assert (await web.ask("GET", "/_/health/live")).status == 200
 
     run(story)
 

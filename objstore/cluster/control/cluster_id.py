@@ -7,12 +7,14 @@ from typing import Final
 from objstore.cluster.control.store import CLUSTER_KEY, ControlStore
 from objstore.model.errors import OtherCluster, Unavailable
 
-__all__ = ["BEGUN_KEY", "RECOVERIES_KEY", "join_cluster"]
+__all__ = ["BEGUN_KEY", "RECOVERIES_KEY", "RESTORED_KEY", "join_cluster"]
 
 BEGUN_KEY: Final = "cluster/begun"
 """Says that what is beside it was written by a founder, and is worth nothing without `CLUSTER_KEY`."""
 RECOVERIES_KEY: Final = "cluster/recoveries"
 """How often the control store was begun anew: an etcd of an earlier time is worth nothing any more. First item of a new one."""
+RESTORED_KEY: Final = "cluster/restored"
+"""Present only in a mirror that was made from a backup: the time of that backup in ms."""
 
 
 async def join_cluster(control: ControlStore, *, held: str, fresh: str) -> str:

@@ -233,8 +233,13 @@ class ControlCopy:
             self._wal_pages = 0
 
     def _append(self, changes: Sequence[Change]) -> None:
+        previous = None
         for change in changes:
+            # The history has one row per revision. Further changes of that revision are its lineage stamp.
+            if change.revision != previous:
+                self._record(change)
             self._write(change)
+            previous = change.revision
         # Revisions may have gaps: what else changes in an etcd has some, too.
         last = changes[-1].revision
         if last - self._pruned_at >= PRUNE_EVERY:
@@ -245,12 +250,14 @@ class ControlCopy:
         if any(is_large(change.value) for change in changes):
             forget_bulk(self._connection)
 
-    def _write(self, change: Change) -> None:
+    def _record(self, change: Change) -> None:
         digest = digest_of(change.key, change.value)
         self._connection.execute(
             "INSERT INTO changes VALUES (?,?,?,?)",
             (change.revision, change.key, change.value, digest),
         )
+
+    def _write(self, change: Change) -> None:
         if change.value is None:
             self._connection.execute("DELETE FROM items WHERE key=?", (change.key,))
         else:
@@ -274,7 +281,8 @@ class ControlCopy:
 
     def _take_over(self, items: Mapping[str, Item], revision: int) -> None:
         with contextlib.suppress(CorruptRecord):
-            if self._connection.execute("SELECT 1 FROM changes").get and self._items() == items:
+            last = self._connection.execute("SELECT max(revision) FROM changes").get
+            if last is not None and last <= revision and self._items() == items:
                 return
         self._replace(items, [Change(TAKEN_OVER_KEY, None, revision)])
 

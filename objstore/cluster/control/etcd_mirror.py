@@ -1,24 +1,23 @@
 """The control store of a cluster node: reads come from a local SQLite mirror of etcd, and writes go to etcd.
 
-Promises
-    * What the file holds is found in a few microseconds, without waiting for anybody; with etcd away, and after a restart
-      without it, everything that was known still is.
-    * An item that the file does not hold is asked of etcd, once: it may have been made on another node a moment ago.
-    * A change is decided by etcd. When it is answered, this node knows it, and whoever was refused knows what refused it.
-    * The file belongs to one cluster for ever. What an etcd of another one holds, or one that was emptied, never replaces it:
-      it may be the last copy.
+Guarantees
+    * A read of a mirrored item takes microseconds and never waits, also while etcd is down and after a restart.
+    * An item that the mirror lacks is looked up in etcd, because another node may have just created it.
+    * etcd decides every write. The write returns after the mirror has it, or has the item that made it fail.
+    * The mirror is replaced only by a state that contains all of its changes (`lineage`). It is checked at every connection to
+      etcd, so an etcd that is empty, rolled back, or of another cluster is neither followed nor written to.
 
-The file may be behind by milliseconds, or by as long as etcd is away. Nothing whose safety depends on being current may be
-decided from it, except by a compare-and-set. Its format is that of `SqliteControlStore`, so that other processes of the
-machine read it as they do there.
+The mirror can lag. Safety must not depend on its being current, except through a compare-and-set. `PeerSync` bounds the lag of
+a node that is cut off from etcd. The file has the format of `SqliteControlStore`.
 """
 
 from __future__ import annotations
 
 import asyncio
+import os
 import random
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
-from contextlib import aclosing
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import aclosing, suppress
 from itertools import count
 from pathlib import Path
 from types import TracebackType
@@ -27,28 +26,47 @@ from typing import Final, Protocol, Self
 import apsw
 import structlog
 
+from objstore.cluster.control.cluster_id import RECOVERIES_KEY, RESTORED_KEY
 from objstore.cluster.control.copy import ControlCopy
-from objstore.cluster.control.reader import ControlReader
-from objstore.cluster.control.store import CLUSTER_KEY, Change, Item, Precondition
+from objstore.cluster.control.lineage import (
+    REPAIRS,
+    SESSIONS,
+    SESSIONS_KEPT,
+    STAMPS,
+    Snapshot,
+    contains,
+    has_write,
+    make_stamp,
+    newest_write,
+)
+from objstore.cluster.control.mirror_messages import Cursor, EtcdCall, Link, Position, Update
+from objstore.cluster.control.problems import BEHIND, ROLLED_BACK, explained, public_error
+from objstore.cluster.control.proxy_store import STATE_BEHIND
+from objstore.cluster.control.reader import WATCH_ROWS_MAX, ControlReader
+from objstore.cluster.control.store import CLUSTER_KEY, Change, Item, Precondition, Stamp
 from objstore.model.errors import (
     ControlStoreUnfit,
     CorruptRecord,
     HistoryForgotten,
     OtherCluster,
+    StorageFull,
     Unavailable,
 )
 
-__all__ = ["ControlSource", "EtcdMirror"]
+__all__ = ["ControlSource", "EtcdMirror", "Relay"]
 
 RETRY_MIN_S: Final = 0.1
 RETRY_MAX_S: Final = 5.0
 FIRST_ANSWER_S: Final = 6.0
 CATCH_UP_S: Final = 15.0
-"""How long a change that etcd made may take to come back; longer than a watch takes to leave a server that hangs."""
+"""How long a committed change may take to reach the mirror. A watch leaves a server that hangs sooner than this."""
 
 _CHANGING: Final = 0
 
 _log = structlog.get_logger("objstore.control")
+
+Relay = Callable[[EtcdCall], Awaitable[Item | None]]
+"""Runs `EtcdMirror.execute` on a peer."""
 
 
 class ControlSource(Protocol):
@@ -69,6 +87,7 @@ class ControlSource(Protocol):
         *,
         expected_revision: int | None = None,
         while_held: Precondition | None = None,
+        stamp: Stamp | None = None,
     ) -> int | None:
         """See `EtcdControlStore`."""
         ...
@@ -79,6 +98,7 @@ class ControlSource(Protocol):
         *,
         expected_revision: int | None = None,
         while_held: Precondition | None = None,
+        stamp: Stamp | None = None,
     ) -> int:
         """Remove an item and return the revision that this made; 0 where nothing was removed."""
         ...
@@ -86,12 +106,12 @@ class ControlSource(Protocol):
     def watch_batches(
         self, prefix: str, *, after_revision: int
     ) -> AsyncGenerator[Sequence[Change], None]:
-        """Yield later changes, those that came together in one go; see `ControlStore.watch`."""
+        """Yield later changes in batches, until the connection ends."""
         ...
 
 
 class EtcdMirror:
-    """`ControlStore` on a file that follows; an async context manager that owns it. `follow` has to run beside it."""
+    """`ControlStore` on the mirror file; an async context manager that owns it. `follow` must be running."""
 
     def __init__(
         self,
@@ -106,18 +126,33 @@ class EtcdMirror:
         self._on_fatal = on_fatal
         self._copy = ControlCopy(str(path.parent), path)
         self._reader = ControlReader(path)
-        self._heard: int | None = None
-        """Everything up to this revision is in the file; None as long as that has to be made sure of."""
+        self._writing = asyncio.Lock()
+        self._heard = 0
+        """The mirror has all changes up to this revision. It can exceed the revision of the file."""
+        self._session = ""
+        self._link = Link.DETACHED
+        self._position = Position()
+        self._watching: asyncio.Timeout | None = None
         self._delay_s = RETRY_MIN_S
-        self._is_told = False
+        self._retry_now = asyncio.Event()
+        self._attempted = asyncio.Event()
         self._changed = asyncio.Event()
+        self._reloads = 0
         self._states = count(1)
         self._state = _CHANGING
+        self._is_behind = False
         self._publish: Callable[[int], None] = _ignore
         self.loaded = asyncio.Event()
-        """Set when everything was read from etcd for the first time in this process."""
-        self.is_following = False
-        """Whether etcd could be heard the last time that it was tried."""
+        """Set when the mirror was first brought up to date in this process, from etcd or from a peer that follows it."""
+        self.problem: Unavailable | None = None
+        """Why the last attempt to connect to etcd failed."""
+        self.is_etcd_full = False
+        self.find_relay: Callable[[], Relay | None] = lambda: None
+        """Returns a peer that can reach etcd. It is used while this node cannot."""
+        self.on_wrong_etcd: Callable[[], None] = lambda: None
+        """Called when the server belongs to an etcd that a recovery has replaced."""
+        with suppress(CorruptRecord):
+            self._position = self._read_position()
 
     async def __aenter__(self) -> Self:
         return self
@@ -133,66 +168,88 @@ class EtcdMirror:
 
     @property
     def is_blank(self) -> bool:
-        """Tell whether the file has never been given anything: a node without a memory has to wait for `loaded`."""
+        """Whether the file has never been written. Such a node has to wait for `loaded`."""
         return self._reader.revision() == 0
 
     @property
     def cluster(self) -> str:
-        """The cluster that the file belongs to; empty before it belongs to one."""
+        """The ID of the cluster that the file belongs to; empty before it belongs to one."""
         item = self._reader.get(CLUSTER_KEY)
         return "" if item is None else item.value.decode()
 
-    def publish_to(self, publish: Callable[[int], None]) -> None:
-        """Tell a number for the state of the file, now and from now on: another one before anybody sees something new in it.
+    @property
+    def is_following(self) -> bool:
+        """Whether the mirror gets its changes directly from etcd."""
+        return self._link is Link.FOLLOWING
 
-        It is 0 while something is written, or may have been.
-        """
+    @property
+    def position(self) -> Position:
+        return self._position._replace(link=int(self._link))
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether the mirror is known to lack changes, so that the node must not serve requests."""
+        return self._is_behind
+
+    @is_behind.setter
+    def is_behind(self, value: bool) -> None:
+        self._is_behind = value
+        self._enter(self._state)
+
+    def require_current(self) -> None:
+        """Raise `Unavailable` if the node must not serve requests."""
+        if self._is_behind:
+            raise public_error(BEHIND)
+
+    def publish_to(self, publish: Callable[[int], None]) -> None:
+        """Report a state number, now and before anything new is visible in the file. It is 0 during a write."""
         self._publish = publish
-        publish(self._state)
+        self._enter(self._state)
 
     def _enter(self, state: int) -> None:
         self._state = state
-        self._publish(state)
+        self._publish(STATE_BEHIND if self._is_behind else state)
 
     async def move_to(self, path: Path) -> None:
-        """Go on with another file, and take along what is known. `follow` must not run meanwhile.
+        """Copy the mirror to another file, and use that one. `follow` must not be running.
 
-        Until then everything is answered from the file of before. Where that cannot be read, etcd is asked instead; raises
-        `Unavailable` where that is away, too, and `apsw.Error` or `OSError` where the new file cannot be written.
+        If the old file is unreadable, the items come from etcd. Raises `Unavailable` if that fails too, and `apsw.Error` or
+        `OSError` if the new file cannot be written.
         """
-        self._enter(_CHANGING)
-        copy = await asyncio.to_thread(ControlCopy, str(path.parent), path)
-        try:
+        async with self._writing:
+            self._enter(_CHANGING)
+            copy = await asyncio.to_thread(ControlCopy, str(path.parent), path)
             try:
-                items: Sequence[Item] = self._reader.list("", after="", limit=0)
-                revision = self._reader.revision()
-            except (apsw.Error, CorruptRecord):
-                revision, items = await self._source.snapshot()
-            await copy.take_over({item.key: item for item in items}, revision)
-            reader = ControlReader(path)
-        except BaseException:
-            copy.close()
-            raise
-        self._reader.close()
-        self._copy.close()
-        self._copy, self._reader, self._heard = copy, reader, None
+                try:
+                    known = self.snapshot()
+                except (apsw.Error, CorruptRecord):
+                    known = Snapshot.of(*await self._source.snapshot())
+                await copy.take_over(known.items, known.revision)
+                reader = ControlReader(path)
+            except BaseException:
+                copy.close()
+                raise
+            self._reader.close()
+            self._copy.close()
+            self._copy, self._reader = copy, reader
 
     def doubt(self) -> None:
-        """Read everything anew with the next `follow`: etcd may be another one by then."""
-        self._heard = None
+        """Reconnect to etcd now, and check its lineage again."""
+        self._detach()
+        self._retry_now.set()
 
-    # --- port
+    # --- ControlStore
 
     async def revision(self) -> int:
-        """See `ControlStore`: of the last change that this node knows."""
+        """See `ControlStore`: the last change in the mirror."""
         return self._reader.revision()
 
     async def get(self, key: str) -> Item | None:
-        """See `ControlStore`. Raise `Unavailable` for what is not known here while etcd is away."""
-        return self._reader.get(key) or await (await self._etcd()).get(key)
+        """See `ControlStore`. Raises `Unavailable` for an item that the mirror lacks while etcd is unreachable."""
+        return self._reader.get(key) or await self._call(EtcdCall("get", key))
 
     async def list(self, prefix: str, *, after: str = "", limit: int = 0) -> Sequence[Item]:
-        """See `ControlStore`: what this node knows."""
+        """See `ControlStore`: the items in the mirror."""
         return self._reader.list(prefix, after=after, limit=limit)
 
     async def put(
@@ -204,15 +261,8 @@ class EtcdMirror:
         while_held: Precondition | None = None,
     ) -> int | None:
         """See `ControlStore`, and `EtcdControlStore` for `while_held`."""
-        etcd = await self._etcd()
-        revision = await etcd.put(
-            key, value, expected_revision=expected_revision, while_held=while_held
-        )
-        if revision is None:
-            await self._hear_of(key)
-        else:
-            await self._until(lambda: self._has(revision))
-        return revision
+        item = await self._call(EtcdCall("put", key, value, expected_revision, while_held))
+        return None if item is None else item.revision
 
     async def delete(
         self,
@@ -222,123 +272,104 @@ class EtcdMirror:
         while_held: Precondition | None = None,
     ) -> bool:
         """See `put`."""
-        etcd = await self._etcd()
-        revision = await etcd.remove(
-            key, expected_revision=expected_revision, while_held=while_held
-        )
-        if revision:
-            await self._until(lambda: self._has(revision))
-        else:
-            await self._hear_of(key)
-        return revision > 0
+        call = EtcdCall("delete", key, b"", expected_revision, while_held)
+        return await self._call(call) is not None
 
     async def watch(self, prefix: str, *, after_revision: int) -> AsyncIterator[Change]:
-        """See `ControlStore`; raise `HistoryForgotten` where changes after the revision are gone."""
-        revision = after_revision
+        """See `ControlStore`. Raises `HistoryForgotten` if the changes after the revision are gone or were renumbered."""
+        revision, reloads = after_revision, self._reloads
         while True:
-            # Taken before the look: a change between look and wait sets this very event.
-            changed = self._changed
-            if revision > self._reader.revision():
-                raise HistoryForgotten(revision=revision)  # etcd was put back to an earlier state
-            for change in self._reader.changes(prefix, after_revision=revision):
+            changed = self._changed  # Taken first, so that a change during the read sets it.
+            if reloads != self._reloads or revision > self._reader.revision():
+                raise HistoryForgotten(revision=revision)
+            changes = self._reader.changes(prefix, after_revision=revision)
+            for change in changes:
                 revision = change.revision
                 yield change
-            if changed is self._changed:
+            if not changes:
                 await changed.wait()
 
-    # --- following
+    # --- calls to etcd
 
-    async def follow(self) -> None:
-        """Keep the file up with etcd until cancelled.
+    async def _call(self, call: EtcdCall) -> Item | None:
+        if self.problem is None or self.find_relay() is None:
+            await self._await_connection()
+        relay = self.find_relay() if self._link is Link.DETACHED else None
+        if relay is None:
+            return await self.execute(call)
+        item = await relay(call)
+        if item is not None and call.operation != "get":
+            await self._until(lambda: self._heard >= item.revision)
+        return item
 
-        An error of the drive and an etcd of another cluster end it, and are told to `on_fatal`.
-        """
-        while True:
-            try:
-                if self._heard is None:
-                    await self._take_over()
-                await self._keep_up(self._heard or 0)
-            except HistoryForgotten:
-                self._heard = None
-            except Unavailable as error:
-                if self._has_failed(error):
-                    return
-                self._tell_away(error)
-            delay_s, self._delay_s = self._delay_s, min(2 * self._delay_s, RETRY_MAX_S)
-            await asyncio.sleep(delay_s * self._jitter.uniform(0.5, 1.0))
+    async def execute(self, call: EtcdCall) -> Item | None:
+        """Send a call to etcd itself. A write returns an item with its key and revision, or None if a condition failed."""
+        if self._link is Link.DIVERGED:
+            raise public_error(ROLLED_BACK)
+        if self._link is Link.DETACHED:
+            raise explained(self.problem or Unavailable())
+        try:
+            if call.operation == "get":
+                return await self._source.get(call.key)
+            revision = await self._write(call)
+            if not revision:
+                await self._hear_of(call.key)
+                return None
+            await self._until(lambda: self._heard >= revision)
+        except HistoryForgotten as error:
+            self.doubt()
+            raise public_error(ROLLED_BACK) from error
+        except Unavailable as error:
+            public = explained(error)
+            _log.warning("etcd_request_failed", cause=str(error), step=public.message)
+            raise public from error
+        return Item(call.key, b"", revision)
 
-    async def _take_over(self) -> None:
-        """Make the file what etcd holds: at each start of the process, and when etcd does not know any more what changed."""
-        revision, items = await self._source.snapshot()
-        found = {item.key: item for item in items}
-        own, other = self.cluster, found.get(CLUSTER_KEY)
-        if own and other is None:
-            raise ControlStoreUnfit("this etcd has lost the cluster that this node knows", own=own)
-        if own and other is not None and other.value.decode() != own:
-            raise OtherCluster(
-                "this node belongs to another cluster than its etcd",
-                own=own,
-                found=other.value.decode(),
+    async def _await_connection(self) -> None:
+        """Wait for one attempt to connect, if there is no connection."""
+        if self._link is Link.DETACHED:
+            self._retry_now.set()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(FIRST_ANSWER_S):
+                    await self._attempted.wait()
+
+    async def _write(self, call: EtcdCall) -> int | None:
+        key, expected, held = call.key, call.expected_revision, call.while_held
+        stamp = self._stamp(key if call.operation == "delete" else "")
+        try:
+            if call.operation == "put":
+                return await self._source.put(
+                    key, call.value, expected_revision=expected, while_held=held, stamp=stamp
+                )
+            return await self._source.remove(
+                key, expected_revision=expected, while_held=held, stamp=stamp
             )
-        self._enter(_CHANGING)
-        await self._copy.take_over(found, revision)
-        self._advance(revision)
-        self.loaded.set()
+        except StorageFull:
+            self.is_etcd_full = True
+            if call.operation == "put" or stamp is None:
+                raise
+        # A full etcd still accepts a delete that writes nothing else, and a revocation matters more than its stamp.
+        return await self._source.remove(
+            key, expected_revision=expected, while_held=held, stamp=Stamp(stamp.after, {})
+        )
 
-    async def _keep_up(self, revision: int) -> None:
-        async with aclosing(self._source.watch_batches("", after_revision=revision)) as batches:
-            async for changes in batches:
-                self._enter(_CHANGING)
-                await self._copy.append(*changes)
-                self._advance(changes[-1].revision)
+    def _stamp(self, deleted: str) -> Stamp | None:
+        if not self._position.revision:
+            return None  # The bootstrap has not finished.
+        sessions = self._sessions()
+        own = sessions.get(SESSIONS + self._session, self._heard)
+        if sum(revision > own for revision in sessions.values()) > SESSIONS_KEPT // 2:
+            self._session = _new_session()  # Another node may be about to prune the old marker.
+        return make_stamp(self._session, sessions, deleted)
 
-    def _advance(self, revision: int) -> None:
-        self._heard = revision
-        self._enter(next(self._states))
-        self._delay_s = RETRY_MIN_S
-        self._is_told = False
-        self.is_following = True
-        changed, self._changed = self._changed, asyncio.Event()
-        changed.set()
-
-    def _has_failed(self, error: Unavailable) -> bool:
-        """Tell whether this is the end; a file without room is given everything when there is some."""
-        if isinstance(error, OtherCluster):
-            self._on_fatal(error)
-            return True
-        if self._copy.failure is None:
-            return False
-        self._heard = None
-        if self._copy.is_full:
-            return False
-        self._on_fatal(error)
-        return True
-
-    def _tell_away(self, error: Unavailable) -> None:
-        if not self._is_told:
-            _log.warning("control_store_away", cause=str(error))
-        self._is_told = True
-        self.is_following = False
-
-    # --- knowing what etcd decided
-
-    async def _etcd(self) -> ControlSource:
-        """Return who decides, once it is known that it holds this node's cluster; raise `Unavailable`."""
-        if not self.loaded.is_set():
-            try:
-                await asyncio.wait_for(self.loaded.wait(), FIRST_ANSWER_S)
-            except TimeoutError as error:
-                raise Unavailable("etcd has not answered since this node started") from error
-        return self._source
-
-    def _has(self, revision: int) -> bool:
-        return self._heard is not None and self._heard >= revision
+    def _sessions(self) -> dict[str, int]:
+        return {item.key: item.revision for item in self._reader.list(SESSIONS, after="", limit=0)}
 
     async def _hear_of(self, key: str) -> None:
-        """Wait until this node knows of an item what etcd says now: whoever was refused looks here before he tries again."""
+        """Wait until the mirror has the current version of an item, so that a failed compare-and-set can be retried."""
         item, known = await self._source.get(key), self._reader.get(key)
         if item is not None:
-            await self._until(lambda: self._has(item.revision))
+            await self._until(lambda: self._heard >= item.revision)
         elif known is not None:
             await self._until(lambda: self._reader.get(key) != known)
 
@@ -351,8 +382,222 @@ class EtcdMirror:
                         return
                     await changed.wait()
         except TimeoutError as error:
-            raise Unavailable("etcd has decided, and this node does not hear of it") from error
+            raise Unavailable("etcd committed a change that has not reached this node") from error
+
+    # --- updates between peers
+
+    def snapshot(self) -> Snapshot:
+        """Return the content of the mirror."""
+        while True:
+            state = self._reader.revision()
+            items = self._reader.list("", after="", limit=0)
+            if state == self._reader.revision():
+                return Snapshot.of(state, items)
+
+    def cursor(self) -> Cursor:
+        """Return the request for `updates_after`. A file that has missed a write asks for all items."""
+        if self._copy.failure is not None:
+            return Cursor()
+        return Cursor(tuple(self.position), newest_write(self._sessions()))
+
+    def shares_history(self, cursor: Cursor) -> bool:
+        """Return whether another mirror has the same revision numbering, and no write that this one lacks."""
+        own, other = self.position, Position.of(cursor.position)
+        return (
+            Link.DIVERGED not in {own.link, other.link}
+            and own.generation == other.generation
+            and other.revision > 0
+            and has_write(self._sessions(), cursor.newest_write)
+        )
+
+    async def updates_after(self, cursor: Cursor) -> Update:
+        """Return the changes that another mirror lacks, or all items if the history does not lead there."""
+        async with self._writing:
+            after = Position.of(cursor.position).revision
+            if self.shares_history(cursor) and after <= self._position.revision:
+                with suppress(HistoryForgotten):
+                    changes = [*self._reader.changes("", after_revision=after)]
+                    if len(changes) < WATCH_ROWS_MAX:
+                        stamps = self._reader.list(STAMPS, after="", limit=0)
+                        changes += [
+                            Change(s.key, s.value, s.revision) for s in stamps if s.revision > after
+                        ]
+                        changes.sort(key=lambda change: change.revision)
+                        return Update(self._position.revision, changes)
+            known = self.snapshot()
+            return Update(known.revision, items=[*known.items.values()])
+
+    async def apply(self, cursor: Cursor, update: Update) -> Snapshot | None:
+        """Apply the response to a cursor. Return the peer's state instead if each side has changes that the other lacks."""
+        async with self._writing:
+            if self._copy.failure is not None and not self._copy.is_full:
+                raise Unavailable("the mirror's drive has failed")
+            if update.items is None:
+                if Position.of(cursor.position).generation != self._position.generation:
+                    raise Unavailable("the mirror was replaced during the request")
+                last = self._reader.revision()
+                if later := [change for change in update.changes if change.revision > last]:
+                    self._detach()
+                    await self._append(later)
+                return None
+            known, other = self._readable_snapshot(), Snapshot.of(update.revision, update.items)
+            if known.cluster not in {"", other.cluster}:
+                raise OtherCluster("the peer belongs to another cluster")
+            if known.has_history and contains(known, other):
+                return None
+            if not contains(other, known):
+                if not self.is_following:
+                    self._link = Link.DIVERGED  # A peer that reaches etcd will fetch this mirror.
+                return other
+            self._detach()
+            self._link = Link.DETACHED
+            await self._replace(known, other)
+            return None
+
+    def _readable_snapshot(self) -> Snapshot:
+        """Return the content of the mirror. Of a damaged one, only the cluster ID counts."""
+        try:
+            return self.snapshot()
+        except CorruptRecord:
+            items = [Item(CLUSTER_KEY, self.cluster.encode(), 0), Item(RESTORED_KEY, b"0", 0)]
+            return Snapshot.of(0, items)
+
+    # --- following etcd
+
+    async def follow(self) -> None:
+        """Keep the mirror up to date until cancelled. A drive error or an etcd of another cluster ends it with `on_fatal`."""
+        while True:
+            try:
+                if await self._connect():
+                    await self._keep_up()
+            except Unavailable as error:
+                if self._is_fatal(error):
+                    self._on_fatal(error)
+                    return
+            finally:
+                self._detach()
+            delay_s, self._delay_s = self._delay_s, min(2 * self._delay_s, RETRY_MAX_S)
+            await asyncio.sleep(RETRY_MIN_S * self._jitter.uniform(0.5, 1.0))
+            with suppress(TimeoutError):
+                async with asyncio.timeout((delay_s - RETRY_MIN_S) * self._jitter.random()):
+                    await self._retry_now.wait()
+
+    async def _connect(self) -> bool:
+        """Replace the mirror with a snapshot of etcd, unless that would lose changes. Return whether it did."""
+        self._retry_now.clear()
+        try:
+            await self._source.get(CLUSTER_KEY)  # An unreachable etcd must not hold the lock.
+            async with self._writing:
+                known = self._readable_snapshot()
+                found = Snapshot.of(*await self._source.snapshot())
+                self._check_identity(known, found)
+                self.problem = None
+                if not contains(found, known):
+                    self._link = Link.DIVERGED
+                    return False
+                await self._replace(known, found)
+                self._link, self._session = Link.FOLLOWING, _new_session()
+        except Unavailable as error:
+            if self.problem is None:
+                _log.warning("control_store_away", cause=str(error), step=explained(error).message)
+            self.problem = error
+            raise
+        finally:
+            attempted, self._attempted = self._attempted, asyncio.Event()
+            attempted.set()
+        self.loaded.set()
+        return True
+
+    def _check_identity(self, known: Snapshot, found: Snapshot) -> None:
+        if known.cluster and not found.cluster:
+            raise ControlStoreUnfit(
+                "it has lost this cluster's data: run `objstore-node cluster recover`",
+                own=known.cluster,
+            )
+        if known.cluster not in {"", found.cluster}:
+            raise OtherCluster(
+                "this node belongs to another cluster than its etcd",
+                own=known.cluster,
+                found=found.cluster,
+            )
+        if known.has_history and found.recoveries < known.recoveries:
+            self.on_wrong_etcd()
+            raise ControlStoreUnfit(
+                "it has data from before the last recovery: stop its members, or empty it and run "
+                "`objstore-node cluster recover`"
+            )
+
+    async def _keep_up(self) -> None:
+        """Apply the watch until its connection ends or `_detach` interrupts it."""
+        loop = asyncio.get_running_loop()
+        started_s = loop.time()
+        batches = self._source.watch_batches("", after_revision=self._heard)
+        try:
+            async with asyncio.timeout(None) as interrupt, aclosing(batches):
+                self._watching = interrupt
+                async for changes in batches:
+                    async with self._writing:
+                        if not self.is_following:
+                            return
+                        self._watching = None  # Never interrupt a write.
+                        await self._append(changes)
+                        self._watching = interrupt
+                    self._delay_s = RETRY_MIN_S
+                    if self._link is not Link.FOLLOWING:
+                        return
+        except TimeoutError:
+            return
+        finally:
+            self._watching = None
+            if loop.time() - started_s > RETRY_MAX_S:
+                self._delay_s = RETRY_MIN_S
+
+    def _detach(self) -> None:
+        """Stop following. The next connection checks the lineage again."""
+        if self.is_following:
+            self._link = Link.DETACHED
+            if self._watching is not None:
+                self._watching.reschedule(0)
+
+    def _is_fatal(self, error: Unavailable) -> bool:
+        """A full drive is not fatal: the next connection writes the whole mirror."""
+        has_failed = self._copy.failure is not None and not self._copy.is_full
+        return has_failed or isinstance(error, OtherCluster)
+
+    # --- writing the file, with the lock held
+
+    async def _append(self, changes: Sequence[Change]) -> None:
+        self._enter(_CHANGING)
+        await self._copy.append(*changes)
+        self._advance(changes[-1].revision)
+
+    async def _replace(self, known: Snapshot, found: Snapshot) -> None:
+        self._enter(_CHANGING)
+        await self._copy.take_over(found.items, found.revision)
+        self._reloads += known.items != found.items
+        self._advance(found.revision)
+
+    def _advance(self, revision: int) -> None:
+        self._heard = revision
+        self._position = self._read_position()
+        self._enter(next(self._states))
+        changed, self._changed = self._changed, asyncio.Event()
+        changed.set()
+
+    def _read_position(self) -> Position:
+        if not self.cluster or self._reader.get(RESTORED_KEY) is not None:
+            return Position()
+        recoveries = self._reader.get(RECOVERIES_KEY)
+        return Position(
+            0 if recoveries is None else int(recoveries.value),
+            len(self._reader.list(REPAIRS, after="", limit=0)),
+            self._reader.revision(),
+        )
+
+
+def _new_session() -> str:
+    return os.urandom(8).hex()
 
 
 def _ignore(_state: int) -> None:
-    """Stand in for somebody to tell."""
+    pass

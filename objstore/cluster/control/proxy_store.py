@@ -12,16 +12,19 @@ from typing import Final, Protocol
 
 import msgspec
 
+from objstore.cluster.control.problems import BEHIND, public_error
 from objstore.cluster.control.remote_store import CALL_S, WATCH_CALL_S, RemoteChanges
 from objstore.cluster.control.store import Change, ControlStore, Item
 from objstore.rpc.client import Client
 from objstore.rpc.method import TEXT, Method
 from objstore.rpc.router import Router
 
-__all__ = ["STATE_WORD", "ControlStoreProxy", "Words", "register_control_reads"]
+__all__ = ["STATE_BEHIND", "STATE_WORD", "ControlStoreProxy", "Words", "register_control_reads"]
 
 STATE_WORD: Final = 0
 """Word of the shared page with the number of the main process's state; 0 while it changes, and nothing may be remembered."""
+STATE_BEHIND: Final = 2**63
+"""The state of a cluster node whose mirror is known to lack changes. No process may serve requests."""
 KNOWN_MAX: Final = 10_000
 SLICE_COUNT: Final = 1_000
 SLICE_BYTES: Final = 4 * 1024 * 1024
@@ -60,6 +63,11 @@ class ControlStoreProxy(RemoteChanges):
         self._state = 0
         """What is known is of this one."""
 
+    def require_current(self) -> None:
+        """See `EtcdMirror.require_current`."""
+        if self._page[STATE_WORD] == STATE_BEHIND:
+            raise public_error(BEHIND)
+
     async def revision(self) -> int:
         """See `ControlStore`."""
         return await REVISION.call(self._main, None)
@@ -72,7 +80,7 @@ class ControlStoreProxy(RemoteChanges):
         item = self._known.get(key)
         if item is None:
             item = await GET.call(self._main, key)
-            if item is not None and state and state == self._page[STATE_WORD]:
+            if item is not None and 0 < state < STATE_BEHIND and state == self._page[STATE_WORD]:
                 self._known[key] = item
         return item
 

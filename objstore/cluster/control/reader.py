@@ -16,7 +16,7 @@ from objstore.cluster.control.store import Change, Item
 from objstore.model.errors import CorruptRecord, HistoryForgotten
 from objstore.sqlite.file import open_reader
 
-__all__ = ["CACHE_KIB", "TAKEN_OVER_KEY", "ControlReader", "digest_of"]
+__all__ = ["CACHE_KIB", "TAKEN_OVER_KEY", "WATCH_ROWS_MAX", "ControlReader", "digest_of"]
 
 CACHE_KIB: Final = 2 * 1024
 WATCH_ROWS_MAX: Final = 1_000

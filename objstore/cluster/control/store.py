@@ -7,8 +7,8 @@ It is never on the data path: a caller that holds what it read before goes on wi
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
-from typing import Final, Protocol
+from collections.abc import AsyncIterator, Mapping, Sequence
+from typing import Final, Protocol, runtime_checkable
 
 from msgspec import Struct
 
@@ -20,7 +20,9 @@ __all__ = [
     "Change",
     "ControlStore",
     "Item",
+    "MirroredStore",
     "Precondition",
+    "Stamp",
     "check_value",
 ]
 
@@ -51,6 +53,15 @@ class Precondition(Struct, frozen=True):
 
     key: str
     revision: int
+
+
+class Stamp(Struct, frozen=True):
+    """Lineage data that etcd checks and writes in the transaction of a change. See `objstore.cluster.control.lineage`."""
+
+    after: Precondition | None
+    """This item must have this revision or a later one. Otherwise etcd was rolled back, and the change fails."""
+    writes: Mapping[str, bytes | None]
+    """Further items to write; None deletes one."""
 
 
 class ControlStore(Protocol):
@@ -93,6 +104,15 @@ class ControlStore(Protocol):
 
         Raises `HistoryForgotten` where changes after the revision are not kept any more.
         """
+        ...
+
+
+@runtime_checkable
+class MirroredStore(Protocol):
+    """A control store that reads a copy, which can fall behind."""
+
+    def require_current(self) -> None:
+        """Raise `Unavailable` if the copy is known to lack changes, so that no request may be served."""
         ...
 
 

@@ -53,6 +53,8 @@ class ControlView:
         self._jitter = jitter
         self._on_change = on_change
         self._items: dict[str, Item] = {}
+        self._learned: set[str] = set()
+        """Keys that this process has changed since the last listing began."""
         self._revision = 0
         self._advanced = asyncio.Event()
         self.loaded = asyncio.Event()
@@ -72,6 +74,7 @@ class ControlView:
         """Apply a change that this process has made, without waiting for the watch."""
         # A put that the watch has passed is known already. Applying it again could undo a later delete.
         if change.value is None or change.revision > self._revision:
+            self._learned.add(change.key)
             self._take(change)
 
     async def wait_for(self, write: Write) -> None:
@@ -100,12 +103,16 @@ class ControlView:
             delay_s = min(2 * delay_s, RETRY_MAX_S)
 
     async def _load(self) -> None:
-        """Read everything, and tell of what changed since the last time."""
+        """Replace the cache with a listing, and report the differences.
+
+        Revisions are not compared, because a recovery or a repair of etcd renumbers them. The store below rejects rollbacks.
+        """
+        self._learned.clear()
         revision = await self._store.revision()
         found = {item.key: item for item in await self._store.list(self._prefix)}
-        if revision < self._revision:
-            # The store was put back to an earlier state: what it says now counts, whatever it said before.
-            self._items = {key: Item(key, item.value, 0) for key, item in self._items.items()}
+        for key, item in self._items.items():
+            if key not in self._learned and found.get(key) != item:
+                self._items[key] = Item(key, item.value, -1)
         for key in sorted(self._items.keys() - found.keys()):
             self._take(Change(key, None, revision))
         for item in found.values():

@@ -68,6 +68,7 @@ class EtcdClient:
     def forget_servers(self) -> None:
         """See `EtcdControlStore`."""
         self._members.begin_anew()
+        self._members.pass_over(self._members.in_turn()[0])
 
     async def check_servers(self) -> Sequence[str]:
         """Ask every server who it is; return the URLs of those that do not answer.
@@ -313,7 +314,7 @@ def _refusal(answer: HttpAnswer, endpoint: Endpoint) -> Unavailable:
     if any(words in reason for words in _FORGOTTEN):
         return HistoryForgotten(reason=reason)
     if _FULL in reason:
-        return StorageFull("etcd has no room", endpoint=endpoint.url)
+        return StorageFull("etcd is full", endpoint=endpoint.url)
     return Unavailable("etcd refuses", endpoint=endpoint.url, reason=reason)
 
 

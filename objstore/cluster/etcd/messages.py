@@ -76,8 +76,13 @@ class DeleteReply(msgspec.Struct, frozen=True):
     deleted: int = 0
 
 
+class _Found(msgspec.Struct, frozen=True):
+    kvs: tuple[_KeyValue, ...] = ()
+
+
 class _TxnPart(msgspec.Struct, frozen=True):
     response_delete_range: DeleteReply = DeleteReply()
+    response_range: _Found = _Found()
 
 
 class TxnReply(msgspec.Struct, frozen=True):
@@ -91,6 +96,12 @@ class TxnReply(msgspec.Struct, frozen=True):
     def deleted(self) -> int:
         """How many items the transaction removed."""
         return sum(part.response_delete_range.deleted for part in self.responses)
+
+    @property
+    def found_revision(self) -> int:
+        """The revision of the item that the transaction read; 0 if there was none."""
+        found = (item for part in self.responses for item in part.response_range.kvs)
+        return next((item.mod_revision for item in found), 0)
 
 
 class VersionReply(msgspec.Struct, frozen=True):

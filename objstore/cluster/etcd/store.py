@@ -17,12 +17,12 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
-from contextlib import aclosing
+from collections.abc import AsyncGenerator, AsyncIterator, MutableSequence, Sequence
+from contextlib import closing
 from types import TracebackType
 from typing import Any, Final, Self
 
-from objstore.cluster.control.store import Change, Item, Precondition, check_value
+from objstore.cluster.control.store import Change, Item, Precondition, Stamp, check_value
 from objstore.cluster.etcd.client import EtcdClient, WatchStream
 from objstore.cluster.etcd.members import EtcdSettings
 from objstore.cluster.etcd.messages import DeleteReply, PutReply, RangeReply, TxnReply, range_end
@@ -99,15 +99,19 @@ class EtcdControlStore:
         *,
         expected_revision: int | None = None,
         while_held: Precondition | None = None,
+        stamp: Stamp | None = None,
     ) -> int | None:
-        """See `ControlStore`; with `while_held` it happens only if that item, too, still has its revision."""
+        """See `ControlStore`. With `while_held`, that item must also still have its revision.
+
+        Raises `HistoryForgotten`, and writes nothing, if etcd lacks the write that the stamp requires.
+        """
         check(key.isascii(), "a key of the control store is not ASCII")
         check_value(value)
-        put = {"key": self._key(key), "value": value}
-        expected = _expected(key, expected_revision, while_held)
-        if not expected:
+        conditions = self._conditions(key, expected_revision, while_held)
+        if not conditions and stamp is None:
+            put = {"key": self._key(key), "value": value}
             return (await self._client.write(_PUT, put, PutReply)).header.revision
-        reply = await self._transact(expected, {"request_put": put})
+        reply = await self._transact(conditions, self._operation(key, value), stamp)
         return reply.header.revision if reply.succeeded else None
 
     async def delete(self, key: str, *, expected_revision: int | None = None) -> bool:
@@ -120,27 +124,24 @@ class EtcdControlStore:
         *,
         expected_revision: int | None = None,
         while_held: Precondition | None = None,
+        stamp: Stamp | None = None,
     ) -> int:
-        """Remove as `delete` does, and return the revision that this made; 0 where nothing was removed."""
-        removal = {"key": self._key(key)}
-        expected = _expected(key, expected_revision, while_held)
-        if not expected:
-            done = await self._client.write(_DELETE, removal, DeleteReply)
+        """Delete an item, with the conditions of `put`. Return the new revision, or 0 if nothing was deleted."""
+        conditions = self._conditions(key, expected_revision, while_held)
+        if stamp is not None:
+            conditions.append(self._compare(key, "GREATER", 0))  # No stamp without a change.
+        if not conditions:
+            done = await self._client.write(_DELETE, {"key": self._key(key)}, DeleteReply)
             return done.header.revision if done.deleted else 0
-        reply = await self._transact(expected, {"request_delete_range": removal})
+        reply = await self._transact(conditions, self._operation(key, None), stamp)
         return reply.header.revision if reply.succeeded and reply.deleted else 0
+
+    async def check_space(self) -> None:
+        """Raise `StorageFull` if etcd rejects writes. The condition of this write never holds, so nothing changes."""
+        await self._transact([self._compare("", "LESS", 0)], self._operation("", b""), None)
 
     async def watch(self, prefix: str, *, after_revision: int) -> AsyncIterator[Change]:
         """See `ControlStore`; raise `HistoryForgotten` where changes after the revision are gone."""
-        async with aclosing(self.watch_batches(prefix, after_revision=after_revision)) as batches:
-            async for changes in batches:
-                for change in changes:
-                    yield change
-
-    async def watch_batches(
-        self, prefix: str, *, after_revision: int
-    ) -> AsyncGenerator[Sequence[Change], None]:
-        """Watch, and yield together what came together: after an outage that is much, and one fsync can be enough for it."""
         revision = after_revision
         back_off = _BackOff(self._settings.watch_patience_s, self._jitter)
         while True:
@@ -151,28 +152,62 @@ class EtcdControlStore:
             except Unavailable as error:
                 await back_off.wait(error)
                 continue
-            try:
+            with closing(stream):
                 while (changes := await self._next_changes(stream)) is not None:
                     back_off.reset()
-                    if later := _later_than(revision, changes):
-                        revision = later[-1].revision
-                        yield later
-            finally:
-                stream.close()
+                    for change in _later_than(revision, changes):
+                        revision = change.revision
+                        yield change
+
+    async def watch_batches(
+        self, prefix: str, *, after_revision: int
+    ) -> AsyncGenerator[Sequence[Change], None]:
+        """Yield changes in the batches in which they arrive, and end when the connection does.
+
+        It does not reconnect, because the caller has to check first that etcd was not rolled back in the meantime.
+        """
+        revision = after_revision
+        with closing(await self._open_watch(prefix, revision)) as stream:
+            while (changes := await self._next_changes(stream)) is not None:
+                if later := _later_than(revision, changes):
+                    revision = later[-1].revision
+                    yield later
 
     # --- beneath
 
     def _key(self, key: str) -> bytes:
         return self._prefix + key.encode()
 
-    async def _transact(self, expected: Mapping[str, int], change: dict[str, Any]) -> TxnReply:
-        """Make a change if these items have these revisions; 0 = there is no item."""
-        comparisons = [
-            {"target": "MOD", "result": "EQUAL", "key": self._key(key), "mod_revision": revision}
-            for key, revision in expected.items()
-        ]
-        request = {"compare": comparisons, "success": [change]}
-        return await self._client.write(_TXN, request, TxnReply)
+    def _compare(self, key: str, result: str, revision: int) -> dict[str, Any]:
+        """Return a condition on the revision of an item, which is 0 if it does not exist."""
+        return {"target": "MOD", "result": result, "key": self._key(key), "mod_revision": revision}
+
+    def _conditions(
+        self, key: str, revision: int | None, held: Precondition | None
+    ) -> MutableSequence[dict[str, Any]]:
+        expected = {} if held is None else {held.key: held.revision}
+        expected |= {} if revision is None else {key: revision}
+        return [self._compare(name, "EQUAL", wanted) for name, wanted in expected.items()]
+
+    def _operation(self, key: str, value: bytes | None) -> dict[str, Any]:
+        if value is None:
+            return {"request_delete_range": {"key": self._key(key)}}
+        return {"request_put": {"key": self._key(key), "value": value}}
+
+    async def _transact(
+        self, conditions: Sequence[dict[str, Any]], change: dict[str, Any], stamp: Stamp | None
+    ) -> TxnReply:
+        """Apply a change and its stamp. The change comes first: older releases see only the first event of a revision."""
+        after, writes = (None, {}) if stamp is None else (stamp.after, stamp.writes)
+        operations = [change, *(self._operation(key, value) for key, value in writes.items())]
+        request = {"compare": [*conditions], "success": operations}
+        if after is not None:
+            request["compare"].append(self._compare(after.key, "GREATER", after.revision - 1))
+            request["failure"] = [{"request_range": {"key": self._key(after.key)}}]
+        reply = await self._client.write(_TXN, request, TxnReply)
+        if after is not None and not reply.succeeded and reply.found_revision < after.revision:
+            raise HistoryForgotten("etcd lacks an earlier write", revision=after.revision)
+        return reply
 
     async def _list(self, prefix: str, after: str, limit: int) -> tuple[int, Sequence[Item]]:
         """Return the revision that the items show, and the items."""
@@ -240,20 +275,15 @@ class EtcdControlStore:
         await self._client.read_at(stream.endpoint, _RANGE, request, RangeReply)
 
 
-def _expected(key: str, revision: int | None, held: Precondition | None) -> dict[str, int]:
-    """Return the revisions that items must have for a change to happen."""
-    expected = {} if held is None else {held.key: held.revision}
-    return expected if revision is None else expected | {key: revision}
-
-
 def _later_than(revision: int, changes: Sequence[Change]) -> Sequence[Change]:
-    """Leave out what was given before: a server that catches up may repeat itself."""
-    later = []
+    """Drop changes that were already delivered: a server that catches up can repeat them."""
+    later: dict[tuple[int, str], Change] = {}
+    newest = revision + 1
     for change in changes:
-        if change.revision > revision:
-            revision = change.revision
-            later.append(change)
-    return later
+        if change.revision >= newest:
+            newest = change.revision
+            later[newest, change.key] = change
+    return [*later.values()]
 
 
 class _BackOff:

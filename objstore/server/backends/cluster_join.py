@@ -79,6 +79,7 @@ async def join_cluster_node(
         etcd = await stack.enter_async_context(
             open_cluster_control(cluster, peers, mirror, program, clock, had_part=had_replica)
         )
+        etcd.report_to(readiness)
         readiness.add_notice("removed", etcd.removed.notice)
         control = etcd.home.control
         members = MemberWatch(peers, control)

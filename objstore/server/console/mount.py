@@ -8,7 +8,7 @@ from functools import partial
 from typing import Any, Final
 
 from starlette.requests import HTTPConnection
-from starlette.types import Receive, Scope, Send
+from starlette.types import ASGIApp, Receive, Scope, Send
 
 from objstore import __version__
 from objstore.api.app import NodeApp
@@ -36,11 +36,14 @@ from objstore.console.admin.shares import (
 from objstore.console.app import console_app
 from objstore.console.connection import host_name
 from objstore.console.cookies import Cookies
+from objstore.console.middleware import ConsoleMiddleware
 from objstore.console.object_search import Found, ObjectSearch, SearchAsked
 from objstore.console.openid import OpenId
+from objstore.console.responses import JsonResponse
 from objstore.console.revoked_sessions import RevokedSessions
 from objstore.console.session import Sessions
 from objstore.console.zip_route import ZipRoute
+from objstore.model.errors import Unavailable
 from objstore.policy.caller import Caller
 from objstore.s3.operations import OPERATIONS
 from objstore.server.console.lazy import ConsoleApps
@@ -106,7 +109,24 @@ def mount_console(
         s3_port=parse_address(settings.listen.address).port,
         is_dev=settings.dev,
     )
-    return ConsoleApps(console, signed_api(gateway.edge, api))
+    return ConsoleApps(
+        _while_current(console, gateway), _while_current(signed_api(gateway.edge, api), gateway)
+    )
+
+
+def _while_current(app: ASGIApp, gateway: Gateway) -> ASGIApp:
+    """Respond with 503 while this node's copy of keys and policies is known to be outdated."""
+
+    async def guarded(scope: Scope, receive: Receive, send: Send) -> None:
+        try:
+            gateway.pipeline.require_current()
+        except Unavailable as error:
+            body = {"code": "ServiceUnavailable", "message": error.message}
+            await ConsoleMiddleware(JsonResponse(body, 503))(scope, receive, send)
+        else:
+            await app(scope, receive, send)
+
+    return guarded
 
 
 def _operations(parts: GatewayParts, gateway: Gateway) -> Iterator[Operation]:

@@ -10,10 +10,13 @@ import apsw
 import pytest
 
 from objstore.cluster.control import etcd_mirror as following_store
+from objstore.cluster.control.cluster_id import RECOVERIES_KEY
 from objstore.cluster.control.etcd_mirror import EtcdMirror
 from objstore.cluster.control.sqlite_store import SqliteControlStore
-from objstore.cluster.control.store import CLUSTER_KEY, Change
+from objstore.cluster.control.store import CLUSTER_KEY, Change, Item
+from objstore.cluster.control.view import ControlView
 from objstore.model.errors import HistoryForgotten, OtherCluster, Unavailable
+from objstore.tasks import background
 from tests.kit.fakes.followed import following
 from tests.kit.fakes.memory_etcd import MemoryEtcd
 from tests.kit.fakes.virtual_time import run_in_virtual_time
@@ -192,5 +195,38 @@ def test_a_drive_that_fails_is_told_and_ends_the_following(tmp_path):
             await asyncio.wait_for(store.follow(), 60)
             other.close()
         assert len(failures) == 1
+
+    run_in_virtual_time(scenario())
+
+
+def test_a_view_follows_items_whose_revisions_a_recovery_has_lowered(tmp_path):
+    async def scenario():
+        etcd = MemoryEtcd()
+        await etcd.put(CLUSTER_KEY, b"own")
+        etcd.revision = 50
+        await etcd.put("iam/ann", b"two keys")
+        async with following(tmp_path, etcd) as store:
+            view = ControlView(store, "iam/", jitter=random.Random(1), on_change=lambda _: None)
+            async with background(view.follow):
+                await view.loaded.wait()
+                items = {RECOVERIES_KEY: b"1", CLUSTER_KEY: b"own", "iam/ann": b"one key"}
+                etcd.restore(51, [Item(key, value, 3) for key, value in items.items()])
+                await asyncio.sleep(5)
+                assert view.get("iam/ann").value == b"one key"
+
+    run_in_virtual_time(scenario())
+
+
+def test_no_write_reaches_a_restored_etcd_before_the_watch_notices(tmp_path):
+    async def scenario():
+        etcd = MemoryEtcd()
+        await etcd.put(CLUSTER_KEY, b"own")
+        before = dict(etcd.items)
+        async with following(tmp_path, etcd) as store:
+            await store.put("buckets/a", b"1")
+            etcd.items = dict(before)
+            with pytest.raises(Unavailable, match="rolled back"):
+                await store.put("buckets/b", b"1")
+            assert etcd.items == before
 
     run_in_virtual_time(scenario())

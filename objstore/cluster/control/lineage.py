@@ -1,0 +1,203 @@
+"""Lineage of the control store: decides whether one state contains every change of another. Pure.
+
+Revisions cannot decide this, because an etcd that was restored from a snapshot issues them again. Every write therefore carries
+a `Stamp`: in the same transaction it rewrites the marker of its *session*, so the marker's revision is that of the session's
+last write. A node starts a new session whenever it reconnects to etcd, so no session writes on both sides of a rollback.
+
+    contains      a state contains another if it has the other's newest marker at that revision or later
+    fork point    the last revision that two states share is the highest revision that a session has reached in both
+
+Markers are ordinary items, so compaction does not affect them. Older releases write no markers. Their writes are checked by
+comparing items, which finds most rollbacks and raises no false alarm.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Final, NamedTuple
+
+import msgspec
+import xxhash
+
+from objstore.cluster.control.cluster_id import RECOVERIES_KEY, RESTORED_KEY
+from objstore.cluster.control.store import CLUSTER_KEY, Item, Precondition, Stamp
+from objstore.model.versioned import RecordCodec
+
+__all__ = [
+    "LINEAGE",
+    "REPAIRS",
+    "SESSIONS",
+    "STAMPS",
+    "Fork",
+    "Snapshot",
+    "contains",
+    "find_fork",
+    "has_write",
+    "make_stamp",
+    "newest_write",
+    "repair_item",
+]
+
+LINEAGE: Final = "cluster/lineage/"
+REPAIRS: Final = LINEAGE + "repair/"
+STAMPS: Final = LINEAGE + "stamp/"
+"""Items below this prefix share their revision with the write that they belong to."""
+SESSIONS: Final = STAMPS + "session/"
+_TOMBSTONES: Final = STAMPS + "deleted/"
+_TOMBSTONE_PREFIXES: Final = ("iam/", "buckets/")
+_TOMBSTONE_SLOTS: Final = 4096
+"""A tombstone overwrites an earlier one with the same hash, so their number is bounded without pruning."""
+SESSIONS_KEPT: Final = 512
+_PRUNED_PER_WRITE: Final = 4
+
+
+class Repair(msgspec.Struct, frozen=True, array_like=True):
+    """Records that the changes of a mirror were written back after a rollback. Its revisions are those of that mirror."""
+
+    revision: int
+    sessions: dict[str, int]
+    """The markers that the rollback had lost."""
+
+
+_CODEC: Final = RecordCodec(Repair, version=1)
+
+
+@dataclass(frozen=True)
+class Snapshot:
+    """All items of etcd or of a mirror at one revision."""
+
+    revision: int
+    items: Mapping[str, Item]
+
+    @classmethod
+    def of(cls, revision: int, items: Iterable[Item]) -> Snapshot:
+        return cls(revision, {item.key: item for item in items})
+
+    @property
+    def cluster(self) -> str:
+        item = self.items.get(CLUSTER_KEY)
+        return "" if item is None else item.value.decode()
+
+    @property
+    def recoveries(self) -> int:
+        item = self.items.get(RECOVERIES_KEY)
+        return 0 if item is None else int(item.value)
+
+    @property
+    def has_history(self) -> bool:
+        """False for a blank mirror, and for one that was made from a backup."""
+        return CLUSTER_KEY in self.items and RESTORED_KEY not in self.items
+
+    @cached_property
+    def sessions(self) -> Mapping[str, int]:
+        """The revision of each session's last write, by marker key."""
+        return {key: item.revision for key, item in self.items.items() if key.startswith(SESSIONS)}
+
+    def deleted_at(self, key: str) -> int:
+        """Return the revision that last deleted a bucket or an IAM record; 0 if none is known."""
+        item = self.items.get(_tombstone(key))
+        return item.revision if item is not None and item.value == key.encode() else 0
+
+
+class Fork(NamedTuple):
+    """The revisions after which a mirror and etcd have changes that the other lacks."""
+
+    mirror: int
+    etcd: int
+
+
+def newest_write(sessions: Mapping[str, int]) -> Precondition | None:
+    """Return the marker of the last stamped write."""
+    if not sessions:
+        return None
+    key = max(sessions, key=sessions.__getitem__)
+    return Precondition(key, sessions[key])
+
+
+def has_write(sessions: Mapping[str, int], write: Precondition | None) -> bool:
+    """Return whether a state with these markers includes a write. A marker that is old enough to be pruned counts."""
+    if write is None:
+        return True
+    if write.key in sessions:
+        return sessions[write.key] >= write.revision
+    return sum(revision > write.revision for revision in sessions.values()) >= SESSIONS_KEPT
+
+
+def make_stamp(session: str, sessions: Mapping[str, int], deleted: str = "") -> Stamp:
+    """Return the stamp for a write by a node that knows these markers. `deleted` is the key, if the write is a delete."""
+    own = SESSIONS + session
+    writes: dict[str, bytes | None] = {own: b""}
+    if deleted.startswith(_TOMBSTONE_PREFIXES):
+        writes[_tombstone(deleted)] = deleted.encode()
+    surplus = sorted(sessions, key=sessions.__getitem__)[:-SESSIONS_KEPT]
+    writes |= {key: None for key in surplus[:_PRUNED_PER_WRITE] if key != own}
+    return Stamp(newest_write(sessions), writes)
+
+
+def contains(state: Snapshot, other: Snapshot) -> bool:
+    """Return whether `state` can replace `other` without losing a change. Both belong to the same cluster."""
+    if not other.has_history:
+        return True
+    if state.recoveries != other.recoveries:
+        return state.recoveries > other.recoveries  # `cluster recover` has stated what it lost.
+    write = newest_write(other.sessions)
+    is_written = has_write(state.sessions, write)
+    for repair in _new_repairs(state, other):
+        if other.revision <= repair.revision and (is_written or has_write(repair.sessions, write)):
+            return True
+    return is_written and _items_follow(state, other)
+
+
+def find_fork(mirror: Snapshot, etcd: Snapshot) -> Fork:
+    """Return the fork point of a mirror and an etcd that does not contain it. It can be too early, but not too late."""
+    shared = _last_shared_revision(mirror, etcd)
+    repaired = [
+        repair.revision
+        for repair in _new_repairs(etcd, mirror)
+        if repair.sessions and has_write(mirror.sessions, newest_write(repair.sessions))
+    ]
+    return Fork(max([shared, *repaired]), shared)
+
+
+def repair_item(mirror: Snapshot, fork: Fork) -> tuple[str, bytes]:
+    """Return the key and value that declare a mirror's changes written back. Equal mirrors produce the same key."""
+    lost = {key: at for key, at in sorted(mirror.sessions.items()) if at > fork.etcd}
+    value = _CODEC.encode(Repair(mirror.revision, lost))
+    known = "".join(sorted(key for key in mirror.items if key.startswith(REPAIRS)))
+    return REPAIRS + xxhash.xxh3_64_hexdigest(value + known.encode()), value
+
+
+def _last_shared_revision(mirror: Snapshot, etcd: Snapshot) -> int:
+    if mirror.items[CLUSTER_KEY] != etcd.items.get(CLUSTER_KEY):
+        return 0  # The items were copied to another etcd, whose revisions are unrelated.
+    if sessions := mirror.sessions.keys() & etcd.sessions.keys():
+        return max(min(mirror.sessions[key], etcd.sessions[key]) for key in sessions)
+    return max(item.revision for key, item in mirror.items.items() if etcd.items.get(key) == item)
+
+
+def _items_follow(state: Snapshot, other: Snapshot) -> bool:
+    """Return whether every item that was written up to the revision of `other` is the same there."""
+    return (
+        state.revision >= other.revision
+        and state.items.get(CLUSTER_KEY) == other.items[CLUSTER_KEY]
+        and all(
+            other.items.get(key) == item
+            for key, item in state.items.items()
+            # A mirror that an older release has kept lacks some stamps.
+            if item.revision <= other.revision and not key.startswith(STAMPS)
+        )
+    )
+
+
+def _new_repairs(state: Snapshot, other: Snapshot) -> list[Repair]:
+    return [
+        _CODEC.decode(item.value)
+        for key, item in state.items.items()
+        if key.startswith(REPAIRS) and key not in other.items
+    ]
+
+
+def _tombstone(key: str) -> str:
+    return f"{_TOMBSTONES}{xxhash.xxh3_64_intdigest(key.encode()) % _TOMBSTONE_SLOTS:03x}"

@@ -1,0 +1,72 @@
+"""Messages that the etcd mirrors of two nodes exchange."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from enum import IntEnum
+from typing import Literal, NamedTuple
+
+import msgspec
+
+from objstore.cluster.control.store import Change, Item, Precondition
+
+__all__ = ["Cursor", "EtcdCall", "Link", "Position", "Update"]
+
+
+class Link(IntEnum):
+    """The relation of a mirror to etcd."""
+
+    DETACHED = 0
+    FOLLOWING = 1
+    DIVERGED = 2
+    """The mirror has changes that a rollback has removed from etcd."""
+
+
+class Position(NamedTuple):
+    """How far a mirror is. Heartbeats carry it as a tuple."""
+
+    recoveries: int = 0
+    repairs: int = 0
+    revision: int = 0
+    """0 for a mirror that is blank or was made from a backup."""
+    link: int = Link.DETACHED
+
+    @classmethod
+    def of(cls, reported: Sequence[int]) -> Position:
+        """Accept the empty report of an older node, and further fields of a newer one."""
+        return cls(*reported[: len(cls._fields)])
+
+    @property
+    def generation(self) -> tuple[int, int]:
+        """Revisions are comparable only within one generation."""
+        return self.recoveries, self.repairs
+
+    @property
+    def order(self) -> tuple[int, int, int]:
+        """The sort key: a newer mirror has a higher one."""
+        return self.recoveries, self.repairs, self.revision
+
+
+class Cursor(msgspec.Struct, frozen=True):
+    """The state of the caller's mirror, with enough detail to check that the callee has the same history."""
+
+    position: tuple[int, ...] = ()
+    newest_write: Precondition | None = None
+
+
+class Update(msgspec.Struct, frozen=True):
+    """Either the changes after a cursor, or all items."""
+
+    revision: int
+    changes: Sequence[Change] = ()
+    items: Sequence[Item] | None = None
+
+
+class EtcdCall(msgspec.Struct, frozen=True):
+    """A request that only etcd can answer."""
+
+    operation: Literal["get", "put", "delete"]
+    key: str
+    value: bytes = b""
+    expected_revision: int | None = None
+    while_held: Precondition | None = None

@@ -1,0 +1,54 @@
+"""Errors of a cluster's control store that clients and the readiness endpoint show. They name no address, bucket or key."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from objstore.model.errors import ControlStoreUnfit, OtherCluster, StorageFull, Unavailable
+
+__all__ = [
+    "BEHIND",
+    "ETCD_CUT_OFF",
+    "ETCD_FULL",
+    "ETCD_UNREACHABLE",
+    "ROLLED_BACK",
+    "explained",
+    "public_error",
+]
+
+ETCD_UNREACHABLE: Final = (
+    "etcd is unreachable or has no quorum, so buckets, users and keys cannot be changed: start its members (the stopped nodes, "
+    "or the servers in --control) and check their ports; if its data is lost for good, run `objstore-node cluster recover`"
+)
+ETCD_CUT_OFF: Final = (
+    "this node cannot reach etcd, and uses it through other nodes: check the firewall and the route from this node to the "
+    "client and peer ports of etcd"
+)
+ETCD_FULL: Final = (
+    "etcd is full (NOSPACE alarm), so buckets, users and keys cannot be changed: free space with `etcdctl compact` and "
+    "`etcdctl defrag`, or raise its --quota-backend-bytes, then run `etcdctl alarm disarm`"
+)
+ROLLED_BACK: Final = (
+    "etcd was rolled back to an older state, and this node has changes that it lacks; buckets, users and keys cannot be changed "
+    "here until they are written back, which is automatic: if this persists, run `objstore-node cluster resolve`"
+)
+BEHIND: Final = (
+    "this node lacks changes to buckets, users or keys that another node or etcd has, and serves no requests until it has "
+    "them: check its connections to etcd and to the other nodes, and see `objstore-node cluster status`"
+)
+
+
+def public_error(message: str, kind: type[Unavailable] = Unavailable) -> Unavailable:
+    """Return an error whose message reaches the client. It uses existing classes, which older nodes can decode."""
+    return kind(message, component="control-store")
+
+
+def explained(error: Unavailable) -> Unavailable:
+    """Return what to tell a client about an error of etcd."""
+    if isinstance(error, OtherCluster):
+        return error
+    if isinstance(error, StorageFull):
+        return public_error(ETCD_FULL, StorageFull)
+    if isinstance(error, ControlStoreUnfit):
+        return public_error(f"etcd cannot be used: {error.message}", ControlStoreUnfit)
+    return public_error(ETCD_UNREACHABLE)
