@@ -22,7 +22,27 @@ pack = msgspec.msgpack.encode
 
 WARNING = {"kind": "bucket", "account_id": "1", "arn": "a", "policy_name": "", "unsupported": ["x"]}
 OUTDATED = {"node_id": "n", "address": "a", "level": 1, "is_removed": False}
+CURSOR = {"position": [0, 0, 7, 1], "newest_write": {"key": "s", "revision": 7}}
+ITEM = {"key": "k", "value": b"v", "revision": 8}
+ETCD_CALL = {
+    "operation": "put",
+    "key": "k",
+    "value": b"v",
+    "expected_revision": 0,
+    "while_held": None,
+}
 ADDED = {
+    "control.updates": (
+        SizedMethod,
+        [pack(CURSOR)],
+        [pack({"revision": 8, "changes": [ITEM], "items": [ITEM]})],
+    ),
+    "control.forward": (SizedMethod, [pack([CURSOR, ETCD_CALL])], [pack(ITEM), pack(None)]),
+    "control.resolve": (
+        Method,
+        [pack("mirror"), pack(None)],
+        [pack({"conflicts": ["k"], "is_resolved": True})],
+    ),
     "cluster.feature_level": (
         Method,
         [b""],
@@ -47,6 +67,11 @@ ADDED = {
         Method,
         [b""],
         [pack({"failed_checks": {"a": "b"}, "notices": {"c": "d"}, "settings": {"region": "r"}})],
+    ),
+    "led.gather": (
+        SizedMethod,
+        [pack([["usage", [1, 9], b"arguments"], [[1, 2, "r1"]]])],
+        [pack([{"objects": 1}, [{1: ["r1", "r2", "r3"]}, {"r1": [1]}]])],
     ),
     "replicas.availability": (Method, [b""], [pack([[0, 7], 2])]),
     "steward.relay": (

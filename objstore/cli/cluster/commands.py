@@ -16,6 +16,7 @@ from objstore.cli.cluster.failures import print_failure
 from objstore.cli.cluster.finalize_command import finalize
 from objstore.cli.cluster.options import node_options
 from objstore.cli.cluster.recover_command import recover
+from objstore.cli.cluster.resolve_command import resolve
 from objstore.cli.errors import print_startup_error
 from objstore.cli.output import echo, echo_json
 from objstore.model.startup import StartupError
@@ -279,7 +280,7 @@ def stop(config: Path | None, *, is_json: bool, **given: str | None) -> int:
     return _change(config, given, is_json=is_json, pace=0)
 
 
-for _command in (backup, restore, recover, finalize):
+for _command in (backup, restore, recover, resolve, finalize):
     cluster.add_command(_command)
 
 

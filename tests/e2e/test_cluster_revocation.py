@@ -1,0 +1,98 @@
+"""A revocation holds on real nodes: on one that cannot reach etcd, and after etcd is restored to an older state."""
+
+from __future__ import annotations
+
+import shutil
+import urllib.error
+from contextlib import ExitStack
+
+import pytest
+from botocore.exceptions import ClientError
+
+from tests.kit.machines.etcd_process import EtcdProcess, find_etcd
+from tests.kit.machines.mixed_cluster import MixedCluster, http_get, wait_until
+from tests.kit.machines.ports import reserved_ports
+from tests.kit.s3_twin.arena import quick_directory
+from tests.needs import require
+
+pytestmark = pytest.mark.system
+
+
+def outcomes(cluster, keys, nodes):
+    """Return the results of ListBuckets. Each request has a new connection, so that workers get some."""
+    found = set()
+    for node in [*nodes] * 4:
+        try:
+            cluster.client(node, keys=keys).list_buckets()
+            found.add("ok")
+        except ClientError as error:
+            found.add(error.response["Error"]["Code"])
+    return found
+
+
+def new_user(iam, name):
+    iam.create_user(UserName=name)
+    iam.attach_user_policy(UserName=name, PolicyArn="arn:aws:iam::aws:policy/AmazonS3FullAccess")
+    key = iam.create_access_key(UserName=name)["AccessKey"]
+    return key["AccessKeyId"], key["SecretAccessKey"]
+
+
+def test_a_deleted_key_stays_deleted():
+    require("etcd")
+    with ExitStack() as stack:
+        folder = stack.enter_context(quick_directory())
+        etcd = stack.enter_context(EtcdProcess(find_etcd(), folder / "etcd"))
+        closed_port = stack.enter_context(reserved_ports(1))
+        cluster = stack.enter_context(MixedCluster(folder))
+        direct = ["--control", f"etcd://127.0.0.1:{etcd.port}"]
+        options = [direct, direct, ["--control", f"etcd://127.0.0.1:{closed_port}", "--workers=2"]]
+
+        def start(*nodes):
+            for node in nodes:
+                cluster.start(node, options=options[node])
+            for node in nodes:
+                cluster.wait_ready(node)
+
+        # Node 2 never reaches etcd. It starts, writes and learns of revocations through its peers.
+        start(0, 1, 2)
+        first, cut = (cluster.client(node, "iam", attempts=5) for node in (0, 2))
+        ann, ben = new_user(cut, "ann"), new_user(cut, "ben")
+        wait_until(lambda: outcomes(cluster, ann, cluster.nodes) == {"ok"}, "the new key")
+        first.delete_access_key(UserName="ann", AccessKeyId=ann[0])
+        wait_until(lambda: outcomes(cluster, ann, [2]) == {"InvalidAccessKeyId"}, "the revocation")
+        wait_until(lambda: b"firewall" in http_get(f"{cluster.url(2)}/_/health/ready"), "a notice")
+
+        # Only node 0 sees the next changes, and then etcd loses them.
+        cluster.stop(1, 2)
+        etcd.stop()
+        shutil.copytree(folder / "etcd/data", folder / "snapshot")
+        etcd.start()
+        etcd.await_ready()
+        first.delete_access_key(UserName="ben", AccessKeyId=ben[0])
+        first.tag_user(UserName="ann", Tags=[{"Key": "when", "Value": "before"}])
+        cluster.stop(0)
+        etcd.stop()
+        shutil.rmtree(folder / "etcd/data")
+        (folder / "snapshot").rename(folder / "etcd/data")
+        etcd.start()
+        etcd.await_ready()
+        start(1, 2)
+        cut.tag_user(UserName="ann", Tags=[{"Key": "when", "Value": "after"}])
+
+        # The tags conflict, so no node serves until the operator decides.
+        cluster.start(0, options=direct)
+        wait_until(lambda: outcomes(cluster, ben, [1, 2]) == {"ServiceUnavailable"}, "the stop")
+        with pytest.raises(ClientError, match="lacks changes"):
+            cluster.client(2, "iam").list_users()
+        for url in (cluster.console_url(2), f"{cluster.url(2)}/_/health/ready"):
+            with pytest.raises(urllib.error.HTTPError, match="503"):
+                http_get(url)
+        listed = cluster.cluster_command(1, "resolve")
+        assert (listed.returncode, "/user/ann" in listed.stdout) == (1, True)
+        assert cluster.cluster_command(1, "resolve", "--keep", "mirror").returncode == 0
+        for node in cluster.nodes:
+            cluster.wait_ready(node)
+        wait_until(
+            lambda: outcomes(cluster, ben, cluster.nodes) == {"InvalidAccessKeyId"}, "repair"
+        )
+        assert first.list_user_tags(UserName="ann")["Tags"] == [{"Key": "when", "Value": "before"}]
