@@ -37,11 +37,13 @@ STATE_HASHES_KEPT = 8
 class Following(ReplicaState):
     """The obedient half of a replica."""
 
-    __slots__ = ("_state_hashes", "is_diverged")
+    __slots__ = ("_may_be_stale", "_state_hashes", "is_diverged")
 
     def __init__(self, config: LogConfig, state: LogState) -> None:
         super().__init__(config, state)
         self._state_hashes: dict[int, bytes] = {}
+        self._may_be_stale = config.expects_rollback and state.hard_state.epoch > 0
+        """Set from a restart until this replica has caught up with a leader: it may have been rolled back."""
         self.is_diverged = False
         """Whether a digest of applied state differed from another replica's: an operator's case."""
 
@@ -53,16 +55,12 @@ class Following(ReplicaState):
 
     def _on_promise_request(self, message: PromiseRequest, now: Instant) -> None:  # noqa: ARG002 one shape of handlers
         granted = self._may_promise() and self._obey(message)
-        self._send(
-            PromiseReply(
-                self.replica,
-                message.source,
-                message.epoch,
-                granted,
-                self._log.last_epoch,
-                self._log.last_index,
-            )
-        )
+        head = (self.replica, message.source, message.epoch)
+        end = (self._log.last_epoch, self._log.last_index)
+        if granted and self._may_be_stale:
+            # A denial first makes the candidate wait for the other voters. Older releases ignore it.
+            self._send(PromiseReply(*head, False, *end))
+        self._send(PromiseReply(*head, granted, *end))
 
     def _obey(self, message: Addressed) -> bool:
         """Promise the message's epoch to its source, or tell whether that was done before.
@@ -131,6 +129,8 @@ class Following(ReplicaState):
     def _acknowledge(self, message: AppendRequest, index: int) -> None:
         """Confirm what agrees with the leader's log, and learn what of that is committed."""
         self._learn_commit(message.commit, agreed=index)
+        if self._may_be_stale and index >= message.commit:
+            self._may_be_stale = False
         self._messages.append(
             AppendReply(
                 self.replica,

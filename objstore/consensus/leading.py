@@ -249,6 +249,8 @@ class Leading(Following):
             self._on_accepted(message, progress)
         elif message.index >= progress.match:
             self._on_conflict(message, progress)
+        elif self.config.expects_rollback:  # The follower lacks entries that it acknowledged.
+            self.peer_restarted(message.source, now)
         if self._rounds:
             self._confirm_reads()
         if self._handover_target:

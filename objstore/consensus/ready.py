@@ -57,6 +57,8 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
     """Applied entries kept for followers that were away. Held in memory."""
     has_history: bool = False
     """Whether the driver keeps entries for longer: then they are wanted from it before a snapshot is."""
+    expects_rollback: bool = False
+    """Whether a replica may return with an older state under the same ID, as after restoring a VM snapshot. See `DESIGN.md`."""
     resend_ms: int = 500
     """How long an unanswered message waits before it is sent again. A log with nothing open has no timer."""
     snapshot_ms: int = 60_000

@@ -18,7 +18,7 @@ dead replica never blocks a takeover that a majority supports.
 from __future__ import annotations
 
 from objstore.consensus.leading import Leading
-from objstore.consensus.membership import NO_REPLICA, ReplicaId
+from objstore.consensus.membership import NO_REPLICA, Membership, ReplicaId, encode_membership
 from objstore.consensus.messages import (
     Entry,
     EntryKind,
@@ -40,13 +40,15 @@ __all__ = ["TakingOver"]
 class TakingOver(Leading):
     """The way from being named to leading."""
 
-    __slots__ = ("_promises", "_retry_at", "_source")
+    __slots__ = ("_awaits_all", "_promises", "_retry_at", "_source")
 
     def __init__(self, config: LogConfig, state: LogState) -> None:
         super().__init__(config, state)
         self._promises: dict[ReplicaId, tuple[int, int]] = {}
         self._source = NO_REPLICA
         self._retry_at: Instant | None = None
+        self._awaits_all = False
+        """Whether a majority is not enough before the next retry, because it may include a rolled-back replica."""
 
     def become_leader(self, epoch: Epoch, now: Instant) -> NotLeader | None:
         """Start the takeover of an epoch that the control store gave to this replica; idempotent.
@@ -66,9 +68,23 @@ class TakingOver(Leading):
         self._trace("takeover", epoch=epoch)
         self._source = NO_REPLICA
         self._promises = {self.replica: (self._log.last_epoch, self._log.last_index)}
+        self._awaits_all = self._may_be_stale
         self._ask_promises(now)
         self._try_open(now)
         return None
+
+    def force_membership(self, epoch: Epoch) -> None:
+        """Make this replica the only voter, without any majority. An epoch that is not above the promised one changes nothing.
+
+        This is disaster recovery, and breaks the guarantee of the log: committed entries that this replica lacks are lost. The
+        caller ensures that the former majority never takes part again, and assigns a higher epoch to this replica afterwards.
+        """
+        if epoch <= self._epoch:
+            return
+        self._become_follower("the membership was forced")
+        self._promise(epoch, self.replica)
+        payload = encode_membership(Membership((self.replica,)))
+        self._append((Entry(epoch, self._log.last_index + 1, payload, EntryKind.MEMBERSHIP),))
 
     # --- rule 1: promises -----------------------------------------------------------------------------
 
@@ -83,6 +99,10 @@ class TakingOver(Leading):
             return
         if not message.granted:
             self._trace("promise_denied", epoch=self._epoch, peer=message.source)
+            self._awaits_all = self.config.expects_rollback
+            return
+        if self.config.expects_rollback and message.last_epoch >= self._epoch:
+            self._become_follower("this replica led the epoch before it was rolled back")
             return
         self._promises[message.source] = (message.last_epoch, message.last_index)
         self._try_open(now)
@@ -109,6 +129,8 @@ class TakingOver(Leading):
     def _try_open(self, now: Instant) -> None:
         """Go on as far as the promises carry: fetch, ask more voters, or lead."""
         if self._source or not self._has_promises():
+            return
+        if self._awaits_all and not self._promises.keys() >= set(self.membership.voters):
             return
         best = self._best_source()
         if best != self.replica:
@@ -164,6 +186,7 @@ class TakingOver(Leading):
             self._become_follower("the best log says that this replica is no voter")
             return
         self._take_role(LEADER)
+        self._may_be_stale = self._awaits_all = False
         self._retry_at = None
         self._durable = 0
         self._inflight_bytes = 0
@@ -182,6 +205,7 @@ class TakingOver(Leading):
 
     def _retry(self, now: Instant) -> None:
         """Nobody answered: leave a silent source out, and ask everybody again."""
+        self._awaits_all = False
         if self._source:
             self._trace("source_silent", epoch=self._epoch, source=self._source)
             self._promises.pop(self._source, None)

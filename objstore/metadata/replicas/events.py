@@ -21,6 +21,7 @@ __all__ = [
     "Damaged",
     "Deliver",
     "Event",
+    "Force",
     "Found",
     "HandOver",
     "HandOverReady",
@@ -96,6 +97,13 @@ class Rejoined(msgspec.Struct, frozen=True):
     replica: ReplicaId
 
 
+class Force(msgspec.Struct, frozen=True):
+    """Make this replica the only voter of a partition; see `PartitionLog.force_membership`."""
+
+    partition: PartitionId
+    epoch: Epoch
+
+
 class Found(msgspec.Struct, frozen=True):
     """These partitions are created, with these founding members; call back when that is durable."""
 
@@ -137,6 +145,7 @@ Event: TypeAlias = (
     | Align
     | HandOver
     | Rejoined
+    | Force
     | Found
     | Stage
     | SnapshotRead

@@ -45,6 +45,7 @@ from objstore.metadata.replicas.events import (
     Damaged,
     Deliver,
     Event,
+    Force,
     Found,
     HandOver,
     HandOverReady,
@@ -137,6 +138,7 @@ class ReplicaMachine:
             Align: self._on_align,
             HandOver: self._on_hand_over,
             Rejoined: self._on_rejoined,
+            Force: self._on_force,
             Found: lambda event, _now: self._founding.append(event),
             Stage: lambda event, _now: self._staging.append(event),
             SnapshotRead: self._on_snapshot_read,
@@ -511,6 +513,12 @@ class ReplicaMachine:
         if log.become_leader(event.epoch, now) is not None:
             self._outlet.report(NotLed(event.partition, event.epoch, log.epoch))
         self._touch(replica)
+
+    def _on_force(self, event: Force, _now: Instant) -> None:
+        replica = self._replica(event.partition)
+        if replica is not None:
+            replica.log.force_membership(event.epoch)
+            self._touch(replica)
 
     def _on_told(self, event: Told, _now: Instant) -> None:
         replica = self._replicas.get(event.partition)

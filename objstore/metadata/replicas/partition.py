@@ -80,6 +80,7 @@ def log_config(replica: ReplicaId) -> LogConfig:
         replica=replica,
         retained_bytes=RETAINED_BYTES,
         has_history=True,
+        expects_rollback=True,
         snapshot_ms=SNAPSHOT_MS,
         handover_ms=HANDOVER_MS,
     )

@@ -29,12 +29,13 @@ from typing import Final, TypeVar
 
 import apsw
 
-from objstore.consensus import Membership, Message, PartitionLog, ReplicaId, Snapshot
+from objstore.consensus import Epoch, Membership, Message, PartitionLog, ReplicaId, Snapshot
 from objstore.metadata.replicas.batching import WAIT_S, CommitBatching
 from objstore.metadata.replicas.copying import SnapshotCopies
 from objstore.metadata.replicas.events import (
     Change,
     Event,
+    Force,
     Found,
     Proposal,
     Report,
@@ -270,6 +271,24 @@ class ReplicaStore:
         await done.wait()
         founded = {partition: LogEnd(0, 0, members) for partition, members in memberships.items()}
         self.log_ends = founded | self.log_ends
+
+    async def force(self, epochs: Mapping[PartitionId, Epoch]) -> None:
+        """Make this replica the only voter of these partitions, durably. Raises `DriveUnavailable` if one did not take it."""
+
+        def ends(logs: Mapping[PartitionId, PartitionLog]) -> dict[PartitionId, LogEnd]:
+            return {
+                partition: LogEnd(log.last_epoch, log.last_index, log.membership)
+                for partition, log in logs.items()
+                if partition in epochs and log.last_epoch >= epochs[partition]
+            }
+
+        for partition, epoch in epochs.items():
+            self.post(Force(partition, epoch))
+        await self.found({})  # Returns after a synced commit that covers all earlier events.
+        forced = await self.survey(ends)
+        self.log_ends |= forced
+        if len(forced) < len(epochs):
+            raise DriveUnavailable("a replica could not be made the only voter", drive=self.replica)
 
     async def survey(self, look: Callable[[Mapping[PartitionId, PartitionLog]], T]) -> T:
         """Return what `look` finds in the logs; it is called on the writer's thread. Waits for ever if the store ends."""
