@@ -50,6 +50,7 @@ async def open_catalog(
     stack.push_async_callback(replicas.close)
     stores = await replicas.open()
     node.register(peers.router)
+    replicas.register(peers.router)
     await stack.enter_async_context(background(lambda: node.run([publisher(peers.others)])))
     await node.map.loaded()
     for store in stores:

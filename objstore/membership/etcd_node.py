@@ -139,7 +139,7 @@ class EtcdNode:
     def seat(self, program: EtcdProgram | None) -> Seat:
         """Return what a recovery has to know of this node."""
         files = None if program is None else MemberFiles(self._folder / "etcd", self._local)
-        return Seat(str(self._local), files, self._configured_size())
+        return Seat(str(self._local), files, self.members_count)
 
     async def members_count(self) -> int:
         """Return the number of etcd members, including offline ones. Needs no quorum."""

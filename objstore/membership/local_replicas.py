@@ -2,22 +2,36 @@
 
 from __future__ import annotations
 
+import asyncio
+import os
 from collections.abc import Sequence
 from typing import Final
 
 from objstore.cluster.control.store import ControlStore
-from objstore.consensus import ReplicaId
+from objstore.consensus import Epoch, ReplicaId
 from objstore.drives.directories import DataDirectories
 from objstore.drives.replica_stores import ReplicaStores
 from objstore.metadata.nodes.node import CatalogNode
 from objstore.metadata.replicas.store import ReplicaStore
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
-from objstore.model.names import DriveId
+from objstore.metadata.state_machine.commands import OpenShard
+from objstore.model.errors import Unavailable
+from objstore.model.names import DriveId, PartitionId
+from objstore.rpc.method import Method
+from objstore.rpc.router import Router
+from objstore.service.ports import Ids
+from objstore.service.registry import BucketRegistry
 
-__all__ = ["STORES", "LocalReplicas"]
+__all__ = ["FORCE", "OPEN_BUCKETS", "STORES", "LocalReplicas"]
 
 STORES: Final = "metadata/stores/"
 """Prefix of an item for each drive whose catalogue has been begun."""
+
+FORCE: Final = Method[dict[ReplicaId, dict[PartitionId, Epoch]], None]("recovery.force", 30.0)
+"""Makes each of these local replicas the only voter of its partitions."""
+OPEN_BUCKETS: Final = Method[None, None]("recovery.open_buckets", 600.0)
+"""Creates the bucket partitions that the surviving replicas lack. Existing ones are not changed."""
+_BUCKETS_AT_ONCE: Final = 16
 
 
 class LocalReplicas(ReplicaStores):
@@ -32,6 +46,29 @@ class LocalReplicas(ReplicaStores):
         self._sites = sites
         for site in sites.sites:
             site.databases = (CATALOG_FILE_NAME,)
+
+    def register(self, router: Router) -> None:
+        """Serve the catalog steps of `cluster recover`, also while the node waits for leaders."""
+        router.register(FORCE, self._force)
+        router.register(OPEN_BUCKETS, self._open_buckets)
+
+    async def _force(self, request: dict[ReplicaId, dict[PartitionId, Epoch]]) -> None:
+        stores = {store.replica: store for store in self.node.host.stores}
+        for replica, epochs in request.items():
+            if replica not in stores:
+                raise Unavailable("the catalog of a drive is not open", drive=replica)
+            await stores[replica].force(epochs)
+        self.node.host.find_members()
+
+    async def _open_buckets(self, _request: None) -> None:
+        catalog, ids, after = self.node.catalog, Ids(os.urandom), ""
+        registry = BucketRegistry(self._control, catalog, ids, is_alone=False)
+        while page := await registry.list(prefix="", after=after, limit=_BUCKETS_AT_ONCE):
+            now, after = self._sites.clock.now(), page[-1].name
+            buckets = [bucket for bucket in page if not bucket.is_deleting]
+            await asyncio.gather(
+                *(catalog.submit_all(each, OpenShard, op_id=ids.op(), at=now) for each in buckets)
+            )
 
     async def open(self) -> list[ReplicaStore]:
         """Open the stores of all drives in service; one that had a store and has none is left to the watch."""

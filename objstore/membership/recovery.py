@@ -1,20 +1,20 @@
 """Control-store recovery: rebuilds etcd from the newest mirror, because every acknowledged change is in the mirror of some node.
 
-    all nodes of the list tell how far their copies are      one that is silent has to be given up by name
-    the newest copy is read                                  it has all that the others have: there is one order of changes
-    the node that was asked founds an etcd of its own        what is left of the old one is set aside, on all nodes
-    everything is written, the id of the cluster last        until then no node gives up its copy for it
-    the other nodes join                                     not before: each takes the majority away for a moment
+    1. every node reports the position of its mirror       the operator must name each node that does not respond
+    2. the newest mirror is read                           changes have one order, so it contains all other mirrors
+    3. the called node starts a single-member etcd         every node sets its old etcd data aside
+    4. all items are written, the cluster ID last          until then, no node replaces its mirror
+    5. the other nodes join                                not earlier, because each join briefly removes the majority
 
-What is cut off is gone on with by the next try: a new etcd without the id is filled again. One of somebody else is only filled,
-where it is empty.
+An interrupted recovery can be repeated: a new etcd without the cluster ID is filled again. An external etcd is filled only if it
+is empty. `cluster_recovery` runs this as its first step.
 """
 
 from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple, Protocol
 
@@ -41,6 +41,7 @@ from objstore.rpc.router import Router
 
 __all__ = [
     "EXPORT",
+    "PLAN_REBUILD",
     "RECOVER",
     "Piece",
     "Recovered",
@@ -49,6 +50,7 @@ __all__ = [
     "RecoveryState",
     "Seat",
     "fetch_saved",
+    "is_named",
     "judge",
 ]
 
@@ -62,46 +64,46 @@ _log = structlog.get_logger("objstore.cluster")
 
 
 class RecoveryRequest(msgspec.Struct, frozen=True):
-    """What somebody wants to have."""
+    """A request for one piece of an export."""
 
     token: str = ""
-    """Of what he has a part of already."""
+    """Identifies an export in progress; empty to start one."""
     offset: int = 0
     is_own: bool = False
-    """What this node knows, also where etcd knows more."""
+    """Export the node's mirror, even if etcd is available."""
 
 
 class Piece(msgspec.Struct, frozen=True):
-    """A part of the file that `saved` describes."""
+    """One piece of an encoded `SavedControl`."""
 
     token: str
     size_bytes: int
     data: bytes
     is_own: bool
-    """It is what one node knows: etcd does not answer."""
+    """The export is the node's mirror, not a snapshot of etcd."""
 
 
 class RecoveryState(msgspec.Struct, frozen=True, kw_only=True):
-    """How far the copy of a node is."""
+    """The position of a node's mirror."""
 
     address: str
     cluster: str = ""
-    """Empty where it has none."""
+    """Empty if the mirror is blank."""
     revision: int = 0
     has_etcd: bool = False
-    """Its member of etcd has data, and the others look for it where it is."""
+    """Its etcd member has data, and is at the address that the other members expect."""
 
 
 class Recovered(msgspec.Struct, frozen=True, kw_only=True):
-    """What became of it."""
+    """The result of rebuilding etcd."""
 
     source: str
-    """Whose copy was taken."""
+    """The node whose mirror was used."""
     items: int
     not_heard: tuple[str, ...]
-    """Nodes that were given up, or have lost their copies: what only they had heard of is not known."""
+    """Nodes that are lost or have a blank mirror. Changes that only they received are missing."""
     backup_at: int = 0
-    """The copy was made from a backup of this time, in ms; what came later is not known. 0 for none."""
+    """If the mirror was restored from a backup, its time in ms. Later changes are missing."""
 
 
 EXPORT: Final = Method[RecoveryRequest, Piece]("control.export", 10.0)
@@ -112,7 +114,9 @@ BEGIN_ANEW: Final = Method[None, None]("control.begin_anew", 10.0)
 JOIN: Final = Method[None, None]("control.join", 10.0)
 """Lets the node's etcd member join the new etcd cluster."""
 RECOVER: Final = Method[list[str], Recovered]("control.recover", 900.0)
-"""Runs the recovery. The request lists the nodes that are permanently lost."""
+"""Rebuilds etcd. The request lists the nodes that are permanently lost."""
+PLAN_REBUILD: Final = Method[list[str], Recovered | None]("recovery.plan_etcd", 120.0)
+"""Returns what `RECOVER` would return, or None if etcd serves the cluster. Changes nothing."""
 
 
 async def fetch_saved(node: Client, *, is_own: bool) -> tuple[bytes, bool]:
@@ -133,39 +137,40 @@ def judge(
     *,
     members_count: int,
 ) -> RecoveryState:
-    """Return whose copy to begin with; raise `InvalidArgument` where something is known, or can be, that would be lost. Pure."""
+    """Return the state of the newest mirror. Raise `InvalidArgument` if a rebuild would needlessly risk changes. Pure."""
     known = {*silent, *(each.address for each in states)}
-    if strange := sorted(name for name in lost if not any(_is_named(each, name) for each in known)):
+    if strange := sorted(name for name in lost if not any(is_named(each, name) for each in known)):
         raise InvalidArgument(
-            f"{_listed(strange)} is no node of the list: {', '.join(sorted(known))}"
+            f"{_listed(strange)} is not a node of this cluster, which has {', '.join(sorted(known))}"
         )
-    if wrong := [each.address for each in states if any(_is_named(each.address, n) for n in lost)]:
-        raise InvalidArgument(f"{_listed(wrong)} answers: take it out of --without")
-    if missing := sorted(s for s in silent if not any(_is_named(s, name) for name in lost)):
+    if wrong := [each.address for each in states if any(is_named(each.address, n) for n in lost)]:
+        raise InvalidArgument(f"{_listed(wrong)} responds, so it is not lost: omit its --without")
+    if missing := sorted(s for s in silent if not any(is_named(s, name) for name in lost)):
         raise InvalidArgument(
-            f"no answer from {_listed(missing)}, who may know changes that no other node has heard of: start what there is; "
-            f"what is lost for good is named so: {' '.join(f'--without {each}' for each in missing)}"
+            f"no response from {_listed(missing)}, which may have changes that the other nodes lack. Start it, "
+            f"or if it is permanently lost, add {' '.join(f'--without {each}' for each in missing)}"
         )
     whole = [each.address for each in states if each.has_etcd]
     if 2 * len(whole) > members_count:
         raise InvalidArgument(
-            f"the etcd of {_listed(whole)} has its data, and that is a majority: look into the logs why it does not serve; "
-            "where it is damaged, end these nodes, remove cluster/etcd from their first directories, and start them"
+            f"the etcd members on {_listed(whole)} have their data and form a majority. Their logs show why they do not serve. "
+            "If the data is damaged, stop these nodes, remove cluster/etcd from their first directories, and start them"
         )
     clusters = sorted({each.cluster for each in states if each.cluster})
     if not clusters:
         raise InvalidArgument(
-            "no node knows a cluster: end them, `objstore-node cluster restore FILE DIR` on one, and start them again"
+            "no node has a copy of the control store. Stop the nodes, run `objstore-node cluster restore FILE DIR` on one, "
+            "and start them again"
         )
     if len(clusters) > 1:
         raise InvalidArgument(
-            f"the nodes know several clusters, {_listed(clusters)}: each has a list of its own"
+            f"the nodes belong to several clusters, {_listed(clusters)}: correct --join"
         )
     return max(states, key=lambda each: (bool(each.cluster), each.revision))
 
 
-def _is_named(address: str, name: str) -> bool:
-    """Tell whether somebody means a node: by its address, or that without the port."""
+def is_named(address: str, name: str) -> bool:
+    """Return whether an operator's `name` is this address, with or without the port."""
     return name in {address, address.rpartition(":")[0]}
 
 
@@ -195,12 +200,21 @@ class Seat(NamedTuple):
     address: str
     etcd: LocalEtcd | None
     """None where it runs none."""
-    members_count: int
-    """How many members are wanted."""
+    members_count: Callable[[], Awaitable[int]]
+    """Returns the number of etcd members, including offline ones."""
+
+
+class _Plan(NamedTuple):
+    result: Recovered
+    cluster: str
+    content: Mapping[str, bytes]
+    silent: Collection[str]
+    has_begun: bool
+    """An empty or partly filled etcd is already running."""
 
 
 class Recovery:
-    """One node's part."""
+    """The RPC handlers with which a node exports its mirror and takes part in rebuilding etcd."""
 
     def __init__(
         self,
@@ -227,6 +241,7 @@ class Recovery:
         router.register(BEGIN_ANEW, self._begin_anew)
         router.register(JOIN, self._join)
         router.register(RECOVER, self._recover)
+        router.register(PLAN_REBUILD, self._dry_run)
 
     # --- RPC handlers
 
@@ -234,7 +249,7 @@ class Recovery:
         token = request.token
         if token not in self._exports:
             if token:
-                raise Unavailable("the node has forgotten what it was telling: ask again")
+                raise Unavailable("the export has expired: repeat the command")
             token = os.urandom(8).hex()
             self._exports[token] = await self._read(is_own=request.is_own)
             if len(self._exports) > _EXPORTS_MAX:
@@ -245,6 +260,7 @@ class Recovery:
 
     async def _read(self, *, is_own: bool) -> tuple[bytes, bool]:
         control = self._home.control
+        is_own = is_own or not control.is_following  # etcd may have been rolled back.
         if not is_own:
             try:
                 revision, items = await self._source.snapshot()
@@ -253,7 +269,7 @@ class Recovery:
         if is_own:
             revision, items = await control.revision(), await control.list("")
         if not control.cluster:
-            raise InvalidArgument("this node knows no cluster yet")
+            raise InvalidArgument("this node has not joined a cluster yet")
         return encode_saved(control.cluster, revision, self._clock.now(), items), is_own
 
     async def _standing(self) -> RecoveryState:
@@ -276,61 +292,72 @@ class Recovery:
     async def _join(self, _request: None) -> None:
         self._home.join()
 
-    # --- the node that is asked to do it
+    # --- the called node
 
     async def _recover(self, lost: list[str]) -> Recovered:
         if self._recovering.locked():
-            raise InvalidArgument("it is under way")
+            raise InvalidArgument("a recovery is already in progress")
         async with self._recovering:
             try:
                 return await self.recover(lost)
             except TimeoutError as error:
-                raise Unavailable("the new etcd has no majority yet: try again") from error
+                raise Unavailable("the new etcd has no majority yet") from error
+
+    async def _dry_run(self, lost: list[str]) -> Recovered | None:
+        plan = await self._plan(lost)
+        return None if plan is None else plan.result
 
     async def recover(self, lost: Collection[str]) -> Recovered:
-        """Do all of it. Raises `InvalidArgument`, and `Unavailable` where it has to be tried again."""
-        has_begun = await self._has_begun()
-        states, silent = await self._collect_states()
-        if has_begun:  # what members have is of the new one
-            states = [msgspec.structs.replace(each, has_etcd=False) for each in states]
-        newest = judge(states, silent, lost, members_count=self._members_count)
-        saved = await self._fetch(newest.address)
-        _log.warning("control_store_begins_anew", source=newest.address, items=len(saved.items))
-        content = recovered_content(saved.content)
-        if not has_begun:
-            for peer in self._peers:
-                if peer.address not in silent:
+        """Rebuild etcd. Raises `InvalidArgument` before any change, and `Unavailable` if it must be repeated."""
+        plan = await self._plan(lost)
+        if plan is None:
+            raise InvalidArgument("etcd serves the cluster: there is nothing to recover")
+        result = plan.result
+        _log.warning("control_store_begins_anew", source=result.source, items=result.items)
+        if not plan.has_begun:
+            for peer in list(self._peers):
+                if peer.address not in plan.silent:
                     await BEGIN_ANEW.call(peer, None)
-            await self._found(int(content[RECOVERIES_KEY]))
-        await self._fill(saved.cluster, content)
-        for peer in self._peers:
-            with suppress(ObjstoreError):  # then it joins a little later
+            await self._found(int(plan.content[RECOVERIES_KEY]))
+        await self._fill(plan.cluster, plan.content)
+        for peer in list(self._peers):
+            with suppress(ObjstoreError):  # It then joins after a timeout.
                 await JOIN.call(peer, None)
+        return result
+
+    async def _plan(self, lost: Collection[str]) -> _Plan | None:
+        """Choose the mirror to rebuild from. Return None if etcd serves the cluster."""
+        keys = await self._etcd_keys()
+        if keys is not None and CLUSTER_KEY in keys:
+            return None
+        if keys and RECOVERIES_KEY not in keys:
+            raise InvalidArgument(
+                f"etcd has {len(keys)} unrelated items under the cluster's prefix, such as {min(keys)}: remove them, or "
+                "give the cluster its own prefix in --control"
+            )
+        has_begun = keys is not None
+        states, silent = await self._collect_states()
+        if has_begun:  # The members' data belongs to the new etcd.
+            states = [msgspec.structs.replace(each, has_etcd=False) for each in states]
+        newest = judge(states, silent, lost, members_count=await self._members_count())
+        saved = await self._fetch(newest.address)
+        content = recovered_content(saved.content)
         blank = [each.address for each in states if not each.cluster]
-        return Recovered(
+        result = Recovered(
             source=newest.address,
             items=len(content),
             not_heard=tuple(sorted([*silent, *blank])),
             backup_at=int(saved.content.get(RESTORED_KEY, b"0")),
         )
+        return _Plan(result, saved.cluster, content, silent, has_begun)
 
-    async def _has_begun(self) -> bool:
-        """Tell whether an etcd was begun anew and is not complete; raise `InvalidArgument` where there is another one."""
+    async def _etcd_keys(self) -> set[str] | None:
+        """Return the keys in etcd, or None if it is unavailable."""
         try:
             _, items = await self._source.snapshot()
         except Unavailable:
-            return False
-        keys = {item.key for item in items}
-        if CLUSTER_KEY in keys:
-            raise InvalidArgument(
-                "etcd answers, and knows the cluster: there is nothing to recover"
-            )
-        if keys and RECOVERIES_KEY not in keys:
-            raise InvalidArgument(
-                f"etcd has {len(keys)} items where the cluster is to begin anew, as {min(keys)}: remove them, or "
-                "give the cluster a prefix of its own in --control"
-            )
-        return True
+            return None
+        return {item.key for item in items}
 
     async def _collect_states(self) -> tuple[list[RecoveryState], set[str]]:
         """Return the states of the nodes that respond, and the addresses of the others."""
@@ -371,9 +398,9 @@ class Recovery:
         await source.put(CLUSTER_KEY, cluster.encode("ascii"), expected_revision=0)
         name = await source.get(CLUSTER_KEY)
         if name is None or name.value.decode() != cluster:
-            raise InvalidArgument(
-                "a blank node has founded another cluster meanwhile: end all nodes, remove cluster/etcd from their first "
-                "directories, start the others first, and try again"
+            raise Unavailable(
+                "a blank node has created another cluster meanwhile. Stop all nodes, remove cluster/etcd from their first "
+                "directories, and start only the nodes that have data"
             )
 
 

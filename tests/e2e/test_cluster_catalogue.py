@@ -27,10 +27,10 @@ from objstore.cli.admin.client import Ask, _over_http
 from objstore.cli.cluster.changes import ask_for_change
 from objstore.cli.cluster.check import check_cluster
 from objstore.cli.cluster.connection import call_node
-from objstore.cli.cluster.recover import ask_for_recovery
 from objstore.cluster.peers.secret import new_secret
 from objstore.config.root_keys import KeyOrigin, RootKeys
 from objstore.config.settings import Secret
+from objstore.membership.cluster_recovery import RECOVER_CLUSTER, RecoverCommand
 from objstore.metadata.nodes.replication_status import (
     REPLICATION_STATUS,
     can_spare,
@@ -580,7 +580,9 @@ def test_a_cluster_whose_etcd_is_lost_begins_anew_with_what_its_nodes_know(nodes
 
         def is_recovered():
             with suppress(StartupError):  # until all nodes are there
-                recovered.append(ask_for_recovery(second.given, {}, None, ()))
+                recovered.append(
+                    call_node(second.given, {}, None, RECOVER_CLUSTER, RecoverCommand())
+                )
             return recovered
 
         with ThreadPoolExecutor(len(nodes)) as pool:
@@ -588,7 +590,7 @@ def test_a_cluster_whose_etcd_is_lost_begins_anew_with_what_its_nodes_know(nodes
             until(is_recovered)
             for each in starting:
                 each.result()
-        assert (recovered[0].not_heard, recovered[0].backup_at) == ((), 0)
+        assert recovered[0].is_complete
         for node in nodes:
             assert node.client().get_object(Bucket=bucket, Key="key")["Body"].read() == b"kept"
         make_and_remove_a_bucket(third)

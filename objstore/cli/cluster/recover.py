@@ -2,32 +2,116 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
-from pathlib import Path
+import asyncio
+from collections.abc import Callable, Iterator
+from typing import Final
+
+import msgspec
 
 from objstore.cli.cluster.backup import time_of
-from objstore.cli.cluster.connection import Given, call_node
-from objstore.membership.recovery import RECOVER, Recovered
+from objstore.membership.cluster_recovery import RECOVER_CLUSTER, RecoverCommand, RecoveryReport
+from objstore.membership.recovery import RECOVER
+from objstore.model.errors import Unavailable
+from objstore.rpc.client import Client
+from objstore.rpc.router import is_unknown_method
 
-__all__ = ["ask_for_recovery", "recovery_lines"]
+__all__ = ["plan_lines", "result_lines", "run_recovery"]
+
+_STARTING_TRIES: Final = 16
+_STARTING_PAUSE_S: Final = 0.5
+_OLDER_RELEASE: Final = (
+    "A node runs an older release, so only etcd is rebuilt. If the catalog has lost its majority too, upgrade the "
+    "surviving nodes and repeat the command."
+)
 
 
-def ask_for_recovery(
-    given: Given, environ: Mapping[str, str], config: Path | None, lost: Sequence[str]
-) -> Recovered:
-    """Ask the node with these settings to rebuild etcd. Raises `StartupError`."""
-    return call_node(given, environ, config, RECOVER, list(lost))
+async def run_recovery(
+    node: Client, command: RecoverCommand, show: Callable[[str], None]
+) -> RecoveryReport:
+    """Show the plan and its possible losses, then carry it out unless this is a dry run."""
+    try:
+        plan = await _plan(node, command)
+    except Unavailable as error:
+        if command.is_dry_run or not is_unknown_method(error):
+            raise
+        show(_OLDER_RELEASE)
+        recovered = await RECOVER.call(node, list(command.without))
+        report = RecoveryReport(**msgspec.structs.asdict(recovered))
+        for line in _loss_lines(report):
+            show(line)
+        return report
+    for line in plan_lines(plan):
+        show(line)
+    if command.is_dry_run:
+        return plan
+    report = await RECOVER_CLUSTER.call(node, command)
+    stated = set(plan_lines(plan))
+    for line in plan_lines(report):
+        if line not in stated:
+            show(f"Changed since the plan: {line.strip()}")
+    return report
 
 
-def recovery_lines(recovered: Recovered) -> Iterator[str]:
-    """Yield what a person has to know."""
-    yield f"etcd has begun anew with the {recovered.items} items that {recovered.source} knew; the other nodes join by themselves"
-    if recovered.backup_at:
-        yield f"NOT KNOWN: what was made or changed after {time_of(recovered.backup_at)}, when the backup was made"
-    if recovered.not_heard:
+async def _plan(node: Client, command: RecoverCommand) -> RecoveryReport:
+    """Request a dry run. A node that has just started does not know the RPC for a few seconds."""
+    request = RecoverCommand(command.without, is_dry_run=True)
+    for _ in range(_STARTING_TRIES):
+        try:
+            return await RECOVER_CLUSTER.call(node, request)
+        except Unavailable as error:
+            if not is_unknown_method(error):
+                raise
+        await asyncio.sleep(_STARTING_PAUSE_S)
+    return await RECOVER_CLUSTER.call(node, request)
+
+
+def plan_lines(plan: RecoveryReport) -> Iterator[str]:
+    """Yield the steps of a recovery, and what may be missing afterwards."""
+    yield "Recovery plan:"
+    if plan.rebuilds_etcd:
+        yield f"  Rebuild etcd from the {plan.items} items in the copy on {plan.source}."
+    if plan.lost_nodes:
+        yield f"  Remove {', '.join(plan.lost_nodes)}. A removed node can return only with empty directories."
+    if plan.forced_partitions:
+        yield f"  Continue {plan.forced_partitions} metadata partitions from their most advanced surviving replica."
+    if plan.empty_partitions:
+        yield f"  Restart {plan.empty_partitions} metadata partitions empty, because none of their replicas survives."
+    yield from _loss_lines(plan)
+
+
+def _loss_lines(report: RecoveryReport) -> Iterator[str]:
+    if report.backup_at:
+        yield f"MAY BE MISSING: changes to buckets, users, keys and settings after the backup of {time_of(report.backup_at)}."
+    if report.not_heard:
         yield (
-            f"NOT KNOWN: what only {', '.join(recovered.not_heard)} had heard of: look whether the last buckets, users, keys "
-            "and settings are there that were made before the loss"
+            f"MAY BE MISSING: changes to buckets, users, keys and settings that only {', '.join(report.not_heard)} received. "
+            "Check the last ones before the loss, especially deleted keys."
         )
-    if not (recovered.backup_at or recovered.not_heard):
-        yield "all nodes have told what they know: nothing that was acknowledged is missing"
+    if report.forced_partitions:
+        yield (
+            "MAY BE MISSING: writes and deletes that only the lost nodes received. These are the last ones before the loss, "
+            "or all since a survivor went offline. Objects whose data was only on the lost nodes are listed but unreadable."
+        )
+    if report.empty_partitions:
+        yield (
+            f"LOST: all objects and uploads in {report.empty_partitions} metadata partitions. Their names are lost too, so "
+            "`cluster check` cannot list them. The buckets remain; set their versioning state again."
+        )
+    if report.obstacle:
+        yield f"NOT RECOVERED: {report.obstacle}."
+    if report.is_complete:
+        yield "Every node responded, so nothing that was acknowledged is missing."
+
+
+def result_lines(report: RecoveryReport) -> Iterator[str]:
+    """Yield the outcome and the operator's next steps."""
+    if report.is_dry_run:
+        yield "This was a dry run. Nothing was changed."
+        return
+    if report.rebuilds_etcd:
+        yield "etcd was rebuilt. The other nodes join it automatically."
+    if report.changes_catalog and not report.obstacle:
+        yield "The catalog was recovered. The surviving data has reduced redundancy, or none, until you replace the lost nodes:"
+        yield "  1. Start each replacement with empty directories."
+        yield "  2. Run `objstore-node cluster check` to list the objects whose data is lost."
+        yield "  3. Wait until `objstore-node cluster status` reports that any one machine can be lost."

@@ -23,8 +23,10 @@ from objstore.membership.bootstrap import (
     require_first,
     require_no_other,
 )
+from objstore.membership.cluster_recovery import ClusterRecovery, ThisNode
 from objstore.membership.control_store import ClusterControl, open_cluster_control
 from objstore.membership.etcd_node import needed_program
+from objstore.membership.expulsion import enforce_expulsion
 from objstore.membership.gateways import keep_gateway_registered
 from objstore.membership.join import find_cluster, listening, nodes_notice
 from objstore.membership.local_drives import (
@@ -71,6 +73,7 @@ async def join_cluster_node(
         peers.refresh(cluster_id)
         on_listening(peers)
         await process.start(await find_cluster(peers, readiness))
+        expulsion = await stack.enter_async_context(enforce_expulsion(peers, node_id, paths))
         readiness.add_notice("nodes", partial(nodes_notice, peers))
         program = await needed_program(cluster, roster) if paths else None
         if standalone is not None and not await aiofiles.os.path.exists(paths[0] / FOLDER):
@@ -82,16 +85,29 @@ async def join_cluster_node(
         etcd.report_to(readiness)
         readiness.add_notice("removed", etcd.removed.notice)
         control = etcd.home.control
+        await expulsion.follow(control)
+        _serve_recovery(stack, ThisNode(peers.address, node_id, paths, peers.router), peers, etcd)
         members = MemberWatch(peers, control)
         await process.start(members.follow)
         readiness.step = awaited(control.cluster, cluster)
         is_blank = bool(paths) and not (had_replica or marked.store)
         bootstrapper = Bootstrapper(standalone, secret) if standalone or is_blank else None
         await begin_cluster(control, peers, cluster, bootstrapper)
+        await expulsion.check()  # Before this node registers with a current control store.
         await members.load()
     if not paths:
         await process.start(partial(keep_gateway_registered, control, node_id, cluster))
     return peers, etcd, DriveOwner(control.cluster, node_id)
+
+
+def _serve_recovery(
+    stack: AsyncExitStack, local: ThisNode, peers: Peers, etcd: ClusterControl
+) -> None:
+    """Serve `cluster recover` before the start waits for etcd."""
+    remove_member = None if etcd.membership is None else etcd.membership.remove
+    recovery = ClusterRecovery(local, peers.others, etcd.home.control, remove_member)
+    recovery.register()
+    stack.push_async_callback(recovery.close)
 
 
 def _mirror_directory(stack: AsyncExitStack, paths: Sequence[Path]) -> Path:

@@ -1,12 +1,19 @@
-"""Whether, and with whose copy, the control store of a cluster may begin anew."""
+"""The choice of the mirror from which etcd is rebuilt."""
 
 from __future__ import annotations
 
+import asyncio
+from types import SimpleNamespace
+
 import pytest
 
-from objstore.cli.cluster.recover import recovery_lines
-from objstore.membership.recovery import Recovered, RecoveryState, judge
+from objstore.clock import SystemClock
+from objstore.cluster.control.cluster_id import RECOVERIES_KEY
+from objstore.cluster.control.store import CLUSTER_KEY, Item
+from objstore.membership.recovery import PLAN_REBUILD, RECOVER, Recovery, RecoveryState, Seat, judge
 from objstore.model.errors import InvalidArgument
+from tests.kit.fakes.memory_etcd import MemoryEtcd
+from tests.kit.fakes.router_client import RouterClient, router_with
 
 
 def standing(number, revision, **about):
@@ -24,9 +31,9 @@ def test_the_newest_copy_has_all_that_was_acknowledged():
 @pytest.mark.parametrize(
     ("told", "silent", "lost", "why"),
     [
-        ([standing(1, 7)], {"n2"}, [], "no answer from n2, .* --without n2"),
-        ([standing(1, 7), standing(2, 7)], {}, ["n2"], "n2 answers"),
-        ([standing(1, 7)], {"n2"}, ["n3"], "n3 is no node of the list: n1, n2"),
+        ([standing(1, 7)], {"n2"}, [], "no response from n2, .* --without n2"),
+        ([standing(1, 7), standing(2, 7)], {}, ["n2"], "n2 responds"),
+        ([standing(1, 7)], {"n2"}, ["n3"], "n3 is not a node .* n1, n2"),
         ([standing(1, 7, has_etcd=True), standing(2, 7, has_etcd=True)], {}, [], "a majority"),
         ([standing(1, 7), standing(2, 7, cluster="d")], {}, [], "several clusters, c and d"),
         ([standing(1, 0, cluster="")], {}, [], "cluster restore FILE DIR"),
@@ -38,12 +45,33 @@ def test_nothing_is_given_up_that_can_be_had(told, silent, lost, why):
         judge(told, silent, lost, members_count=3)
 
 
-def test_what_is_not_known_is_said():
-    """Somebody has to look after it; silence would say that all is there."""
-    whole = Recovered(source="n1", items=3, not_heard=())
-    assert "nothing that was acknowledged is missing" in "\n".join(recovery_lines(whole))
-    partial = Recovered(source="n1", items=3, not_heard=("n2",), backup_at=1_000)
-    text = "\n".join(recovery_lines(partial))
-    assert "NOT KNOWN: what only n2 had heard of" in text
-    assert "NOT KNOWN: what was made or changed after 1970-01-01 00:00:01 UTC" in text
-    assert "nothing that was acknowledged is missing" not in text
+def node(address, etcd, revision, peers=()):
+    """Return a client for a node whose mirror is at `revision`, beside an external etcd."""
+    items = [Item(CLUSTER_KEY, b"c", 1), Item("key", b"%d" % revision, revision)]
+    mirror = SimpleNamespace(
+        cluster="c",
+        revision=lambda: asyncio.sleep(0, revision),
+        list=lambda _: asyncio.sleep(0, items),
+    )
+    home = SimpleNamespace(control=mirror, join=lambda: None)
+    seat = Seat(address, None, lambda: asyncio.sleep(0, 3))
+    return RouterClient(
+        router_with(Recovery(home, etcd, peers, SystemClock(), seat).register), address
+    )
+
+
+def test_an_empty_etcd_is_filled_from_the_newest_mirror_as_planned():
+    async def scenario():
+        etcd = MemoryEtcd()
+        etcd.list = etcd.watch = None  # Part of a control store, but not needed to fill one.
+        called = node("n1", etcd, 5, [node("n2", etcd, 9)])
+        plan = await PLAN_REBUILD.call(called, [])
+        assert (plan.source, etcd.items) == ("n2", {})
+        assert await RECOVER.call(called, []) == plan
+        values = {key: item.value for key, item in etcd.items.items()}
+        assert values.items() >= {CLUSTER_KEY: b"c", RECOVERIES_KEY: b"1", "key": b"9"}.items()
+        assert await PLAN_REBUILD.call(called, []) is None
+        with pytest.raises(InvalidArgument, match="nothing to recover"):
+            await RECOVER.call(called, [])
+
+    asyncio.run(scenario())

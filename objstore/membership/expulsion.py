@@ -1,0 +1,90 @@
+"""Expelled nodes: those that `cluster recover` declared lost when it overruled their majority.
+
+Together, such nodes still hold a majority of the old etcd and of the old catalog, whose history conflicts with the recovered one.
+Their jobs could delete shards that the recovered catalog refers to. So every node refuses their connections. An expelled node
+that learns of this stops, and leaves a marker so that it cannot start later while the recovered nodes are offline.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+from typing import Final
+
+from objstore.cluster.control.store import ControlStore
+from objstore.cluster.peers.peers import Peers
+from objstore.drives.control_mirror import FOLDER
+from objstore.model.names import NodeId
+from objstore.model.startup import StartupError
+from objstore.storage.publish import replace_file
+from objstore.tasks import background
+
+__all__ = ["EXPELLED", "Expulsion", "enforce_expulsion"]
+
+EXPELLED: Final = "expelled/"
+"""Prefix of one empty item for each expelled node, by node ID."""
+_POLL_S: Final = 0.25
+
+
+class Expulsion:
+    """Keeps expelled nodes away from this node, and stops this node if it is expelled."""
+
+    def __init__(self, peers: Peers, node_id: NodeId, directories: Sequence[Path]) -> None:
+        self._peers = peers
+        self._node_id = node_id
+        self._markers = [directory / FOLDER / "expelled" for directory in directories[:1]]
+        self._control: ControlStore | None = None
+
+    async def follow(self, control: ControlStore) -> None:
+        """Apply the list in the control store, now and from now on. Raises `StartupError` if this node is in it."""
+        self._control = control
+        await self.check()
+
+    async def check(self, *, reads_marker: bool = False) -> None:
+        """Raise `StartupError` if this node is expelled."""
+        peers = self._peers
+        if self._control is not None:
+            items = await self._control.list(EXPELLED)
+            peers.expelled.update(item.key.removeprefix(EXPELLED) for item in items)
+        if self._node_id in peers.expelled or any(peer.expels for peer in peers.others):
+            await asyncio.to_thread(self._mark)
+        elif not (reads_marker and await asyncio.to_thread(self._is_marked)):
+            return
+        raise StartupError(
+            "`cluster recover` declared this node lost, and the cluster has continued without its data",
+            next_step="start it with empty directories; keep a copy if you may need writes that only this node received",
+        )
+
+    async def watch(self) -> None:
+        """Repeat `check` until cancelled."""
+        while True:
+            await asyncio.sleep(_POLL_S)
+            await self.check()
+
+    def _mark(self) -> None:
+        for marker in self._markers:
+            with suppress(OSError):  # The node stops in any case.
+                replace_file(marker.absolute(), b"")
+
+    def _is_marked(self) -> bool:
+        with suppress(OSError):
+            return any(marker.exists() for marker in self._markers)
+        return False
+
+
+@asynccontextmanager
+async def enforce_expulsion(
+    peers: Peers, node_id: NodeId, directories: Sequence[Path]
+) -> AsyncIterator[Expulsion]:
+    """End the block with `StartupError` as soon as this node learns that it is expelled."""
+    expulsion = Expulsion(peers, node_id, directories)
+    await expulsion.check(reads_marker=True)
+    try:
+        async with background(expulsion.watch):
+            yield expulsion
+    except ExceptionGroup as group:
+        if isinstance(cause := group.exceptions[0], StartupError):
+            raise cause from None
+        raise

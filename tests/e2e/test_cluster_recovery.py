@@ -1,0 +1,101 @@
+"""`cluster recover` on real processes, after two of three nodes are lost."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import signal
+import subprocess
+from contextlib import suppress
+
+import pytest
+
+from tests.kit.machines.mixed_cluster import MixedCluster, wait_until
+from tests.kit.s3_twin.arena import quick_directory
+
+pytestmark = pytest.mark.system
+
+
+@pytest.fixture
+def cluster(etcd_program):
+    with quick_directory() as folder, MixedCluster(folder) as nodes:
+        nodes.start_all()
+        yield nodes
+
+
+def kill(cluster, *nodes):
+    for node in nodes:
+        process = cluster.processes.pop(node)
+        with suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGKILL)
+        process.wait()
+
+
+def status(cluster):
+    return cluster.cluster_command(0, "status").stdout
+
+
+def wait_until_redundant(cluster):
+    wait_until(lambda: "Any one machine can be lost." in status(cluster), "full redundancy")
+
+
+def assert_expelled(cluster, *nodes):
+    """Start lost nodes with their old directories."""
+    for node in nodes:
+        before = cluster.log(node)
+        cluster.start(node)
+        assert cluster.processes[node].wait(180) != 0
+        output = cluster.log(node).removeprefix(before)
+        assert "declared this node lost" in output
+        assert "Traceback" not in output
+
+
+def test_the_survivor_serves_its_objects_and_fills_the_replacements(cluster):
+    bodies = {"inline": b"small", "extent": os.urandom(700_000)}
+    client = cluster.client(0, attempts=10)
+    client.create_bucket(Bucket="photos")
+    for key, body in bodies.items():
+        client.put_object(Bucket="photos", Key=key, Body=body)
+
+    def assert_readable(node):
+        reader = cluster.client(node, attempts=10)
+        for key, body in bodies.items():
+            assert reader.get_object(Bucket="photos", Key=key)["Body"].read() == body
+
+    wait_until(lambda: cluster.cluster_command(0, "check").returncode == 0, "complete copies")
+    without = [f"--without={cluster._address(node, 2)}" for node in (1, 2)]
+    refused = cluster.cluster_command(0, "recover", *without)
+    assert (refused.returncode, "responds" in refused.stderr) == (2, True), refused
+
+    kill(cluster, 0, 1, 2)
+    cluster.start(0)  # It waits for etcd.
+    runs: list[subprocess.CompletedProcess[str]] = []
+
+    def is_planned():
+        runs.append(cluster.cluster_command(0, "recover", "--dry-run", *without))
+        return runs[-1].returncode == 1
+
+    wait_until(is_planned, "a dry run")
+    assert "MAY BE MISSING: writes and deletes" in runs[-1].stdout
+    done = cluster.cluster_command(0, "recover", "--json", *without)
+    assert done.returncode == 1, done
+    assert json.loads(done.stdout)["forced_partitions"] == 256
+    assert_readable(0)
+    bodies["later"] = os.urandom(700_000)
+    client.put_object(Bucket="photos", Key="later", Body=bodies["later"])
+
+    assert_expelled(cluster, 1, 2)
+    kill(cluster, 0)
+    assert_expelled(cluster, 1)  # It remembers, although no recovered node runs.
+
+    for node in (1, 2):
+        shutil.rmtree(cluster.directories(node)[0])
+    cluster.start(0)
+    cluster.wait_ready(0)
+    assert_readable(0)
+    for node in (1, 2):
+        cluster.start(node)
+    wait_until_redundant(cluster)
+    kill(cluster, 0)
+    assert_readable(1)

@@ -1,0 +1,124 @@
+"""The plan of `cluster recover`: which replica continues a partition, and when nothing may be overruled."""
+
+from __future__ import annotations
+
+import asyncio
+
+import msgspec
+import pytest
+
+from objstore.cluster.drive_records import DRIVES, DriveRecord
+from objstore.cluster.nodes import GATEWAY, REMOVED, STORAGE, NodeRecord, record_node
+from objstore.cluster.rings import METADATA_RINGS, ring_key
+from objstore.consensus import Membership
+from objstore.membership.catalog_recovery import EPOCH_STEP, Restart, plan_catalog
+from objstore.membership.recovery_plan import NodeSurvey, RecoveryPlan, plan_recovery
+from objstore.metadata.nodes.bootstrap import FOUNDED
+from objstore.metadata.replicas.log import LogEnd
+from objstore.model.errors import InvalidArgument
+from objstore.placement import Member, assign
+from tests.kit.fakes.memory_etcd import MemoryEtcd
+
+RING = assign(
+    [Member(x, f"node-{x}", "z") for x in "abc"], None, partitions_count=1, width=3, version=1
+)
+
+
+def log(voters, epoch=1, entry=5):
+    return {0: LogEnd(epoch, entry, Membership(tuple(voters)))}
+
+
+@pytest.mark.parametrize(
+    ("logs", "assigned", "restart"),
+    [
+        ({"a": log("abc"), "b": log("abc", entry=2)}, 1, None),
+        ({"a": log("abc")}, 7, Restart("a", EPOCH_STEP)),
+        # The later epoch ranks before the longer log.
+        ({"a": log("abcd", 1, 9), "d": log("abcd", 2, 6)}, 2, Restart("d", EPOCH_STEP)),
+        # The membership of an outdated replica does not count.
+        ({"a": log("adb", 1, 3), "d": log("dbc", 1, 8)}, 1, Restart("d", EPOCH_STEP)),
+        # A voter that has no log of the partition is no part of a majority.
+        ({"a": log("abc"), "b": {}}, 1, Restart("a", EPOCH_STEP)),
+        # An interrupted recovery, a finished one, and a second disaster.
+        ({"a": log("a", EPOCH_STEP)}, 1, Restart("a", EPOCH_STEP)),
+        ({"a": log("a", EPOCH_STEP + 1)}, EPOCH_STEP + 1, None),
+        ({"a": log("abc", EPOCH_STEP + 1)}, 1, Restart("a", 2 * EPOCH_STEP)),
+    ],
+)
+def test_the_most_advanced_survivor_continues_a_partition_without_majority(logs, assigned, restart):
+    plan = plan_catalog(logs, [RING], {0: assigned})
+    assert (plan.restarts.get(0), plan.empty) == (restart, set())
+
+
+def test_a_partition_without_a_replica_restarts_empty_on_a_drive_that_stays():
+    plan = plan_catalog({"d": {}, "e": log("")}, [RING], {}, leaving=["d"])
+    assert (plan.restarts, plan.empty) == ({0: Restart("e", EPOCH_STEP)}, {0})
+    assert plan.overruled == {x: f"node-{x}" for x in "abc"}
+
+
+def control(*, names="abc", removed=""):
+    """Return a control store in which each node has the drive of the same name. `g` is a gateway."""
+
+    async def fill():
+        etcd = MemoryEtcd()
+        for name in f"{names}g":
+            roles = (GATEWAY,) if name == "g" else (STORAGE,)
+            record = NodeRecord(
+                f"node-{name}", f"{name}:1", roles=roles, out=REMOVED * (name in removed)
+            )
+            await record_node(etcd, record.node_id, lambda _, record=record: record)
+        return {item.key: item.value for item in (await etcd.snapshot())[1]}
+
+    drives = {
+        DRIVES + x: msgspec.json.encode(DriveRecord(x, "/mnt", node=f"node-{x}")) for x in names
+    }
+    return (
+        asyncio.run(fill()) | drives | {FOUNDED: b"1", ring_key(METADATA_RINGS, 1): RING.encode()}
+    )
+
+
+A = NodeSurvey("a:1", "node-a", {"a": log("abc")})
+BLANK_B = NodeSurvey("b:1", "new", {})
+
+
+@pytest.mark.parametrize(
+    ("store", "surveys", "without", "removed"),
+    [
+        ({}, [A], ["b", "c:1", "g"], ["b:1", "c:1", "g:1"]),
+        ({"removed": "b"}, [A], ["c"], ["c:1"]),
+        ({}, [A, BLANK_B], ["b", "c"], ["c:1"]),
+        ({"names": "a"}, [A], [], []),
+    ],
+    ids=["named", "already removed", "blank replacement", "records already replaced"],
+)
+def test_lost_nodes_with_drives_are_expelled(store, surveys, without, removed):
+    plan = plan_recovery(control(**store), surveys, [], without)
+    assert [record.address for record in plan.removed] == removed
+    assert (plan.expelled, plan.obstacle) == (["node-b", "node-c"], "")
+    assert plan.catalog.restarts == {0: Restart("a", EPOCH_STEP)}
+
+
+@pytest.mark.parametrize(
+    ("surveys", "obstacle"),
+    [
+        ([A], "--without b:1"),
+        ([A, BLANK_B], "--without b:1"),
+        ([A, NodeSurvey("b:1", "node-b", {})], "b:1 /mnt cannot be read"),
+        ([BLANK_B], "no responding node has a catalog"),
+    ],
+)
+def test_a_replica_that_may_come_back_is_not_overruled(surveys, obstacle):
+    plan = plan_recovery(control(), surveys, [], ["c"])
+    assert obstacle in plan.obstacle
+    assert plan == RecoveryPlan(obstacle=plan.obstacle)
+
+
+def test_a_lost_minority_is_neither_removed_nor_expelled():
+    plan = plan_recovery(control(), [A, NodeSurvey("b:1", "node-b", {"b": log("abc")})], [], ["c"])
+    assert plan == RecoveryPlan()
+
+
+@pytest.mark.parametrize(("name", "error"), [("a", "a:1 responds"), ("x", "x is not a node")])
+def test_a_wrong_name_is_refused(name, error):
+    with pytest.raises(InvalidArgument, match=error):
+        plan_recovery(control(), [A], [], [name])
