@@ -130,10 +130,10 @@ async def local_metadata_ring(
 async def cluster_metadata_ring(
     control: ControlStore, newest: Ring | None, listed_count: int
 ) -> Ring | None:
-    """Return the next metadata ring of a cluster whose node list has `listed_count` entries."""
+    """Return the next metadata ring of a cluster that has `listed_count` nodes, not counting removed ones."""
     nodes = await list_nodes(control)
     # A node that has not registered yet may have drives, so the first ring waits for it.
-    gateways = sum(not record.has_drives for record in nodes.values())
+    gateways = sum(not record.has_drives and record.out != REMOVED for record in nodes.values())
     members = sort_members(
         Member(drive, record.node, nodes[record.node].zone)
         for drive, record in records_in(await control.list(DRIVES)).items()

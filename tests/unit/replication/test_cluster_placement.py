@@ -13,7 +13,15 @@ from objstore.cluster import ring_builder
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.cluster.drive_capacities import DriveCapacity, record_capacity
 from objstore.cluster.drive_records import DRIVES, DriveRecord
-from objstore.cluster.nodes import DRAINED, REMOVED, STORAGE, WITNESS, record_node
+from objstore.cluster.nodes import (
+    DRAINED,
+    GATEWAY,
+    REMOVED,
+    STORAGE,
+    WITNESS,
+    list_nodes,
+    record_node,
+)
 from objstore.cluster.rings import (
     BALANCED_RING,
     DATA_RINGS,
@@ -59,10 +67,11 @@ class Cluster:
     async def rings(self):
         """Publish as the coordinator does, and return the data ring and the metadata ring."""
         await DataRingJob(self.control).work()
+        listed = sum(record.out != REMOVED for record in (await list_nodes(self.control)).values())
         await publish_ring(
             self.control,
             METADATA_RINGS,
-            lambda newest: ring_builder.cluster_metadata_ring(self.control, newest, self.count),
+            lambda newest: ring_builder.cluster_metadata_ring(self.control, newest, listed),
         )
         return [await newest_ring(self.control, kind) for kind in (DATA_RINGS, METADATA_RINGS)]
 
@@ -175,7 +184,8 @@ def test_remove_then_add_on_three_nodes(play):
         await cluster.rings()
         await cluster.change(2, out=REMOVED)
         data, metadata = await cluster.rings()
-        assert (loads(data), metadata.version) == ({"d0": 256, "d1": 256, "d2": 0}, 1)
+        assert loads(data) == {"d0": 256, "d1": 256, "d2": 0}
+        assert loads(metadata) == {"d0": 256, "d1": 256}
         await cluster.control.put(BALANCED_RING, b"2")
         assert (await cluster.rings())[0].version == 2
         await cluster.add()
@@ -197,6 +207,16 @@ def test_a_removed_node_stays_a_member_until_its_data_has_moved(play):
         await cluster.rings()
         await cluster.add()
         assert loads((await cluster.rings())[0])["d2"] == 0
+
+    play(story, "---")
+
+
+def test_a_removed_gateway_does_not_lower_the_number_of_catalog_replicas(play):
+    async def story(cluster):
+        await cluster.rings()
+        await cluster.change(9, address="gateway:1", roles=(GATEWAY,), out=REMOVED)
+        await cluster.change(2, out=DRAINED)
+        assert (await cluster.rings())[1].width == 3
 
     play(story, "---")
 
