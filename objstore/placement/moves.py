@@ -18,7 +18,8 @@ one partition that are only allowed together are equivalent to two steps that ar
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice
 
 import xxhash
 
@@ -61,6 +62,19 @@ class _Table:
         self.partitions_of: dict[int, dict[int, None]] = {drive: {} for drive in self.loads}
         self.in_node = [[0] * domains.nodes_count for _ in kept]
         self.in_zone = [[0] * domains.zones_count for _ in kept]
+        # Sets of drives are bit masks, so that a search tests all takers of a slot at once.
+        self.all_drives = _mask(domains.drives)
+        self.old_drives = [_mask(row) for row in self.old]
+        self._node_drives = [
+            _mask(drive for drive in self.drives if domains.node_of[drive] == node)
+            for node in range(domains.nodes_count)
+        ]
+        self._zone_drives = [
+            _mask(drive for drive in self.drives if domains.zone_of[drive] == zone)
+            for zone in range(domains.zones_count)
+        ]
+        self._blocked: dict[int, tuple[int, int, int]] = {}
+        """By partition: its drives, the drives of its full nodes, and those of its full zones."""
         self.rows: list[list[int]] = [[] for _ in kept]
         crowding = [-high for high in highs]
         for row in self.old:
@@ -109,10 +123,33 @@ class _Table:
             return False
         return zone == domains.zone_of[giver] or self.in_zone[partition][zone] < domains.zone_cap
 
+    def takers(self, partition: int, giver: int) -> int:
+        """Return the mask of all drives for which `allows` is true."""
+        if partition not in self._blocked:
+            self._blocked[partition] = self._find_blocked(partition)
+        held, in_full_nodes, in_full_zones = self._blocked[partition]
+        if giver != self.hole:
+            in_full_nodes &= ~self._node_drives[self.domains.node_of[giver]]
+            in_full_zones &= ~self._zone_drives[self.domains.zone_of[giver]]
+        return self.all_drives & ~(held | in_full_nodes | in_full_zones)
+
+    def _find_blocked(self, partition: int) -> tuple[int, int, int]:
+        domains = self.domains
+        row = [drive for drive in self.rows[partition] if drive != self.hole]
+        in_full_nodes = in_full_zones = 0
+        for drive in row:
+            node, zone = domains.node_of[drive], domains.zone_of[drive]
+            if self.in_node[partition][node] >= domains.node_cap:
+                in_full_nodes |= self._node_drives[node]
+            if self.in_zone[partition][zone] >= domains.zone_cap:
+                in_full_zones |= self._zone_drives[zone]
+        return _mask(row), in_full_nodes, in_full_zones
+
     def move(self, partition: int, giver: int, taker: int) -> None:
         """Give the slot away."""
         row = self.rows[partition]
         row[row.index(giver)] = taker
+        self._blocked.pop(partition, None)
         self._count(partition, giver, -1)
         self._count(partition, taker, 1)
 
@@ -179,8 +216,32 @@ def _follow_path(
         check(path, "no path leads to balance")
         clash = _apply(table, path)
         if clash is None:
+            _repeat(table, path, min(spare[path[0][1]], room[path[-1][2]]) - 1)
             return max(cost, cost_enough)
         banned.add(clash)
+
+
+def _repeat(table: _Table, path: list[Step], times_max: int) -> None:
+    """Move more slots along the same drives, in other partitions and at the same cost.
+
+    A change of many weights needs thousands of paths, and a search for each one would take minutes.
+    """
+    candidates = [_equal_steps(table, step) for step in path]
+    for steps in islice(zip(*candidates, strict=False), times_max):
+        _apply(table, list(steps))
+
+
+def _equal_steps(table: _Table, step: Step) -> Iterator[Step]:
+    """Yield the steps between the same drives that cost the same and are allowed when they are requested."""
+    first, giver, taker = step
+    cost = table.cost(first, taker) - table.cost(first, giver)
+    for partition in sorted(table.partitions_of[giver], key=_mixed):
+        if (
+            table.cost(partition, taker) - table.cost(partition, giver) == cost
+            and giver in table.rows[partition]
+            and table.allows(partition, giver, taker)
+        ):
+            yield partition, giver, taker
 
 
 def _apply(table: _Table, path: list[Step]) -> Step | None:
@@ -206,6 +267,7 @@ class _Search:
         self.costs = dict.fromkeys(table.loads, _COST_UNKNOWN) | dict.fromkeys(spare, 0)
         self.steps: dict[int, Step] = {}
         self.queue = deque(spare)
+        self._above: dict[int, int] = {}
 
     def run(self, cost_enough: int, cost_max: int) -> tuple[list[Step], int]:
         """Return a path and its cost: the first that is cheap enough, else the cheapest, else none.
@@ -227,14 +289,13 @@ class _Search:
         """Label everything one step from a giver; return a taker that is reached cheaply enough."""
         table, costs = self.table, self.costs
         for partition in table.partitions_of[giver]:
-            old = table.old[partition]
+            old = table.old_drives[partition]
             base = costs[giver] - table.cost(partition, giver)
-            for taker in table.drives if base < cost_max else old:
-                if costs[taker] <= base:
-                    continue
-                cost = base if taker in old else base + 1
-                if cost >= costs[taker] or not table.allows(partition, giver, taker):
-                    continue
+            improved = old & self._costlier_than(base)
+            if base < cost_max:
+                improved |= self._costlier_than(base + 1)
+            for taker in _drives_in(improved and improved & table.takers(partition, giver)):
+                cost = base + table.cost(partition, taker)
                 if (partition, giver, taker) in self.banned:
                     continue
                 self._label(partition, giver, taker, cost)
@@ -242,7 +303,14 @@ class _Search:
                     return taker
         return None
 
+    def _costlier_than(self, cost: int) -> int:
+        """Return the mask of the drives whose label is above this cost."""
+        if cost not in self._above:
+            self._above[cost] = _mask(d for d in self.table.drives if self.costs[d] > cost)
+        return self._above[cost]
+
     def _label(self, partition: int, giver: int, taker: int, cost: int) -> None:
+        self._above.clear()
         self.costs[taker] = cost
         self.steps[taker] = (partition, giver, taker)
         if taker not in self.queue:
@@ -268,6 +336,17 @@ def _align(old: Sequence[int | None], row: list[int]) -> list[int]:
     stayed = frozenset(drive for drive in aligned if drive is not None)
     newcomers = iter([drive for drive in row if drive not in stayed])
     return [next(newcomers) if drive is None else drive for drive in aligned]
+
+
+def _mask(drives: Iterable[int]) -> int:
+    return sum(1 << drive for drive in drives)
+
+
+def _drives_in(mask: int) -> Iterator[int]:
+    while mask:
+        lowest = mask & -mask
+        yield lowest.bit_length() - 1
+        mask ^= lowest
 
 
 def _mixed(partition: int) -> int:
