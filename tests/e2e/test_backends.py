@@ -11,13 +11,17 @@ import tempfile
 from collections import Counter
 from contextlib import suppress
 from pathlib import Path
+from urllib.request import Request
 
 import pytest
+from botocore.auth import S3SigV4Auth
+from botocore.awsrequest import AWSRequest
+from botocore.credentials import Credentials
 from botocore.exceptions import BotoCoreError, ClientError
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.kit.clients.processes import scatter
-from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster, http_get, wait_until
+from tests.kit.machines.mixed_cluster import CURRENT, ROOT_KEYS, MixedCluster, http_get, wait_until
 from tests.needs import TMPFS, require
 from tests.tiers import system_rows
 
@@ -45,11 +49,13 @@ NODE_JOBS = {
 }
 
 FAULTS = """
-import asyncio, os, signal
+import asyncio, copy, os, signal
 from objstore.jobs import bucket_recovery, gc
 from objstore.model.errors import DriveUnavailable
 from objstore.service.iam import directory
+from objstore.service.buckets import BucketService
 from objstore.service.registry import BucketRegistry
+from objstore.service.spread_deletion import SpreadDeletion
 
 bucket_recovery.ABANDONED_S = 1.0
 bucket_recovery.BucketRecovery.interval_s = 0.2
@@ -59,6 +65,20 @@ async def crash(self, *args, is_late=False):
     if not is_late:
         os.kill(os.getpid(), signal.SIGKILL)
     await finish(self, *args, is_late=True)
+
+async def assume_empty(self):
+    pass
+
+create = BucketService.create_bucket
+
+async def spread_by_name(self, call, request):
+    if request.bucket == "spread":
+        await self._registry._features.finalize()
+        self = copy.copy(self)
+        self._spread = 32
+    return await create(self, call, request)
+
+SpreadDeletion.require_empty, BucketService.create_bucket = assume_empty, spread_by_name
 
 async def fail(self):
     if os.path.exists(os.environ["PYTHONPATH"] + "/fail"):
@@ -79,7 +99,7 @@ directory.ControlView = lambda store, *args, **more: view(SlowWatch(store), *arg
 BucketRegistry._finish_removal, gc.TrashPurger.work = crash, fail
 """
 """Runs in every server process. DeleteBucket kills its process after it marks the bucket, one job fails on request, and
-watches deliver IAM changes late."""
+watches deliver IAM changes late. The bucket `spread` has 32 partitions in every backend, as after a cluster restore."""
 
 
 @pytest.fixture(params=system_rows(BACKENDS, "cluster"))
@@ -115,6 +135,7 @@ def test_backend(backend, workers, code):
         check_jobs(store)
         check_failing_job(store, code / "fail")
         check_bucket_recovery(store, code, options)
+        check_spread_bucket(store)
         if backend != "single":
             check_offline_drive(store)
         if backend == "cluster":
@@ -277,6 +298,27 @@ def check_bucket_recovery(store, code, options):
         store.client(0).delete_bucket(Bucket="metrics")
     eventually(lambda s3: s3.put_bucket_tagging(Bucket="metrics", Tagging=TAGS))
     assert store.client(0).list_objects_v2(Bucket="metrics")["KeyCount"] == 6
+
+
+def check_spread_bucket(store):
+    """A bucket in many partitions has one versioning state, one quota and ordered listings."""
+    s3, target = store.client(store.nodes[-1], attempts=8), {"Bucket": "spread"}
+    s3.create_bucket(**target)
+    s3.put_bucket_versioning(**target, VersioningConfiguration={"Status": "Enabled"})
+    assert s3.get_bucket_versioning(**target)["Status"] == "Enabled"
+    keys = sorted(f"{number % 3}/{number}" for number in range(20))
+    quota = f"<QuotaConfiguration><Objects>{len(keys)}</Objects></QuotaConfiguration>"
+    request = AWSRequest("PUT", f"{store.url(store.nodes[-1])}/spread?quota=", data=quota.encode())
+    S3SigV4Auth(Credentials(*ROOT_KEYS), "s3", "us-east-1").add_auth(request)
+    http_get(Request(request.url, request.data, dict(request.headers), method="PUT"))
+    written = [s3.put_object(**target, Key=key, Body=b"data")["VersionId"] for key in keys]
+    with pytest.raises(ClientError, match="QuotaExceeded"):
+        s3.put_object(**target, Key="one more", Body=b"data")
+    pages = s3.get_paginator("list_object_versions").paginate(**target, MaxKeys=7)
+    assert list(pages.search("Versions[].VersionId")) == written
+    assert [one["Key"] for one in s3.list_objects_v2(**target)["Contents"]] == keys
+    folders = s3.list_objects_v2(**target, Delimiter="/")["CommonPrefixes"]
+    assert [one["Prefix"] for one in folders] == ["0/", "1/", "2/"]
 
 
 def check_offline_drive(store):
