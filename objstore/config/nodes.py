@@ -12,7 +12,7 @@ from objstore.config.settings import ClusterSettings, Settings
 __all__ = ["SURVIVES", "cluster_problems", "listed_nodes", "own_node"]
 
 SURVIVES = "any one of three nodes with directories may be lost"
-"""What everybody reads who starts one of several nodes."""
+"""Printed when a cluster node starts."""
 _ZONE_CHARACTERS_MAX = 64
 
 
@@ -24,7 +24,7 @@ def listed_nodes(cluster: ClusterSettings) -> tuple[str, ...]:
 
 
 def own_node(cluster: ClusterSettings) -> str:
-    """Return the address of this node in the same form."""
+    """Return this node's peer address, normalized like the seeds."""
     return str(_node(cluster.peer_address, 0))
 
 
@@ -36,6 +36,11 @@ def _node(text: str, port: int) -> Address:
     if address.host in ANY_HOST or not address.port:
         msg = f"{text!r} is no address at which others reach a node: name one of its machine, and a port"
         raise ValueError(msg)
+    try:
+        address.host.encode("idna")
+    except UnicodeError as error:
+        msg = f"{text!r} is not a valid host name"
+        raise ValueError(msg) from error
     return address._replace(host=address.host.lower())
 
 
@@ -74,7 +79,7 @@ def cluster_problems(settings: Settings) -> Iterator[str]:
 
 
 def _lacking_problems(settings: Settings) -> Iterator[str]:
-    """Yield what takes a directory."""
+    """Yield the settings that need a directory and have none."""
     if settings.cluster.witness and not settings.storage.dirs:
         yield "witness: it keeps its part of the catalogue in a directory: name one"
 

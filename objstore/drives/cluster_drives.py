@@ -31,11 +31,11 @@ __all__ = ["DIRECTORIES", "ClusterDrives", "register_drives"]
 DIRECTORIES: Final = Method[str, list[PublishedDirectory]]("store.sites", 5.0, request=TEXT)
 """Returns a node's drives in the store with this ID."""
 _LOOK_S: Final = 1.0
-"""How often nodes are asked for their drives."""
+"""The polling interval for a node's drives."""
 _AWAY_S: Final = 0.2
-"""How often one is asked that has a drive out of service: once it is back, writes may need it at once."""
+"""The interval while one of its drives is offline, because writes may need that drive as soon as it returns."""
 _HEALTH_S: Final = 0.1
-"""How often it is looked whether they can be reached."""
+"""The interval for checking the set of peers and their liveness."""
 
 
 _DISTANCES: Final = {Health.ALIVE: 1, Health.SUSPECT: 2, Health.DOWN: 3, Health.OUT: 4}
@@ -56,7 +56,7 @@ class _Verdicts(Protocol):
 
 
 class ClusterDrives(Mapping[DriveId, Drive]):
-    """Drives by their slot; follows what becomes of them for as long as `follow` runs."""
+    """The drives of all nodes, by slot. Current while `follow` runs."""
 
     def __init__(
         self,
@@ -142,7 +142,7 @@ class ClusterDrives(Mapping[DriveId, Drive]):
                 self._gather()
 
     def _gather(self) -> None:
-        """Put the drives of all nodes together. One that has moved is where it is in service."""
+        """Merge the drives of all nodes. A drive that has moved is used on the node that has it in service."""
         remote: dict[DriveId, tuple[Drive, _Node]] = {}
         for node in self._nodes.values():
             for slot, drive in node.drives().items():

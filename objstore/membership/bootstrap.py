@@ -1,10 +1,10 @@
-"""Cluster bootstrap: the first listed node creates the cluster, empty or from its standalone store.
+"""Cluster bootstrap: the first founder creates the cluster, empty or from its standalone store.
 
-    what that store has said so far                 into etcd, which is brought to just that
-    a note in the store, that it is a part of this  from now on nobody opens it alone
-    `cluster/id`                                    the cluster is there, and all others join it
+    1. copy the standalone control store into etcd, and delete anything else there
+    2. mark the standalone store as migrated, so that it is never opened alone again
+    3. write `cluster/id`, which lets the other nodes join
 
-What is cut off begins anew with the next start: before the last step nobody but the founder writes anything.
+An interrupted bootstrap starts again from step 1. Until step 3, no other node writes to etcd.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ KNOWN: Final = Method[None, str]("cluster.known", 2.0, response=TEXT)
 _AT_ONCE: Final = 64
 _LOOK_S: Final = 0.1
 _RETRY_TIMEOUT_S: Final = 10.0
-"""So long all nodes may take to start at the same time, before somebody is told what is missing."""
+"""How long a node waits for etcd before it logs the cause."""
 
 _log = structlog.get_logger("objstore.cluster")
 
@@ -71,9 +71,9 @@ def require_first(cluster: ClusterSettings, before: StandaloneStore) -> None:
 
 
 async def require_no_other(cluster: ClusterSettings, peers: Peers, local: str) -> None:
-    """Wait until it is known whether the nodes have a cluster, before anything is changed here; `local` is the id of the store.
+    """Raise `StartupError` if the other nodes serve another store than the standalone store `local`.
 
-    Raises `StartupError` where they have another one.
+    Waits until that is known. Call before anything is changed on this node.
     """
     found = await (
         _known_to_nodes(cluster, peers) if cluster.control == OWN_ETCD else _in_etcd(cluster)
@@ -86,7 +86,7 @@ async def require_no_other(cluster: ClusterSettings, peers: Peers, local: str) -
 
 
 async def _known_to_nodes(cluster: ClusterSettings, peers: Peers) -> str:
-    """Ask those without whom no etcd is founded; the first one that knows a cluster is enough."""
+    """Return the first cluster ID that an initial etcd member reports, or an empty string once all report none."""
     nodes = [NodeAddress(*parse_address(text)) for text in listed_nodes(cluster)]
     founders = peers.others[: max(1, len(first_members(nodes)) - 1)]
     while True:
@@ -108,7 +108,7 @@ async def _in_etcd(cluster: ClusterSettings) -> str:
 
 
 class Bootstrapper(NamedTuple):
-    """What a node founds a cluster with, where that falls to it."""
+    """What a node needs if it is the one that creates the cluster."""
 
     before: StandaloneStore | None
     secret: ClusterSecret
@@ -120,7 +120,7 @@ async def begin_cluster(
     cluster: ClusterSettings,
     founder: Bootstrapper | None,
 ) -> None:
-    """Return when there is a cluster and this node knows it; `founder` is None for a node that founds none.
+    """Wait until this node knows its cluster, and create it if necessary. `founder` is None if this node must not.
 
     Raises `StartupError`.
     """
@@ -144,14 +144,14 @@ async def begin_cluster(
 
 
 def awaited(known: str, cluster: ClusterSettings) -> str:
-    """Return what a start waits for, and what can be done about it; `known` is the cluster that the node belongs to, if any."""
+    """Return the readiness step of a node that waits for its control store. `known` is its cluster ID, if any."""
     if not known:
-        return "waiting for a majority of etcd, and for the first node of the list"
+        return "waiting for a majority of etcd, and for the first founder to create the cluster: start all initial nodes"
     if cluster.control != OWN_ETCD:
         return "waiting for the etcd that --control names"
     return (
-        "waiting for a majority of etcd: start the other nodes; where it is lost for good, and where most machines have "
-        "new addresses, `objstore-node cluster recover` begins it anew"
+        "waiting for a majority of etcd: start the other nodes. If most members are lost or have new addresses, "
+        "run `objstore-node cluster recover`"
     )
 
 
@@ -167,7 +167,7 @@ async def _is_first(peers: Peers) -> bool:
 
 
 async def bootstrap_cluster(control: ControlStore, founder: Bootstrapper) -> None:
-    """Take the steps of the module's text. Raises `Unavailable` where a cluster is about to begin anew."""
+    """Create the cluster. Raises `Unavailable` while a recovery is refilling etcd."""
     before, content, fresh = founder.before, {NEW_CLUSTER_KEY: b""}, os.urandom(16).hex()
     if await control.get(RECOVERIES_KEY) is not None:
         raise Unavailable("the cluster is about to begin anew with what its nodes know")
@@ -182,9 +182,9 @@ async def bootstrap_cluster(control: ControlStore, founder: Bootstrapper) -> Non
 
 
 async def _bring(control: ControlStore, content: Mapping[str, bytes]) -> None:
-    """Let a control store without a cluster hold just this, whatever an earlier founding has left there.
+    """Replace the remains of an interrupted bootstrap with `content`.
 
-    Raises `StartupError` where there are things of somebody else.
+    Raises `StartupError` if the key prefix holds another application's items.
     """
     there = {item.key: item.value for item in await control.list("")}
     if there and BEGUN_KEY not in there:

@@ -137,7 +137,7 @@ class EtcdNode:
         )
 
     def seat(self, program: EtcdProgram | None) -> Seat:
-        """Return what a recovery has to know of this node."""
+        """Return what a recovery needs to know about this node."""
         files = None if program is None else MemberFiles(self._folder / "etcd", self._local)
         return Seat(str(self._local), files, self.members_count)
 

@@ -59,20 +59,20 @@ __all__ = [
 ]
 
 _ENOUGH_NODES = 3
-"""With so many others any one can be lost, and data goes on being written."""
+"""With this many storage nodes, writes continue after the loss of any one."""
 _ROOT_INODES: Final = frozenset({2, 128, 256})
 """The inode numbers of the root directory in ext4, XFS and Btrfs."""
 
 
 class DriveOwner(NamedTuple):
-    """What the directories of a node say of themselves; empty texts where they are blank."""
+    """The store and the node that directories are marked with. Both are empty for blank directories."""
 
     store: str = ""
     node: NodeId = NodeId("")
 
 
 def owner_of(directories: Sequence[Path]) -> DriveOwner:
-    """Return whose drives are in some directories; blocks."""
+    """Read the marks of the directories. Blocks."""
     found = []
     for directory in directories:
         with suppress(DriveUnavailable):
@@ -86,7 +86,7 @@ def owner_of(directories: Sequence[Path]) -> DriveOwner:
 
 
 def had_catalog_replica(directories: Sequence[Path]) -> bool:
-    """Tell whether a node had a part of a catalogue that it shares: there is a cluster, and it founds no other one. Blocks."""
+    """Return whether the directories hold a cluster's catalog replica, which forbids bootstrapping another cluster. Blocks."""
     has_own = any((directory / CONTROL_FILE_NAME).exists() for directory in directories)
     return not has_own and any((each / CATALOG_FILE_NAME).exists() for each in directories)
 
@@ -204,7 +204,7 @@ async def record_address(
 
 
 async def _has_enough(control: ControlStore) -> bool:
-    """Tell whether a store has data, and enough nodes for it."""
+    """Return whether the store has a bucket, and enough storage nodes besides the one that is registering."""
     nodes = (await list_nodes(control)).values()
     holding = [node for node in nodes if STORAGE in node.roles and not node.out]
     return len(holding) > _ENOUGH_NODES and bool(await control.list(BUCKETS, limit=1))

@@ -15,7 +15,7 @@ from objstore.cluster.control.view import ControlView
 from objstore.cluster.etcd.client import EtcdClient
 from objstore.cluster.etcd.initial_members import NodeAddress
 from objstore.cluster.etcd.members import EtcdSettings
-from objstore.cluster.etcd.membership import list_members, remove_member
+from objstore.cluster.etcd.membership import list_members, member_nodes, remove_member
 from objstore.cluster.etcd.messages import RangeReply
 from objstore.cluster.nodes import NODES, REMOVED, decode_node
 from objstore.config.addresses import parse_address
@@ -65,6 +65,14 @@ class EtcdMembership:
 
     def __init__(self, settings: EtcdSettings) -> None:
         self._settings = settings
+
+    async def addresses(self) -> list[str]:
+        """Return the peer addresses of the nodes that run a member. Raises `Unavailable`."""
+        client = EtcdClient(self._settings)
+        try:
+            return [str(node) for node in await member_nodes(client)]
+        finally:
+            client.close()
 
     async def remove(self, address: str) -> tuple[str, ...]:
         """Remove a node's etcd member, if it has one, and return the remaining members. Idempotent.

@@ -75,7 +75,10 @@ class Seeds:
             for response in self._responses.values()
             if self._is_self(response.handshake) or not objection(own, response.handshake)
         }
-        waiting = peers.roster.learn(Survey(reports, dict(sorted(failures.items()))))
+        waiting = peers.roster.learn(
+            Survey(reports, dict(sorted(failures.items()))),
+            is_isolated=not any(peer.is_connected for peer in peers.others),
+        )
         peers.surveyed = {each.node_id: each.address for each in others}
         peers.refresh()
         return waiting

@@ -26,7 +26,7 @@ _REMOVE: Final = "/v3/cluster/member/remove"
 
 
 async def list_members(client: EtcdClient) -> list[MemberFound]:
-    """Return all members; raise `Unavailable`."""
+    """Return all members. Needs no quorum. Raises `Unavailable`."""
     return (await client.read(_LIST, {}, MembersReply)).members
 
 
@@ -37,7 +37,7 @@ async def member_nodes(client: EtcdClient) -> list[NodeAddress]:
 
 
 async def correct_address(client: EtcdClient, node: NodeAddress) -> None:
-    """Have the others look for a member where it is now; `client` asks just that member. Raises `Unavailable`."""
+    """Update a member's peer URL if its node has moved. `client` must call only that member. Raises `Unavailable`."""
     found = await client.read(_LIST, {}, MembersReply)
     own = next((each for each in found.members if each.id == found.header.member_id), None)
     if own is not None and node.member_url not in own.urls:
@@ -46,7 +46,7 @@ async def correct_address(client: EtcdClient, node: NodeAddress) -> None:
 
 
 async def remove_member(client: EtcdClient, member: MemberFound) -> None:
-    """Stop counting a member; raise `Unavailable`, also where the others would have no majority then."""
+    """Remove a member. Raises `Unavailable`, also if the remaining members would have no quorum."""
     await client.write(_REMOVE, {"ID": str(member.id)}, DeleteReply)
 
 
@@ -68,9 +68,10 @@ async def add_member(
             return ""
         await client.write(_ADD, {"peerURLs": [node.member_url]}, DeleteReply)
         members = await list_members(client)
-        surplus = sorted(members, key=lambda each: (not each.client_urls, each.id))[members_max:]
-        if late := [each for each in surplus if node.member_url in each.urls]:
-            await remove_member(client, late[0])  # Another node took the seat at the same time.
+        if len(members) > members_max:  # Another node took the seat at the same time.
+            added = [each for each in members if node.member_url in each.urls]
+            for member in added:
+                await remove_member(client, member)
             return ""
     # A member that was added and has not started yet has no name; any will do.
     names = {url: each.name or url for each in members for url in each.urls}

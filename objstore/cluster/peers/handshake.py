@@ -1,17 +1,16 @@
 """The peer handshake: its messages, and the checks that decide whether two nodes may connect. Pure.
 
-    opening, 16 bytes in the clear     "objpeer", `t` for talk or `b` for bulk, 8 bytes that name the secret
+    opening, 16 bytes in the clear     "objpeer", `t` for RPC or `b` for bulk, 8 bytes that identify the secret
     TLS 1.3                            both sides verify (`credentials`)
-    greetings                          of the caller, then of the node that was called
+    handshakes                         the caller's, then the response
 
-The secret has a name because nodes hold two of them while one is changed: the caller tries its own one after the other.
+Nodes hold two secrets during a rotation, and the caller tries its own in turn.
 
-A greeting is a length of 4 bytes, big endian, and MessagePack of a map: versions that do not know a field of the other read the
-rest. The caller greets first. The answer carries the objection of the node that was called, if it has one; both judge by the same
-rules, and a refusal names both nodes, what each of them has, and what to do.
+A handshake is a 4-byte big-endian length and a MessagePack map, so a release ignores fields that it does not know. The response
+carries the called node's objection, if any. Both sides apply the same rules, and an objection names both nodes and the remedy.
 
-Clocks are judged by the caller alone. It knows when it asked and when it was answered, so that nobody is refused because a
-process stood still in between.
+Only the caller compares the clocks. It knows when it sent the request and got the response, so a pause in between never causes
+a rejection.
 """
 
 from __future__ import annotations

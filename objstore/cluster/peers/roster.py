@@ -111,15 +111,18 @@ class Roster:
             has_directories=self.has_directories,
         )
 
-    def learn(self, survey: Survey) -> str:
-        """Update the roster from a survey. Return what this node waits for, or an empty string if it can continue."""
-        if any(record.address for record in self.records):
+    def learn(self, survey: Survey, *, is_isolated: bool = False) -> str:
+        """Update the roster from a survey. Return what this node waits for, or an empty string if it can continue.
+
+        Records take precedence unless the node `is_isolated`: all members may have been replaced while it was offline.
+        """
+        if not is_isolated and any(record.address for record in self.records):
             return ""
         members = {member for report in survey.reports.values() for member in report.members}
         if members - {self.address}:
-            self.is_joining = True
+            self.is_joining = self.is_joining or not self.has_cluster
             self.provisional = _ordered(members.union(survey.reports))
-        elif self.has_cluster and not self.founders:
+        elif self.has_cluster and not (self.founders or self.records):
             self.provisional = _ordered({*self.provisional, *survey.reports})
         if self.knows_cluster or self.founders:
             return ""

@@ -74,6 +74,7 @@ def test_one_machine_alone_needs_nothing_of_this() -> None:
         ({"peer_address": "0.0.0.0:9002"}, "no address at which others reach a node"),
         ({"peer_address": "10.0.0.1"}, "no address at which others reach a node"),
         ({"peer_address": "10.0.0.1:0"}, "no address at which others reach a node"),
+        ({"join": ("store..example",)}, "not a valid host name"),
         ({"zone": "a\nb"}, "no name"),
     ],
 )

@@ -15,6 +15,7 @@ from objstore.model.errors import DriveUnavailable, Unavailable
 from objstore.model.names import DriveId, NodeId
 from objstore.replication.remote_drive import RemoteDrive
 from objstore.storage.offline_drive import OfflineDrive
+from objstore.tasks import background
 
 STORE = "s"
 
@@ -145,3 +146,20 @@ def test_a_drive_that_was_carried_to_another_node_is_used_there() -> None:
             assert isinstance(drives["slot"], RemoteDrive)
 
     asyncio.run(scenario())
+
+
+def test_drives_come_and_go_with_their_nodes() -> None:
+    async def scenario():
+        leaving, joining = FakePeer("leaving"), FakePeer("joining")
+        leaving.has("old", "one")
+        joining.has("new", "two")
+        peers = [leaving]
+        drives = ClusterDrives(STORE, peers, Verdicts(leaving, joining), {})
+        await drives.look()
+        assert list(drives) == ["old"]
+        async with background(drives.follow):
+            peers[:] = [joining]
+            while list(drives) != ["new"]:  # noqa: ASYNC110 - it has no event
+                await asyncio.sleep(0.01)
+
+    asyncio.run(asyncio.wait_for(scenario(), 60.0))

@@ -11,6 +11,8 @@ import pytest
 from objstore.clock import SystemClock
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.cluster.control.store import CLUSTER_KEY
+from objstore.cluster.etcd.initial_members import NodeAddress, founding_list
+from objstore.cluster.etcd.member_files import MemberFiles
 from objstore.cluster.nodes import REMOVED, STORAGE, NodeRecord, record_node
 from objstore.cluster.peers.peers import DISCOVER
 from objstore.cluster.peers.secret import new_secret
@@ -316,3 +318,39 @@ def test_a_node_waits_for_its_own_name_and_accepts_debians_entry(play_nodes, dns
             await writer.wait_closed()
 
     play_nodes(scenario)
+
+
+def test_a_node_whose_recorded_members_are_all_gone_uses_its_seeds(play_nodes) -> None:
+    async def scenario(nodes):
+        await nodes.create(a=1)
+        async with nodes.member("a", 1, 1), joined(nodes.settings(2, 2, 1), "b") as b:
+            b.roster.records = [NodeRecord(NodeId("gone"), nodes.address(9), roles=(STORAGE,))]
+            b.roster.provisional = ()
+            b.refresh()
+            assert [peer.address for peer in b.others] == [nodes.address(9)]
+            await until(lambda: any(peer.is_connected for peer in b.others))
+
+    play_nodes(scenario)
+
+
+def test_the_roster_is_read_from_the_directory_before_any_contact(tmp_path) -> None:
+    settings = ClusterSettings(peer_address="a:1", join=("store",))
+
+    def read():
+        roster, cluster = stored_roster(settings, NodeId("a"), [tmp_path], had_replica=False)
+        return cluster, list(roster.founders), roster.addresses({})
+
+    async def write_mirror():
+        async with SqliteControlStore(
+            tmp_path / "cluster/control.sqlite", on_fatal=print
+        ) as mirror:
+            await Nodes(1, None, mirror).create(b=2)
+
+    assert read() == ("", [], ["a:1"])
+    founders = [NodeAddress(host, 1) for host in "abc"]
+    files = MemberFiles(tmp_path / "cluster/etcd", founders[0])
+    files.directory.mkdir(parents=True)
+    files.begin_founding(founding_list(founders))
+    assert read() == ("", ["a:1", "b:1", "c:1"], ["a:1", "b:1", "c:1"])
+    asyncio.run(write_mirror())
+    assert read() == ("cluster", [], ["a:1", "127.0.0.2:1"])

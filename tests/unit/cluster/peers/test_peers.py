@@ -173,3 +173,28 @@ def test_who_was_never_reached_is_told_with_a_cause() -> None:
                 assert abs(view.clock_ahead_ms) < CLOCK_ALARM_MS
 
     asyncio.run(scenario())
+
+
+def test_a_crash_of_the_peer_tasks_stops_the_node() -> None:
+    async def crash():
+        raise RuntimeError
+
+    async def scenario():
+        peers = Cluster("a").node("a")
+        peers.watch.run = crash
+        async with peers:
+            await asyncio.sleep(LONG_S)
+
+    with pytest.raises(ExceptionGroup) as raised:
+        asyncio.run(scenario())
+    assert raised.group_contains(RuntimeError)
+
+
+def test_nodes_of_different_clusters_refuse_each_other() -> None:
+    async def scenario():
+        cluster = Cluster("ab")
+        async with cluster.node("a", cluster="one"), cluster.node("b", cluster="two") as b:
+            (objection,) = await b.first_contact(LONG_S)
+            assert "belongs to cluster one" in objection
+
+    asyncio.run(scenario())

@@ -1,0 +1,100 @@
+"""A node's etcd seat and endpoints follow the node records and etcd's member list."""
+
+from __future__ import annotations
+
+import asyncio
+from types import SimpleNamespace
+
+import msgspec
+
+from objstore.cluster.etcd.initial_members import MemberState, Part
+from objstore.cluster.etcd.members import Members
+from objstore.cluster.nodes import GATEWAY, REMOVED, STORAGE, NodeRecord
+from objstore.cluster.peers.peers import Peers
+from objstore.cluster.peers.roster import Roster
+from objstore.cluster.peers.secret import new_secret
+from objstore.config.settings import ClusterSettings
+from objstore.membership.etcd_node import EtcdNode
+from objstore.membership.removal import node_address
+from tests.kit.fakes.peer_nodes import node
+
+
+class Subject:
+    """Node `b`. Every other node responds, and the nodes in `members` run etcd."""
+
+    def __init__(self, folder, monkeypatch, founders=()):
+        secret = folder / "cluster.key"
+        secret.write_text(new_secret(bytes(32)).text, encoding="ascii")
+        settings = ClusterSettings(peer_address="b:9002", join=("a",), cluster_secret_file=secret)
+        roster = Roster(address="b:9002", node_id="b", founders=founders, provisional=founders)
+        self.peers = Peers(node("b"), [], roster=roster)
+        self.members, self.without_program = "a", ""
+        self.node = EtcdNode(settings, self.peers, folder, had_part=False)
+        self.loaded = asyncio.Event()
+        self.node.control = SimpleNamespace(loaded=self.loaded, cluster="", list=self._no_items)
+        self.node._member = SimpleNamespace(part=Part(MemberState.BLANK, "", is_serving=False))
+        monkeypatch.setattr("objstore.membership.etcd_node.member_nodes", self._member_nodes)
+
+    def record(self, storage, removed="", gateways=""):
+        self.peers.roster.has_cluster = True
+        self.peers.roster.records = [
+            NodeRecord(
+                name,
+                f"{name}:9002",
+                roles=(GATEWAY if name in gateways else STORAGE,),
+                out=REMOVED if name in removed else "",
+            )
+            for name in storage + removed + gateways
+        ]
+        self.peers.refresh()
+        for peer in self.peers.others:
+            peer.call = lambda *_, name=peer.address[0], **__: self._part(name)
+
+    async def _part(self, name):
+        serves, has_program = name in self.members, name not in self.without_program
+        return msgspec.msgpack.encode(Part(MemberState.MEMBER, "", 0, serves, has_program))
+
+    async def _member_nodes(self, _client):
+        return [node_address(f"{name}:9002") for name in self.members]
+
+    async def _no_items(self, _prefix):
+        return []
+
+
+def test_a_seat_needs_a_vacancy_and_a_current_record(tmp_path, monkeypatch) -> None:
+    async def scenario():
+        subject = Subject(tmp_path, monkeypatch, founders=("b:9002", "c:9002", "a:9002"))
+        seats = subject.node.seats
+        assert await seats() == 3
+        subject.peers.roster.provisional = ()
+        subject.record("abc")
+        assert await seats() == 0
+        subject.loaded.set()
+        assert await seats() == 3
+        assert await subject.node.missing() == ("b:9002", "c:9002")
+        subject.without_program = "c"
+        assert await seats() == 0
+        subject.without_program = ""
+        subject.record("ab", gateways="c")
+        assert await seats() == 0
+        subject.members = "ac"
+        subject.record("acd", removed="b")
+        assert await seats() == 0
+        subject.record("abc", removed="d")
+        assert await seats() == 3
+
+    asyncio.run(scenario())
+
+
+def test_the_client_follows_the_nodes_and_keeps_its_preference(tmp_path, monkeypatch) -> None:
+    subject = Subject(tmp_path, monkeypatch)
+    subject.record("abc", gateways="g")
+    servers = Members(subject.node.etcd(), exchange=None)
+
+    def hosts():
+        return "".join(endpoint.host for endpoint in servers.in_turn())
+
+    assert hosts() == "abc"
+    servers.pass_over(servers.in_turn()[0])
+    subject.record("abd", removed="c")
+    assert hosts() == "bad"
