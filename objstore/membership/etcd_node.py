@@ -233,10 +233,13 @@ class EtcdNode:
         members = await self._members()
         # A mirror that has not been loaded since the start may not show that this node was removed.
         is_current = self.control is not None and self.control.loaded.is_set()
+        # A new member that stops at once, because its directory turns out to be offline, can cost etcd its quorum.
+        site = None if self.home is None else self.home.site
+        is_eligible = is_current and site is not None and site.drive is not None
         nodes = [
             node_address(record.address)
             for record in roster.records
-            if is_current and record.address and record.has_drives and record.out != REMOVED
+            if is_eligible and record.address and record.has_drives and record.out != REMOVED
         ]
         if not seats_for(self._local, members, nodes):
             return 0

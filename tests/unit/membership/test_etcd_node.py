@@ -61,7 +61,7 @@ class Subject:
         return []
 
 
-def test_a_seat_needs_a_vacancy_and_a_current_record(tmp_path, monkeypatch) -> None:
+def test_a_seat_needs_a_vacancy_a_current_record_and_a_drive(tmp_path, monkeypatch) -> None:
     async def scenario():
         subject = Subject(tmp_path, monkeypatch, founders=("b:9002", "c:9002", "a:9002"))
         seats = subject.node.seats
@@ -70,6 +70,9 @@ def test_a_seat_needs_a_vacancy_and_a_current_record(tmp_path, monkeypatch) -> N
         subject.record("abc")
         assert await seats() == 0
         subject.loaded.set()
+        subject.node.home = SimpleNamespace(site=SimpleNamespace(drive=None))
+        assert await seats() == 0
+        subject.node.home.site.drive = object()
         assert await seats() == 3
         assert await subject.node.missing() == ("b:9002", "c:9002")
         subject.without_program = "c"
