@@ -13,6 +13,7 @@ from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
+from functools import cache
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -83,7 +84,6 @@ class Members:
         self._exchange = exchange
         self._idle: dict[str, list[HttpConnection]] = defaultdict(list)
         self._checked: set[str] = set()
-        self._warned: set[tuple[str, str]] = set()
         self._cluster_id = 0
         self._is_closed = False
 
@@ -170,10 +170,14 @@ class Members:
                 "this server belongs to another etcd cluster than the one in use", endpoint=url
             )
         self._checked.add(url)
-        fault = known_fault(version)
-        if fault and (url, version) not in self._warned:
-            self._warned.add((url, version))
-            _log.warning("etcd_is_old", endpoint=url, version=version, cause=fault)
+        _warn_if_old(url, version)
+
+
+@cache
+def _warn_if_old(url: str, version: str) -> None:
+    """Log a known fault once per process, because some clients live for a single call."""
+    if fault := known_fault(version):
+        _log.warning("etcd_is_old", endpoint=url, version=version, cause=fault)
 
 
 def _decoded(answer: HttpAnswer, kind: type[T], url: str) -> T:

@@ -104,12 +104,12 @@ class Handshake(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Of the program."""
     nodes: tuple[str, ...] = ()
     """The founders in its `--join` list. Empty once it knows a cluster, so that older nodes find no difference to theirs."""
-    cluster: str = ""
-    """The ID of its cluster; empty if it has none yet. Older nodes do not send it."""
     objection: str = ""
     """Why the node that was called does not go on."""
     expels: bool = False
     """The objection is that `cluster recover` declared the caller lost, so the caller must stop."""
+    cluster: str = ""
+    """The ID of its cluster; empty if it has none yet. Older nodes do not send it."""
 
     @property
     def name(self) -> str:

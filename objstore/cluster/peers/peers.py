@@ -173,6 +173,9 @@ class Peers:
                 while True:
                     peer = await self._added.get()
                     group.create_task(peer.keep())
+        except Exception:
+            _log.exception("peers_ended")
+            raise
         finally:
             await service.close()
 
