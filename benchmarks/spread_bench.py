@@ -17,7 +17,7 @@ import tempfile
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
-from itertools import count
+from itertools import chain, count, product
 from pathlib import Path
 from time import perf_counter, sleep
 
@@ -29,6 +29,9 @@ from tests.kit.machines.mixed_cluster import CURRENT, ROOT_KEYS, MixedCluster
 
 KINDS = ("single", "spread")
 PAGE = 1000
+SETTLE_S = 10
+"""Leaders are balanced a few seconds after the start."""
+TURNS = 6
 WRITERS = 16
 UNSPREAD_BY_NAME = """
 from objstore.metadata.partitioning import CLUSTER_SPREAD
@@ -54,6 +57,7 @@ class Bench:
     def __init__(self, cluster: MixedCluster, rounds: int) -> None:
         self.cluster, self.rounds = cluster, rounds
         self._signer = S3SigV4Auth(Credentials(*ROOT_KEYS), "s3", "us-east-1")
+        sleep(SETTLE_S)
         before_s = self.cpu_s()
         sleep(2)
         self._idle_load = (self.cpu_s() - before_s) / 2
@@ -88,16 +92,20 @@ class Bench:
         self, name: str, make: Callable[[str, int], Request], total: int = 0, clients: int = 1
     ) -> None:
         """Print one row. `make` returns the nth request for a kind of bucket."""
-        figures = []
-        lanes = max(clients, len(self.cluster.nodes))
-        for kind in KINDS:
-            requests = [make(kind, number) for number in range(total or self.rounds)]
+        total = total or self.rounds
+        seconds: dict[str, list[float]] = {kind: [] for kind in KINDS}
+        cpu_s = dict.fromkeys(KINDS, 0.0)
+        # The kinds take turns, so that other load on the machine affects both alike.
+        for turn, kind in product(range(TURNS), KINDS):
+            requests = [make(kind, number) for number in range(turn, total, TURNS)]
+            lanes = [requests[lane::clients] for lane in range(clients)]
             started, before_s = perf_counter(), self.cpu_s()
             with ThreadPoolExecutor(clients) as pool:
-                parts = pool.map(self.send, count(), [requests[n::lanes] for n in range(lanes)])
-                seconds = [one for part in parts for one in part]
-            cpu_s = self.cpu_s() - before_s - self._idle_load * (perf_counter() - started)
-            figures.append((statistics.median(seconds) * 1000, cpu_s / len(requests) * 1000))
+                seconds[kind] += chain.from_iterable(pool.map(self.send, count(turn), lanes))
+            cpu_s[kind] += self.cpu_s() - before_s - self._idle_load * (perf_counter() - started)
+        figures = [
+            (statistics.median(seconds[kind]) * 1000, cpu_s[kind] / total * 1000) for kind in KINDS
+        ]
         columns = (
             f"{one:8.2f} {spread:8.2f} {spread / one:5.1f}x"
             for one, spread in zip(*figures, strict=True)
@@ -111,7 +119,7 @@ def _md5(body: bytes) -> str:
 
 def _delete_objects(kind: str, number: int) -> Request:
     keys = b"".join(
-        b"<Object><Key>files/%d</Key></Object>" % (number * 500 + n) for n in range(500)
+        b"<Object><Key>files/%d</Key></Object>" % (number * 250 + n) for n in range(250)
     )
     return "POST", f"/{kind}?delete=", b"<Delete>%s</Delete>" % keys
 
@@ -144,7 +152,7 @@ def measure(bench: Bench, keys_per_folder: int) -> None:
         )
     bench.compare("HeadBucket", lambda kind, _: ("HEAD", f"/{kind}", b""), 400)
     bench.compare("usage", lambda kind, _: ("GET", f"/{kind}?quota=", b""), 400)
-    bench.compare("DeleteObjects, 500 keys", _delete_objects, 3)
+    bench.compare("DeleteObjects, 250 keys", _delete_objects, TURNS)
     bench.send(0, [("PUT", f"/{kind}?quota=", QUOTA) for kind in KINDS])
     bench.compare("PUT with a bucket quota", lambda kind, n: ("PUT", f"/{kind}/q/{n}", small), 200)
     bench.compare("CreateBucket", lambda kind, n: ("PUT", f"/{kind}-{n}", b""))

@@ -37,6 +37,16 @@ def tag(writer, reader, value):
     assert reader.get_object_tagging(**OBJECT)["TagSet"] == tags
 
 
+def count_partitions(cluster, s3, bucket):
+    """Create a bucket, and return the number of partitions that six keys fall into."""
+    s3.create_bucket(Bucket=bucket)
+    found = set()
+    for key in "abcdef":
+        s3.put_object(Bucket=bucket, Key=key, Body=b"")
+        found.add(cluster.admin(0, f"explain?bucket={bucket}&key={key}")["partition"])
+    return len(found)
+
+
 def assert_refused(cluster, node, code, text, options=()):
     cluster.start(node, code, options)
     with pytest.raises(RuntimeError, match=text):
@@ -67,6 +77,9 @@ def test_cluster_rejects_a_feature_until_all_nodes_are_upgraded(release, tmp_pat
         assert f"needs an upgrade of {old['address']}" in text
         with pytest.raises(ClientError, match=f"UpgradeIncomplete.*{old['node_id']}"):
             use_feature(s3[0])
+        refused = cluster.cluster_command(0, "finalize")
+        assert refused.returncode == 2
+        assert f"older version: {old['address']}" in refused.stderr
         cluster.stop(2)
         with pytest.raises(ClientError, match="UpgradeIncomplete"):
             use_feature(s3[1])
@@ -74,6 +87,7 @@ def test_cluster_rejects_a_feature_until_all_nodes_are_upgraded(release, tmp_pat
         cluster.start(2, new)
         cluster.wait_ready(2)
         tag(s3[0], s3[2], "upgraded")
+        assert count_partitions(cluster, s3[0], "before") == 1
         cluster.restart(2, release)
         assert "Status" not in s3[2].get_bucket_versioning(Bucket=BUCKET)
         with pytest.raises(ClientError, match="UpgradeIncomplete"):
@@ -85,6 +99,9 @@ def test_cluster_rejects_a_feature_until_all_nodes_are_upgraded(release, tmp_pat
         use_feature(s3[0])
         assert status()["feature_level"]["level"] == 2
         tag(s3[0], s3[1], "raised")
+        assert count_partitions(cluster, s3[0], "after") > 1
+        repeated = cluster.cluster_command(0, "finalize", "--json")
+        assert json.loads(repeated.stdout) == {"level": 2, "previous": 2}
         assert_refused(cluster, 2, release, "a newer version of objstore has changed the store")
         cluster.start(2, new)
         cluster.wait_ready(2)

@@ -127,6 +127,8 @@ def test_a_leader_that_is_cut_off_answers_nobody(tmp_path):
         old.catalog.retry_timeout_s = 0.0
         with pytest.raises(NotLeader):
             await old.catalog.find(BUCKET, b"key")
+        with pytest.raises(NotLeader):
+            await old.catalog.usage(BUCKET)
         old.cut(is_cut=False)
         old.etcd.hears.set()
         old.catalog.retry_timeout_s = 600.0
