@@ -73,6 +73,7 @@ PARTITIONS = 8
 QUICK = {
     "objstore.metadata.replicas.leader_assignments.PARTITIONS_COUNT": PARTITIONS,
     "objstore.metadata.partitioning.PARTITIONS_COUNT": PARTITIONS,
+    "objstore.server.gateway.services.CLUSTER_SPREAD": PARTITIONS,
     "objstore.drives.local_catalog.METADATA_PARTITIONS": PARTITIONS,
     "objstore.cluster.ring_builder.METADATA_PARTITIONS": PARTITIONS,
     "objstore.jobs.rebalance.PARTITIONS_COUNT": PARTITIONS,
