@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+import os
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import click
 
 from objstore.cli.errors import print_startup_error
 from objstore.config.text import printable
 from objstore.model.startup import StartupError
+
+if TYPE_CHECKING:
+    from objstore.integrity.backup.folder import Backup
 
 __all__ = ["backup", "restore"]
 
@@ -24,17 +29,29 @@ _LOST_STEP: Final = (
     "run `objstore-node check` on the store. Upload lost objects again or copy them from an earlier backup; "
     "--keep does not remove the last one that can hold them."
 )
+_CLUSTER_LOST_STEP: Final = (
+    "start the nodes that are down and back up again. `objstore-node cluster check` lists the objects that are lost; "
+    "--keep does not remove the last backup that can hold them."
+)
+_NEW_CLUSTER: Final = (
+    "This is a standalone store with a new ID. To make it a cluster again, create a new cluster secret, and start it with the "
+    "cluster options as the first node of --join. The other nodes start with empty directories."
+)
 _MISSING_STEP: Final = (
     "start the server, then run `objstore-node check` on its directories: it lists those of these objects that answer with "
     "an error. Upload them again, copy them from another backup restored with --as-new, or delete them; upload the parts of "
     "an open upload again. Backups of earlier versions can lack the data of writes that were in flight while they were taken."
 )
 
-_BACKUP_HELP: Final = """Save a store, whether its server runs or not.
+_BACKUP_HELP: Final = """Back up a standalone store or a cluster, including all objects.
 
-Name all directories of a standalone store, including any whose disk has failed. Each backup is a self-contained folder below
-FOLDER, so you can remove any of them. Shards that the previous backup has are linked, not copied. A backup also holds the root
-keys: keep it as safe as the store.
+Standalone store: name all its directories, including any whose disk has failed. Its server may be running.
+
+Cluster: name no directory, but any running node and the cluster secret, as for the `cluster` commands. The backup is read over
+the network from any machine, while clients keep writing, and holds one copy of the data.
+
+Each backup is a self-contained folder below FOLDER, so you can remove any of them. Shards that the previous backup has are
+linked, not copied. A backup also holds the root keys: keep it as safe as the store.
 
 A copy that is made by other means while the server runs lacks objects. On the same disk a backup helps against deletes only.
 
@@ -44,10 +61,16 @@ Exit code: 0; 1 when the backup is incomplete, and the output says how; 2 when n
 Examples:
   objstore-node backup ./data --to /mnt/backup
   objstore-node backup /mnt/a /mnt/b /mnt/c --to /mnt/backup --keep 14
+  objstore-node backup --to /mnt/backup --config /etc/objstore.toml
+  objstore-node backup --to /mnt/backup --peer-address 10.0.0.1:9002 \\
+      --cluster-secret-file cluster.key
 """
 _RESTORE_HELP: Final = """Make a store from a backup.
 
 Needs as many empty directories as the store had. The catalog and all object data are verified. Then start the server with them.
+
+The backup of a cluster needs one directory. It becomes a standalone store with a new ID, which can then be the first node of a
+new cluster.
 
 Exit code: 0; 1 when the store was restored with problems, which are named; 2 when no store was made.
 
@@ -59,7 +82,7 @@ Examples:
 
 
 class _Line:
-    """One line of a terminal that says how far it is; elsewhere nothing."""
+    """A progress line, shown only on a terminal."""
 
     def __init__(self, verb: str) -> None:
         self._verb = verb
@@ -67,17 +90,20 @@ class _Line:
         self._is_shown = sys.stderr.isatty()
 
     def show(self, done: int, total: int, copied_bytes: int = 0) -> None:
-        """Redraw the progress line, unless it was drawn very recently."""
+        """Show how many shards are done."""
+        share = f"{done / total:.0%}" if total else ""
+        size = f", {copied_bytes / 1e6:,.0f} MB copied" if copied_bytes else ""
+        self._draw(f"{self._verb} {done:,} of {total:,} shards {share}{size}")
+
+    def show_catalog(self, done: int, total: int, read_bytes: int) -> None:
+        """Show how many partitions of a cluster's catalog are done."""
+        self._draw(f"read {done} of {total} catalog partitions, {read_bytes / 1e6:,.0f} MB")
+
+    def _draw(self, text: str) -> None:
         now = time.monotonic()
         if self._is_shown and now >= self._next_s:
             self._next_s = now + _LINE_S
-            share = f"{done / total:.0%}" if total else ""
-            size = f", {copied_bytes / 1e6:,.0f} MB copied" if copied_bytes else ""
-            click.echo(
-                f"\r\x1b[2K{self._verb} {done:,} of {total:,} shards {share}{size}",
-                nl=False,
-                err=True,
-            )
+            click.echo(f"\r\x1b[2K{text}", nl=False, err=True)
 
     def end(self) -> None:
         """Erase the progress line."""
@@ -85,12 +111,11 @@ class _Line:
             click.echo("\r\x1b[2K", nl=False, err=True)
 
 
-@click.command(help=_BACKUP_HELP, short_help="Save a store, whether its server runs or not.")
+@click.command(help=_BACKUP_HELP, short_help="Back up a standalone store or a cluster.")
 @click.argument(
     "dirs",
-    metavar="DIR...",
+    metavar="[DIR]...",
     nargs=-1,
-    required=True,
     type=click.Path(path_type=Path, readable=False),
 )
 @click.option(
@@ -106,13 +131,31 @@ class _Line:
     type=click.IntRange(min=1),
     help="Afterwards, remove all but this many of the newest backups. The newest complete one always stays.  [default: all stay]",
 )
-def backup(dirs: tuple[Path, ...], to: Path, keep: int | None) -> int:
+@click.option("--peer-address", metavar="HOST:PORT", help="Cluster: any running node.")
+@click.option(
+    "--cluster-secret-file",
+    metavar="PATH",
+    type=click.Path(readable=False),
+    help="Cluster: the file with the cluster secret.",
+)
+@click.option(
+    "--config",
+    metavar="FILE",
+    type=click.Path(path_type=Path, readable=False),
+    help="Cluster: a node's settings file, which names both.  [env OBJSTORE_CONFIG]",
+)
+def backup(
+    dirs: tuple[Path, ...], to: Path, keep: int | None, config: Path | None, **given: str | None
+) -> int:
     """See the help."""
-    from objstore.integrity.backup.create import create_backup  # noqa: PLC0415 - see the module docstring
-
+    if dirs and (config or any(given.values())):
+        raise click.UsageError(
+            "Name either the directories of a standalone store or a node of a cluster. For a cluster, omit the directories."
+        )
     line = _Line("saved")
     try:
-        made = create_backup(dirs, to, keep=keep or 0, progress=line.show)
+        save = partial(_save_directories, dirs) if dirs else partial(_save_cluster, given, config)
+        made = save(to, keep or 0, line)
     except StartupError as refusal:
         return print_startup_error(refusal, "objstore-node backup saved nothing:")
     finally:
@@ -126,8 +169,29 @@ def backup(dirs: tuple[Path, ...], to: Path, keep: int | None) -> int:
         _tell(
             "objects that the store cannot read, and that are not in it",
             made.manifest.unreadable,
-            _LOST_STEP,
+            _LOST_STEP if dirs else _CLUSTER_LOST_STEP,
         ),
+    )
+
+
+def _save_directories(dirs: Sequence[Path], to: Path, keep: int, line: _Line) -> Backup:
+    from objstore.integrity.backup.create import create_backup  # noqa: PLC0415 - see the module docstring
+
+    return create_backup(dirs, to, keep=keep, progress=line.show)
+
+
+def _save_cluster(
+    given: Mapping[str, str | None], config: Path | None, to: Path, keep: int, line: _Line
+) -> Backup:
+    from objstore.cli.cluster.backup_source import find_cluster  # noqa: PLC0415 - see the module docstring
+    from objstore.config.settings import LogSettings  # noqa: PLC0415 - likewise
+    from objstore.integrity.backup.cluster import create_cluster_backup  # noqa: PLC0415 - likewise
+    from objstore.observability.logs import configure_logs  # noqa: PLC0415 - likewise
+
+    source = find_cluster(given, os.environ, config)
+    configure_logs(LogSettings(log_level="error"))  # peers log every connection
+    return create_cluster_backup(
+        source, to, keep=keep, progress=line.show, catalog_progress=line.show_catalog
     )
 
 
@@ -161,6 +225,8 @@ def restore(folder: Path, dirs: tuple[Path, ...], *, as_new: bool) -> int:
     click.echo(
         f"restored {made.shards:,} shards; start it: objstore-node serve {' '.join(map(str, dirs))}"
     )
+    if made.manifest.is_cluster:
+        click.echo(_NEW_CLUSTER)
     _tell(_REPLICA_WARNING, made.replica_warnings, _REPLICA_STEP)
     return max(
         _tell("warnings", made.warnings),

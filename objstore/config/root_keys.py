@@ -30,6 +30,7 @@ __all__ = [
     "copy_root_keys",
     "find_root_keys",
     "find_root_keys_on",
+    "root_key_files",
     "stored_root_keys",
 ]
 
@@ -125,14 +126,19 @@ def stored_root_keys(access: AccessSettings, directories: Sequence[Path]) -> Roo
     return None
 
 
-def copy_root_keys(keys: RootKeys, directories: Sequence[Path]) -> None:
-    """Put copies of the files into each directory that has none and can take them."""
+def root_key_files(keys: RootKeys) -> dict[str, str]:
+    """Return the content of the key files of a data directory, by file name."""
     files = {STORE_KEY_FILE: f"{keys.store_key.reveal()}\n"} if keys.store_key else {}
     if keys.file is not None:
         pair = {"access_key": keys.access_key, "secret_key": keys.secret_key.reveal()}
         files[ROOT_KEYS_FILE] = _FILE_TEXT.format(**pair)
+    return files
+
+
+def copy_root_keys(keys: RootKeys, directories: Sequence[Path]) -> None:
+    """Write the key files into each directory that lacks them. Write errors are ignored."""
     for directory in directories:
-        for name, text in files.items():
+        for name, text in root_key_files(keys).items():
             if not (directory / name).exists():
                 with contextlib.suppress(OSError):
                     create_file(directory / name, text.encode())

@@ -37,7 +37,9 @@ def new_required_inputs(released, current, path=""):
 def test_released_commands_are_accepted():
     """Scripts depend on command names, options, argument positions and defaults."""
     current = surface.commands()
-    assert list(differences(RELEASED["commands"], current)) == []
+    changes = differences(RELEASED["commands"], current)
+    became_optional = "/required was True and is now False"
+    assert [change for change in changes if not change.endswith(became_optional)] == []
     assert list(new_required_inputs(RELEASED["commands"], current)) == []
 
 

@@ -286,8 +286,8 @@ def test_a_cluster_node_is_refused_with_the_alternatives(store, tmp_path, was_st
         (store / "cluster").mkdir()
         (store / "control.sqlite").rename(store / "cluster" / "control.sqlite")
     code, errors = run(backup, store, "--to", tmp_path / "backups")
-    assert (code, "does not back up a cluster's objects" in errors) == (2, True), errors
-    assert "cluster backup" in errors
+    assert (code, "part of a cluster" in errors) == (2, True), errors
+    assert f" backup --to {tmp_path / 'backups'} --peer-address" in errors
 
 
 def test_the_copied_size_includes_the_databases(store, tmp_path):

@@ -13,20 +13,24 @@ from objstore.model.startup import StartupError
 
 __all__ = ["backup", "restore"]
 
-_HELP_OF_BACKUP = """Save in FILE what the nodes agree on: buckets, users, keys, settings, drives, and where data is placed.
+_HELP_OF_BACKUP = """Save the control store in FILE: buckets, users, keys, settings, drives and rings.
 
-Objects are not in it: they are on several machines. Each node has a copy of this, so FILE is needed only where all of them are
-lost, or damaged. Secrets are in it as they are in the store, sealed: they open with the cluster secret, so save that, too.
+FILE holds no objects. To back up the whole cluster, run `objstore-node backup --to FOLDER` with the same options.
+
+Every node mirrors the control store, so you need FILE only if all mirrors are lost or damaged. Its secrets are sealed with the
+cluster secret, so keep a copy of that too.
 
 \b
 Examples:
   objstore-node cluster backup cluster.bak
   objstore-node cluster backup cluster.bak --config /etc/objstore.toml --json
 """
-_HELP_OF_RESTORE = """Make a node's copy of what all agree on from FILE, where no node has one any more.
+_HELP_OF_RESTORE = """Restore a node's mirror of the control store from FILE, if no node has one any more.
 
-The node does not run, DIR is its first directory. Then start all nodes, and `cluster recover` begins etcd anew with that. What
-was made or changed after the backup is not known. A copy that knows as much is left as it is.
+Stop the node first; DIR is its first directory. Then start all nodes and run `cluster recover`, which rebuilds etcd from the
+mirror. Changes made after the backup are lost. A mirror that is at least as recent as FILE is not replaced.
+
+For a folder that `objstore-node backup` made, use `objstore-node restore`.
 
 \b
 Example:
@@ -34,7 +38,7 @@ Example:
 """
 
 
-@click.command(help=_HELP_OF_BACKUP, short_help="Save what the nodes agree on.")
+@click.command(help=_HELP_OF_BACKUP, short_help="Save the control store, without objects.")
 @click.argument("file", type=click.Path(path_type=Path, readable=False))
 @node_options
 def backup(config: Path | None, *, file: Path, is_json: bool, **given: str | None) -> int:
@@ -54,7 +58,7 @@ def backup(config: Path | None, *, file: Path, is_json: bool, **given: str | Non
     return 0
 
 
-@click.command(help=_HELP_OF_RESTORE, short_help="Give a node its copy back from a backup.")
+@click.command(help=_HELP_OF_RESTORE, short_help="Restore the control store on a node.")
 @click.option("--json", "is_json", is_flag=True, help="One JSON document, for programs.")
 @click.argument("file", type=click.Path(path_type=Path, readable=False))
 @click.argument("directory", metavar="DIR", type=click.Path(path_type=Path, readable=False))

@@ -55,6 +55,8 @@ class BackupManifest(msgspec.Struct, frozen=True, kw_only=True):
     """Objects that the store could not read itself."""
     problems: tuple[str, ...] | None = None
     """Other faults, such as a missing directory. None if an earlier version made the backup without verifying its databases."""
+    is_cluster: bool = False
+    """`store` is a cluster. The backup holds it as a standalone store with one drive, which is restored under a new ID."""
 
     @property
     def is_complete(self) -> bool:

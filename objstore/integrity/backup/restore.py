@@ -70,7 +70,9 @@ def restore_backup(
                 progress(shards, manifest.shards)
         restored = _verified(Restored(manifest, shards, damaged, [], [], []), folder, places)
         os.sync()
-        _found(restored.manifest, places, os.urandom(16).hex() if as_new else manifest.store)
+        # Surviving nodes of a cluster must never take the restored store for their own.
+        store = os.urandom(16).hex() if as_new or manifest.is_cluster else manifest.store
+        _found(restored.manifest, places, store)
     except (DriveUnavailable, OSError) as error:
         if is_full(error):
             raise StartupError(
@@ -93,6 +95,11 @@ def _places(
     total = saved + (0 if layout is None else len(_absent(layout, manifest)))
     if len({os.path.realpath(directory) for directory in directories}) != len(directories):
         raise StartupError("a directory is named twice", next_step="name each directory once")
+    if manifest.is_cluster and len(directories) > 1:
+        raise StartupError(
+            f"the backup of a cluster is restored into one directory; --to names {len(directories)}",
+            next_step="name one empty directory; more can be added when the server starts",
+        )
     if not saved <= len(directories) <= total:
         held = "" if saved == total else f" and holds {saved} of them"
         needed = str(saved) if saved == total else f"at least {saved} and at most {total}"

@@ -14,6 +14,7 @@ from objstore.metadata.nodes.bootstrap import found_replicas
 from objstore.metadata.nodes.catalog import ClusterCatalog
 from objstore.metadata.nodes.coordination import Coordination
 from objstore.metadata.nodes.copies import CopyService
+from objstore.metadata.nodes.export import PartitionExport
 from objstore.metadata.nodes.host import NodeHost
 from objstore.metadata.nodes.local_partitions import LocalPartitions
 from objstore.metadata.nodes.partition_map import PartitionMap
@@ -62,6 +63,7 @@ class CatalogNode:
         self.availability.register(router)
         self.replication_status.register(router)
         CopyService(self._local_target).register(router)
+        PartitionExport(self.host).register(router)
 
     async def close(self) -> None:
         """Cancel the calls in flight. Close the stores first."""

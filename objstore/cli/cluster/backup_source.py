@@ -1,0 +1,192 @@
+"""The network side of `objstore-node backup` for a cluster: a client of all nodes that is not a member itself."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from objstore import __version__
+from objstore.cli.cluster.connection import Given, call_node
+from objstore.clock import SystemClock
+from objstore.cluster.control.cluster_id import RECOVERIES_KEY
+from objstore.cluster.control.store import Item
+from objstore.cluster.feature_level import LEVEL_KEY, check_level
+from objstore.cluster.peers.credentials import credentials_of
+from objstore.cluster.peers.handshake import Handshake
+from objstore.cluster.peers.local_node import LocalNode
+from objstore.cluster.peers.peer import Peer
+from objstore.cluster.peers.peers import VIEWS, Peers
+from objstore.cluster.peers.secret import ClusterSecret
+from objstore.config.cluster_secret import read_secret_file
+from objstore.config.nodes import own_node
+from objstore.config.sources import load_settings
+from objstore.drives.cluster_drives import ClusterDrives
+from objstore.integrity.backup.cluster_control import ControlExport
+from objstore.membership.control_backup import SavedControl, decode_saved
+from objstore.membership.recovery import fetch_saved
+from objstore.membership.root_keys import unseal_root_keys
+from objstore.metadata.nodes.export import EXPORT_PARTITION, ExportRequest
+from objstore.metadata.sqlite.partition_rows import Slice
+from objstore.model.errors import ObjstoreError
+from objstore.model.names import PartitionId
+from objstore.model.startup import StartupError
+from objstore.rpc.router import is_unknown_method
+from objstore.tasks import background
+
+__all__ = ["RemoteCluster", "find_cluster"]
+
+ATTEMPTS: Final = 120
+RETRY_S: Final = 0.5
+_ETCD_ATTEMPTS: Final = 5
+"""Before mirrors are accepted that may be behind: etcd is also unavailable while it elects a leader."""
+_FIRST_CONTACT_S: Final = 3.0
+_SLICE: Final = msgspec.msgpack.Decoder(Slice)
+_UNAVAILABLE_STEP: Final = "run `objstore-node cluster status`, start or upgrade the nodes that it names, and back up again"
+
+
+def find_cluster(given: Given, environ: Mapping[str, str], config: Path | None) -> RemoteCluster:
+    """Ask the node with these settings for the addresses of all nodes. Raises `StartupError`."""
+    flags = {name: text for name, text in given.items() if text}
+    wanted = ("peer_address", "cluster_secret_file")
+    settings = load_settings(flags=flags, environ=environ, config_file=config, only=wanted).cluster
+    if not settings.peer_address or settings.cluster_secret_file is None:
+        raise StartupError(
+            "neither directories nor a cluster node are named",
+            next_step="name all directories of a standalone store; for a cluster, pass --peer-address and "
+            "--cluster-secret-file, or a node's --config",
+        )
+    views = call_node(given, environ, config, VIEWS, None)
+    others = [view.address for view in views if view.state != "self"]
+    secrets = read_secret_file(settings.cluster_secret_file)
+    return RemoteCluster([own_node(settings), *others], secrets)
+
+
+class RemoteCluster:
+    """`ClusterSource` over RPC."""
+
+    def __init__(self, addresses: Sequence[str], secrets: Sequence[ClusterSecret]) -> None:
+        self.address = addresses[0]
+        self._secrets = secrets
+        self._stack = AsyncExitStack()
+        self._peers = self._peers_at(addresses)
+
+    @asynccontextmanager
+    async def connect(self) -> AsyncIterator[None]:
+        async with self._stack:
+            await self._dial()
+            yield
+
+    async def control(self) -> ControlExport:
+        saved, warning = await self._export()
+        content = saved.content
+        if LEVEL_KEY in content:
+            check_level(Item(LEVEL_KEY, content[LEVEL_KEY], 0))
+        keys = unseal_root_keys(content, self._secrets)
+        return ControlExport(saved.cluster, content, keys, warning)
+
+    async def snapshot(self, partition: PartitionId) -> AsyncIterator[Sequence[Slice] | None]:
+        """Try each node in turn: all but the leader reject the first request at once."""
+        errors: dict[str, ObjstoreError] = {}
+        for _ in range(ATTEMPTS):
+            errors.clear()
+            for peer in self._reachable():
+                try:
+                    request = ExportRequest(partition)
+                    page = await EXPORT_PARTITION.call(peer, request, framed_bytes_max=0)
+                    yield None
+                    while page.token:
+                        yield [_SLICE.decode(data) for data in page.slices]
+                        request = ExportRequest(partition, page.token)
+                        page = await EXPORT_PARTITION.call(peer, request, framed_bytes_max=0)
+                except ObjstoreError as error:
+                    errors[peer.address] = error
+                else:
+                    return
+            await self._pause()
+        raise self._unavailable(f"no node serves partition {partition} of the catalog", errors)
+
+    @asynccontextmanager
+    async def drives(self, cluster: str) -> AsyncIterator[ClusterDrives]:
+        await self._add_new_nodes()
+        drives = ClusterDrives(cluster, self._peers.others, self._peers.watch, {})
+        await drives.look()
+        async with background(drives.follow):
+            yield drives
+
+    async def _export(self) -> tuple[SavedControl, str]:
+        """Return the content of etcd. While etcd is down, return the newest mirror, with a warning unless all nodes responded."""
+        errors: dict[str, ObjstoreError] = {}
+        for attempt in range(ATTEMPTS):
+            errors.clear()
+            mirrors: list[SavedControl] = []
+            for peer in self._reachable():
+                try:
+                    data, is_mirror = await fetch_saved(peer, is_own=False)
+                except ObjstoreError as error:
+                    errors[peer.address] = error
+                    continue
+                if not is_mirror:
+                    return decode_saved(data), ""
+                mirrors.append(decode_saved(data))
+            silent = len(self._peers.others) - len(mirrors)
+            if mirrors and (not silent or attempt >= _ETCD_ATTEMPTS):
+                warning = f"etcd and {silent} of the nodes did not respond: recent changes to buckets and users may be missing"
+                return max(mirrors, key=_position), warning if silent else ""
+            await self._pause()
+        raise self._unavailable("no node exports the control store", errors)
+
+    def _reachable(self) -> list[Peer]:
+        return [
+            peer
+            for peer in self._peers.others
+            if peer.is_connected and peer.view().state in {"alive", "suspect"}
+        ]
+
+    def _unavailable(self, what: str, errors: Mapping[str, ObjstoreError]) -> StartupError:
+        causes = [what]
+        for peer in self._peers.others:
+            error = errors.get(peer.address)
+            cause = str(error or peer.view().problem or "it does not respond")
+            if error is not None and is_unknown_method(error):
+                cause = "it is still starting, or runs an older version"
+            causes.append(f"{peer.address}: {cause}")
+        return StartupError(*causes, next_step=_UNAVAILABLE_STEP)
+
+    async def _pause(self) -> None:
+        await asyncio.sleep(RETRY_S)
+        await self._add_new_nodes()
+
+    async def _add_new_nodes(self) -> None:
+        """Connect again if a node has joined the cluster, because it may lead partitions or hold data by now."""
+        known = [peer.address for peer in self._peers.others]
+        node_ids = {peer.node_id for peer in self._peers.others}
+        responses, _ = await VIEWS.broadcast(self._reachable(), None)
+        new = {
+            view.address
+            for views in responses.values()
+            for view in views
+            if view.state == "alive" and view.node_id not in node_ids and view.address not in known
+        }
+        if new:
+            await self._stack.aclose()
+            self._peers = self._peers_at([*known, *sorted(new)])
+            await self._dial()
+
+    def _peers_at(self, addresses: Sequence[str]) -> Peers:
+        credentials = [credentials_of(secret) for secret in self._secrets]
+        handshake = Handshake(version=__version__, nodes=tuple(addresses))
+        return Peers(LocalNode(credentials, handshake, SystemClock()), [])
+
+    async def _dial(self) -> None:
+        await self._stack.enter_async_context(self._peers)
+        await self._peers.first_contact(_FIRST_CONTACT_S)
+
+
+def _position(saved: SavedControl) -> tuple[int, int]:
+    """Return the sort key of a mirror. Revisions start again when etcd is rebuilt."""
+    return int(saved.content.get(RECOVERIES_KEY, b"0")), saved.revision

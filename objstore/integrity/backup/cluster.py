@@ -1,0 +1,222 @@
+"""Backup of a running cluster, in the format of a standalone store with one drive.
+
+A pass takes a snapshot of each catalog partition, then exports the control store, then copies the data. In this order the export
+has every ring, bucket and feature level that the snapshots depend on.
+
+Data that is deleted or moved after the snapshot is still read from the trash of its drives. If an extent cannot be read, the
+trash may have been purged, or a node may just have failed. The next pass therefore takes a new snapshot of that partition and
+copies what is missing. An object is reported only if that does not help.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import AsyncIterator, Collection, Sequence
+from contextlib import AbstractAsyncContextManager, closing
+from functools import partial
+from pathlib import Path
+from typing import Final, Protocol
+
+from objstore.config.root_keys import root_key_files
+from objstore.drives.cluster_drives import ClusterDrives
+from objstore.integrity.backup.cluster_catalog import CatalogCopy
+from objstore.integrity.backup.cluster_control import ControlExport, write_control
+from objstore.integrity.backup.cluster_data import BlockSaver, Failures, single_copy
+from objstore.integrity.backup.file_errors import writing
+from objstore.integrity.backup.folder import (
+    UNKNOWN_LOSS,
+    Backup,
+    Progress,
+    backup_errors,
+    write_backup,
+)
+from objstore.integrity.backup.manifest import BackupManifest, SavedDrive, backups_in
+from objstore.integrity.copy_check import missing_objects
+from objstore.integrity.database_check import check_databases
+from objstore.integrity.store_reader import read_layout
+from objstore.metadata.partitioning import PARTITIONS_COUNT
+from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
+from objstore.metadata.sqlite.partition_rows import Slice
+from objstore.model.instant import Instant
+from objstore.model.names import DriveId, PartitionId
+from objstore.model.startup import StartupError
+from objstore.replication.block_reader import BlockReader
+from objstore.replication.locations import Ways
+from objstore.replication.read_times import ReadTimes
+from objstore.storage.publish import create_file
+
+__all__ = ["ClusterSource", "create_cluster_backup"]
+
+PASSES_MAX: Final = 10
+PAUSE_S: Final = 2.0
+"""Before another pass, so that a restarting node can return."""
+_DRIVE_FOLDER: Final = "1"
+_ALL: Final = tuple(map(PartitionId, range(PARTITIONS_COUNT)))
+
+
+class ClusterSource(Protocol):
+    """The nodes of a cluster. The methods retry, and raise `StartupError` when they give up."""
+
+    address: str
+
+    def connect(self) -> AbstractAsyncContextManager[None]:
+        """Keep connections to the nodes for the length of the block."""
+        ...
+
+    async def control(self) -> ControlExport:
+        """Export the control store."""
+        ...
+
+    def snapshot(self, partition: PartitionId) -> AsyncIterator[Sequence[Slice] | None]:
+        """Yield None at the start of each attempt, then its slices. The last attempt is a complete snapshot."""
+        ...
+
+    def drives(self, cluster: str) -> AbstractAsyncContextManager[ClusterDrives]:
+        """Follow the drives of all nodes for the length of the block."""
+        ...
+
+
+def create_cluster_backup(
+    source: ClusterSource,
+    to: Path,
+    *,
+    keep: int = 0,
+    progress: Progress = lambda *_: None,
+    catalog_progress: Progress = lambda *_: None,
+) -> Backup:
+    """Save a cluster into a new folder below `to`, and keep the newest `keep` backups there (0 keeps all); blocks.
+
+    `catalog_progress` counts partitions instead of shards. Raises `StartupError`.
+    """
+    with backup_errors(to):
+        return write_backup(to, keep, partial(_take, source, progress, catalog_progress))
+
+
+def _take(
+    source: ClusterSource, progress: Progress, catalog_progress: Progress, part: Path, made: Instant
+) -> Backup:
+    target = part / _DRIVE_FOLDER
+    target.mkdir()
+    with closing(CatalogCopy(target / CATALOG_FILE_NAME)) as catalog:
+        download = _Download(source, catalog, target, progress, catalog_progress)
+        control = asyncio.run(download.run())
+        buckets = catalog.keep_buckets(control.buckets())
+        if download.is_repeated:
+            download.saver.keep_only(catalog.extents(_ALL))
+        catalog.finish(single_copy)
+    drive = DriveId(os.urandom(8).hex())
+    write_control(target, control.user_items(buckets), drive)
+    for name, text in root_key_files(control.keys).items():
+        with writing(target / name):
+            create_file(target / name, text.encode())
+    unreadable, damage = _verify(target, drive)
+    warnings = tuple(filter(None, (control.warning, *download.warnings, *damage)))
+    manifest = BackupManifest(
+        store=control.cluster,
+        made=made,
+        run=0,
+        drives=(SavedDrive(_DRIVE_FOLDER, source.address, drive, made, drive),),
+        shards=download.saver.saved,
+        unreadable=unreadable,
+        problems=warnings,
+        is_cluster=True,
+    )
+    database_bytes = sum(path.stat().st_size for path in target.glob("*.sqlite"))
+    return Backup(part, manifest, download.saver.copied_bytes + database_bytes, warnings)
+
+
+def _verify(target: Path, drive: DriveId) -> tuple[tuple[str, ...], list[str]]:
+    """Check the files as `restore` will. Return the objects that lack data, and the faults of the databases."""
+    layout = read_layout([target])
+    if layout is None:
+        raise StartupError("the copy of the control store cannot be read", next_step="try again")
+    databases = check_databases(layout, {drive: target})
+    missing = missing_objects(layout, {drive: target}, {drive: target}, databases.applied)
+    damage = [f"{name} is damaged ({cause})" for (_, name), cause in databases.damaged.items()]
+    if databases.has_unknown_loss:
+        damage.append(UNKNOWN_LOSS)
+    return tuple(dict.fromkeys(databases.unreadable + missing)), damage
+
+
+class _Download:
+    """The passes of one backup."""
+
+    def __init__(
+        self,
+        source: ClusterSource,
+        catalog: CatalogCopy,
+        target: Path,
+        progress: Progress,
+        catalog_progress: Progress,
+    ) -> None:
+        self.saver = BlockSaver(target, None, self._show)
+        self.warnings: list[str] = []
+        self.is_repeated = False
+        """Snapshots were replaced, so some saved blocks may no longer be referenced."""
+        self._source = source
+        self._catalog = catalog
+        self._progress = progress
+        self._catalog_progress = catalog_progress
+        self._total = 0
+
+    async def run(self) -> ControlExport:
+        """Fill the catalog and the drive, and return the control store that belongs to them."""
+        async with self._source.connect():
+            # Fails early if this version is too old or the secret does not open the keys.
+            cluster = (await self._source.control()).cluster
+            self.saver.previous = _previous_drive(self.saver.target.parents[1], cluster)
+            control = await self._read_catalog(_ALL)
+            self._total = await asyncio.to_thread(self._count_blocks)
+            failures = await self._read_data(_ALL, control)
+            self.is_repeated = bool(failures)
+            for _ in range(PASSES_MAX - 1):
+                if not failures:
+                    break
+                await asyncio.sleep(PAUSE_S)
+                partitions = sorted({partition for partition, _ in failures})
+                try:
+                    control = await self._read_catalog(partitions)
+                except StartupError as error:  # what is saved so far is worth keeping
+                    self.warnings.append(f"the cluster became unavailable: {error.causes[0]}")
+                    break
+                before, failures = failures, await self._read_data(partitions, control)
+                if failures == before:
+                    break
+        return control
+
+    async def _read_catalog(self, partitions: Collection[PartitionId]) -> ControlExport:
+        for done, partition in enumerate(partitions):
+            async for slices in self._source.snapshot(partition):
+                if slices is None:
+                    await asyncio.to_thread(self._catalog.begin, partition)
+                else:
+                    await asyncio.to_thread(self._catalog.add, partition, slices)
+                self._catalog_progress(done, len(partitions), self._catalog.size_bytes)
+            await asyncio.to_thread(self._catalog.install, partition)
+        return await self._source.control()
+
+    async def _read_data(
+        self, partitions: Collection[PartitionId], control: ControlExport
+    ) -> Failures:
+        async with self._source.drives(control.cluster) as drives:
+            reader_of = partial(
+                BlockReader,
+                drives=drives,
+                homes=control.data_rings(),
+                on_damage=lambda *_: None,
+                ways=Ways(drives.distance, ReadTimes()),
+            )
+            return await self.saver.save(self._catalog.extents(partitions), reader_of)
+
+    def _count_blocks(self) -> int:
+        return sum(single_copy(extent).blocks_count for _, extent in self._catalog.extents(_ALL))
+
+    def _show(self, saved: int, copied_bytes: int) -> None:
+        self._progress(saved, max(saved, self._total), copied_bytes)
+
+
+def _previous_drive(to: Path, cluster: str) -> Path | None:
+    """Return the drive of the cluster's last backup. Shards of the standalone store that it once was may be erasure-coded."""
+    found = [path for path, saved in backups_in(to) if saved.store == cluster and saved.is_cluster]
+    return found[-1] / _DRIVE_FOLDER if found else None

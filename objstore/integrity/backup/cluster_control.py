@@ -1,0 +1,81 @@
+"""The control store of a cluster backup: the cluster's buckets and identities, with the layout of a one-drive store."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from contextlib import closing
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import msgspec
+
+from objstore.cluster.control.reader import digest_of
+from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME, open_control_writer
+from objstore.cluster.drive_records import DRIVES, DriveRecord
+from objstore.cluster.feature_level import LEVEL_KEY
+from objstore.cluster.rings import DATA_RINGS, ring_key
+from objstore.config.root_keys import RootKeys
+from objstore.model.names import BucketId, DriveId, NodeId
+from objstore.model.objects import BucketRecord
+from objstore.model.versioned import RecordCodec
+from objstore.placement import DATA_PARTITIONS, ONE_ZONE, Member, Ring, assign
+from objstore.replication.data_rings import DataRings
+from objstore.service.iam.records import PREFIX as IAM
+from objstore.service.registry import BUCKETS, configuration_prefix
+
+__all__ = ["ControlExport", "write_control"]
+
+_SAVED_PREFIXES: Final = (IAM, "shares/", "console/ended/", "console/growth/")
+"""Besides buckets and the feature level. All other items describe the cluster's nodes, drives and jobs."""
+_BUCKET: Final = RecordCodec(BucketRecord, version=1)
+
+
+class ControlExport(NamedTuple):
+    """The control store of a cluster at one revision."""
+
+    cluster: str
+    content: Mapping[str, bytes]
+    keys: RootKeys
+    warning: str = ""
+    """Why recent changes may be missing."""
+
+    def buckets(self) -> list[BucketRecord]:
+        return [_BUCKET.decode(value) for value in self._below(BUCKETS).values()]
+
+    def data_rings(self) -> DataRings:
+        rings = map(Ring.decode, self._below(DATA_RINGS).values())
+        return DataRings({ring.version: ring for ring in rings})
+
+    def user_items(self, buckets: Collection[BucketId]) -> dict[str, bytes]:
+        """Return the items that do not depend on the cluster's layout, with these buckets only."""
+        items = self._below(*_SAVED_PREFIXES)
+        kept = [bucket for bucket in self.buckets() if bucket.bucket_id in buckets]
+        keys = {LEVEL_KEY, *(BUCKETS + bucket.name for bucket in kept)}
+        prefixes = {configuration_prefix(bucket) for bucket in kept}
+        for key, value in self.content.items():
+            if key in keys or "/".join(key.split("/")[:2]) + "/" in prefixes:
+                items[key] = value
+        return items
+
+    def _below(self, *prefixes: str) -> dict[str, bytes]:
+        return {key: value for key, value in self.content.items() if key.startswith(prefixes)}
+
+
+def write_control(directory: Path, items: Mapping[str, bytes], drive: DriveId) -> None:
+    """Create the control store of a store with one drive and these items; blocks."""
+    member = Member(drive, NodeId("node-1"), ONE_ZONE)
+    ring = assign([member], None, partitions_count=DATA_PARTITIONS, width=1, version=1)
+    layout = {
+        DRIVES + drive: msgspec.json.encode(DriveRecord(drive, "")),
+        ring_key(DATA_RINGS, ring.version): ring.encode(),
+    }
+    with closing(open_control_writer(directory / CONTROL_FILE_NAME)) as connection:
+        connection.pragma("journal_mode", "DELETE")
+        with connection:
+            for revision, (key, value) in enumerate({**items, **layout}.items(), 1):
+                row = (key, value, revision, digest_of(key, value))
+                for table in ("items", "changes"):
+                    connection.execute(
+                        f"INSERT INTO {table} (key, value, revision, digest) VALUES (?,?,?,?)",  # noqa: S608 - constants
+                        row,
+                    )

@@ -1,0 +1,134 @@
+"""The object data of a cluster backup: each block is read from the nodes and saved as a single copy.
+
+Blocks are read as a gateway reads them: verified, from any copy, reconstructed if shards are missing, and also from the trash.
+A block keeps its data ID, so one that the previous backup has is linked instead.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import tempfile
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from objstore.integrity.backup.file_errors import writing
+from objstore.integrity.backup.shards import link
+from objstore.model.errors import Corrupt, Unavailable
+from objstore.model.limits import MIB
+from objstore.model.names import DataId, PartitionId
+from objstore.model.objects import Extent, Scheme
+from objstore.replication.block_reader import BlockReader
+from objstore.storage.format import Buffer, NewShard, ShardHeader, ShardId, encode_prefix
+from objstore.storage.layout import SHARDS_NAME, shard_path
+
+__all__ = ["BlockSaver", "Failures", "single_copy"]
+
+Failures = set[tuple[PartitionId, DataId]]
+"""The extents that could not be read."""
+
+_ONE_COPY: Final = Scheme(1, 0)
+_FIRST_RING: Final = 1
+_BLOCK_BYTES_MAX: Final = 16 * MIB
+"""An erasure-coded block can be larger than one shard file may be."""
+_BLOCKS_AT_ONCE: Final = 8
+
+
+def single_copy(extent: Extent) -> Extent:
+    """Return an extent as the backup stores it."""
+    block_size = min(extent.block_size, _BLOCK_BYTES_MAX)
+    return Extent(extent.data_id, extent.part, extent.size, block_size, _ONE_COPY, _FIRST_RING)
+
+
+@dataclass(slots=True)
+class BlockSaver:
+    """Fills the drive of a backup."""
+
+    target: Path
+    previous: Path | None
+    """The drive of the cluster's previous backup."""
+    on_saved: Callable[[int, int], None]
+    """Called with `saved` and `copied_bytes` after each block."""
+    saved: int = 0
+    copied_bytes: int = 0
+
+    async def save(
+        self,
+        extents: Iterable[tuple[PartitionId, Extent]],
+        reader_of: Callable[[Extent], BlockReader],
+    ) -> Failures:
+        """Save the blocks that are not saved yet. Raises `OSError` if the backup's disk fails."""
+        failures = Failures()
+        blocks = _blocks(extents)
+        in_flight: set[ShardId] = set()
+
+        async def work() -> None:
+            for partition, extent, shard_id in blocks:
+                if shard_id in in_flight or (partition, extent.data_id) in failures:
+                    continue
+                in_flight.add(shard_id)
+                try:
+                    await self._save_block(extent, shard_id, reader_of(extent))
+                except (Corrupt, Unavailable):
+                    failures.add((partition, extent.data_id))
+                in_flight.remove(shard_id)
+
+        try:
+            async with asyncio.TaskGroup() as group:
+                for _ in range(_BLOCKS_AT_ONCE):
+                    group.create_task(work())
+        except ExceptionGroup as errors:
+            raise errors.exceptions[0] from None
+        return failures
+
+    def keep_only(self, extents: Iterable[tuple[PartitionId, Extent]]) -> None:
+        """Remove the saved blocks of all other extents; blocks. Moving the wanted files needs no list of them in memory."""
+        with tempfile.TemporaryDirectory(dir=self.target) as aside:
+            with suppress(FileNotFoundError):
+                (self.target / SHARDS_NAME).rename(Path(aside, SHARDS_NAME))
+            self.saved = 0
+            for _, _, shard_id in _blocks(extents):
+                path = shard_path(self.target, shard_id)
+                path.parent.mkdir(parents=True, exist_ok=True)
+                with suppress(FileNotFoundError):
+                    shard_path(Path(aside), shard_id).rename(path)
+                    self.saved += 1
+
+    async def _save_block(self, extent: Extent, shard_id: ShardId, reader: BlockReader) -> None:
+        path = shard_path(self.target, shard_id)
+        if path.exists():
+            await asyncio.sleep(0)  # lets heartbeats through
+            return
+        if not await asyncio.to_thread(self._link, shard_id, path):
+            block_size = single_copy(extent).block_size
+            offset = shard_id.block * block_size
+            block, start = divmod(offset, extent.block_size)
+            length = min(block_size, extent.size - offset)
+            data = await reader.read(block, start=start, length=length)
+            await asyncio.to_thread(_write, path, shard_id, data)
+            self.copied_bytes += length
+        self.saved += 1
+        self.on_saved(self.saved, self.copied_bytes)
+
+    def _link(self, shard_id: ShardId, path: Path) -> bool:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        with suppress(FileNotFoundError):
+            return self.previous is not None and link(shard_path(self.previous, shard_id), path)
+        return False
+
+
+def _blocks(
+    extents: Iterable[tuple[PartitionId, Extent]],
+) -> Iterator[tuple[PartitionId, Extent, ShardId]]:
+    for partition, extent in extents:
+        for block in range(single_copy(extent).blocks_count):
+            yield partition, extent, ShardId(extent.data_id, extent.part, block, 0)
+
+
+def _write(path: Path, shard_id: ShardId, data: Buffer) -> None:
+    header = ShardHeader(shard_id, _ONE_COPY, len(data), len(data))
+    with writing(path), path.open("xb") as file:
+        file.write(encode_prefix(NewShard(header, data)))
+        file.write(data)

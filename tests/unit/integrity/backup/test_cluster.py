@@ -1,0 +1,228 @@
+"""The cluster backup against in-process peer listeners, with changes and faults at chosen moments."""
+
+from __future__ import annotations
+
+import errno
+import os
+from contextlib import ExitStack
+
+import boto3
+import pytest
+from click.testing import CliRunner
+
+from objstore.cli.backup import backup, restore
+from objstore.cli.cluster import backup_source
+from objstore.cli.cluster.backup_source import find_cluster
+from objstore.integrity.backup import cluster, cluster_data
+from objstore.integrity.backup.cluster import create_cluster_backup
+from objstore.integrity.backup.manifest import backups_in
+from objstore.integrity.backup.restore import restore_backup
+from objstore.integrity.store_check import check_store
+from objstore.integrity.store_reader import read_layout
+from objstore.metadata.nodes import export
+from objstore.metadata.partitioning import PARTITIONS_COUNT, partitions_of
+from objstore.model.errors import NotLeader
+from objstore.model.startup import StartupError
+from objstore.storage.layout import read_identity
+from objstore.testing import S3Server
+from tests.kit.fakes.cluster_front import ClusterFront
+from tests.samples.write_stores import LARGE, contents_of, fill, go_on_with_upload
+
+BUCKET = "data"
+ALL_PARTITIONS = range(PARTITIONS_COUNT)
+
+
+class Scene:
+    """A store behind a `ClusterFront`, and a folder for its backups."""
+
+    def __init__(self, stack, folder, count):
+        self.directories = [folder / f"drive-{number}" for number in range(count)]
+        self.to, self.restored = folder / "backups", folder / "restored"
+        self._stack = stack
+        server = stack.enter_context(S3Server(self.directories, buckets=[BUCKET]))
+        self.client = boto3.client("s3", **server.client_arguments())
+        self.front = stack.enter_context(ClusterFront(self.directories, folder / "cluster.key"))
+
+    def put(self, key, body=LARGE):
+        self.client.put_object(Bucket=BUCKET, Key=key, Body=body)
+
+    def shard_files(self):
+        return [path for drive in self.directories for path in drive.glob("shards/*/*")]
+
+    def back_up(self, **options):
+        return create_cluster_backup(find_cluster(self.front.given, {}, None), self.to, **options)
+
+    def serve(self, made):
+        """Restore a backup and return a client of it."""
+        assert restore_backup(made.folder, [self.restored]).unreadable == []
+        server = self._stack.enter_context(S3Server([self.restored]))
+        return boto3.client("s3", **server.client_arguments())
+
+
+@pytest.fixture
+def scene(request, tmp_path, monkeypatch):
+    monkeypatch.setattr(cluster, "PAUSE_S", 0)
+    monkeypatch.setattr(backup_source, "RETRY_S", 0.01)
+    with ExitStack() as stack:
+        scene = Scene(stack, tmp_path, getattr(request, "param", 2))
+        # Reading the empty partitions would take most of the time.
+        (bucket_id,) = read_layout(scene.directories).buckets
+        monkeypatch.setattr(cluster, "_ALL", partitions_of(bucket_id, 1))
+        yield scene
+
+
+def run(command, *words):
+    """Run a command as its group does: click keeps the help option of the first run."""
+    settings = {"standalone_mode": False, "help_option_names": ["-h", "--help"]}
+    return CliRunner().invoke(command, list(map(str, words)), **settings)
+
+
+def once(action):
+    """Return a hook that runs an action at its first call."""
+    actions = [action]
+    return lambda *_: actions and actions.pop()()
+
+
+@pytest.mark.parametrize("scene", [4], indirect=True)
+def test_erasure_coded_data_is_restored_as_one_copy_while_a_node_is_down(scene, monkeypatch):
+    monkeypatch.setattr(cluster, "_ALL", ALL_PARTITIONS)
+    monkeypatch.setattr(export, "PAGE_BYTES", 100)
+    monkeypatch.setattr(cluster_data, "_BLOCK_BYTES_MAX", 2**20)
+    fill(scene.client)
+    scene.front.stop(3)
+    shown = []
+    made = scene.back_up(progress=lambda *numbers: shown.append(numbers[:2]))
+    assert made.manifest.is_complete
+    assert shown[-1] == (made.manifest.shards, made.manifest.shards)
+    client = scene.serve(made)
+    assert contents_of(client) == contents_of(scene.client)
+    go_on_with_upload(client)
+    assert check_store([scene.restored]).is_whole
+    assert read_identity(scene.restored).cluster_id != made.manifest.store
+    for name in ("store-key", "root-keys.toml"):
+        assert (made.folder / "1" / name).read_text() == (scene.directories[0] / name).read_text()
+
+
+def test_the_next_backup_links_unchanged_data(scene):
+    scene.put("old")
+    (old,) = scene.back_up().folder.glob("1/shards/*/*")
+    inode = old.stat().st_ino
+    scene.put("new")
+    second = scene.back_up(keep=1)
+    assert [path for path, _ in backups_in(scene.to)] == [second.folder]
+    inodes = [path.stat().st_ino for path in second.folder.glob("1/shards/*/*")]
+    assert (len(inodes), inode in inodes) == (2, True)
+
+
+def test_data_that_is_overwritten_and_purged_after_the_snapshot_is_replaced(scene):
+    """The first block of the old data survives and is saved, but must not stay in the backup."""
+    scene.put("key", bytes(5 * 2**20))
+
+    def overwrite():
+        old = [path for path in scene.shard_files() if path.name.split("-")[2] == "1"]
+        scene.put("key", LARGE[::-1])
+        for path in old:
+            path.unlink(missing_ok=True)
+            (path.parents[2] / "trash" / path.name).unlink(missing_ok=True)
+
+    scene.front.before_read = once(overwrite)
+    made = scene.back_up()
+    assert made.manifest.is_complete
+    assert made.manifest.shards == len(list(made.folder.glob("1/*/*/*"))) == 1
+    assert scene.serve(made).get_object(Bucket=BUCKET, Key="key")["Body"].read() == LARGE[::-1]
+
+
+def test_buckets_that_come_and_go_during_the_backup_are_whole_or_absent(scene, monkeypatch):
+    monkeypatch.setattr(cluster, "_ALL", ALL_PARTITIONS)
+    scene.client.create_bucket(Bucket="deleted")
+    scene.client.put_object(Bucket="deleted", Key="key", Body=b"inline")
+    scene.put("key")
+
+    def change(partition):
+        if partition == 255:
+            scene.client.delete_object(Bucket="deleted", Key="key")
+            scene.client.delete_bucket(Bucket="deleted")
+            scene.client.create_bucket(Bucket="created")
+
+    scene.front.before_snapshot = change
+    contents = contents_of(scene.serve(scene.back_up()))
+    contents.pop("created", None)  # only if its partition is the last one
+    assert contents == {BUCKET: contents_of(scene.client)[BUCKET]}
+
+
+def test_lost_data_is_reported_with_exit_code_1(scene, monkeypatch):
+    monkeypatch.setattr("objstore.observability.logs.configure_logs", lambda _settings: None)
+    scene.put("lost")
+    for path in scene.shard_files():
+        path.unlink()
+    scene.put("intact")
+    options = [f"--{name.replace('_', '-')}={text}" for name, text in scene.front.given.items()]
+    result = run(backup, "--to", scene.to, *options)
+    assert result.return_value == 1
+    assert ("data/lost" in result.stderr, "data/intact" in result.stderr) == (True, False)
+    ((folder, _),) = backups_in(scene.to)
+    result = run(restore, folder, "--to", scene.restored, "--to", scene.to / "other")
+    assert (result.return_value, "into one directory" in result.stderr) == (2, True)
+    result = run(restore, folder, "--to", scene.restored)
+    assert (result.return_value, "new cluster secret" in result.stdout) == (1, True)
+
+
+def test_a_partition_without_a_leader_is_awaited_and_then_named(scene, monkeypatch):
+    def no_leader(_partition=None):
+        raise NotLeader("too few replicas")
+
+    scene.front.before_snapshot = once(no_leader)
+    first = scene.back_up()
+    assert first.manifest.is_complete
+    monkeypatch.setattr(backup_source, "ATTEMPTS", 2)
+    scene.front.before_snapshot = no_leader
+    with pytest.raises(StartupError, match=r"(?s)partition \d+ .*too few replicas"):
+        scene.back_up(keep=1)
+    assert list(scene.to.iterdir()) == [first.folder]
+
+
+def test_saved_data_is_kept_if_the_cluster_fails_later(scene, monkeypatch):
+    def no_leader(_partition):
+        raise NotLeader("too few replicas")
+
+    def fail():
+        scene.front.before_snapshot = no_leader
+        monkeypatch.setattr(backup_source, "ATTEMPTS", 2)
+
+    scene.put("lost")
+    for path in scene.shard_files():
+        path.unlink()
+    scene.put("intact")
+    scene.front.before_read = fail
+    made = scene.back_up()
+    assert (made.manifest.shards, made.manifest.unreadable) == (1, ("data/lost",))
+    assert "became unavailable" in made.warnings[0]
+
+
+def test_without_etcd_the_backup_is_complete_only_if_all_mirrors_respond(scene):
+    scene.front.is_etcd_down = True
+    assert scene.back_up().manifest.is_complete
+    scene.front.stop(1)
+    (warning,) = scene.back_up().warnings
+    assert "may be missing" in warning
+
+
+def test_a_full_backup_disk_leaves_nothing(scene, monkeypatch):
+    def write(*_):
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    scene.put("key")
+    monkeypatch.setattr(cluster_data, "_write", write)
+    with pytest.raises(StartupError, match="no room left"):
+        scene.back_up()
+    assert list(scene.to.iterdir()) == []
+
+
+@pytest.mark.parametrize(
+    ("words", "message"),
+    [([], "neither directories nor"), (["dir", "--peer-address=a:1"], "omit the directories")],
+)
+def test_the_command_needs_either_directories_or_a_node(tmp_path, words, message):
+    result = run(backup, "--to", tmp_path / "backups", *words)
+    assert message in f"{result.stderr}{result.exception}"
+    assert list(tmp_path.iterdir()) == []
