@@ -10,11 +10,8 @@ __all__ = ["Connectivity", "is_quorum"]
 
 
 def is_quorum(nodes: Collection[NodeId], electorate: Collection[NodeId]) -> bool:
-    """Tell whether `nodes` include at least half of the electorate.
-
-    Half is enough because safety does not depend on it: etcd orders the elections, and the logs order the leaders.
-    """
-    return 2 * sum(node in nodes for node in electorate) >= len(electorate)
+    """Tell whether `nodes` include a majority of the electorate. An empty one, as before the first ring, needs no nodes."""
+    return not electorate or 2 * sum(node in nodes for node in electorate) > len(electorate)
 
 
 class Connectivity:
@@ -42,6 +39,6 @@ class Connectivity:
         """Return the broken links between reporting nodes, in both directions."""
         return {(node, other) for node, others in self._cuts.items() for other in others}
 
-    def has_quorum(self, node: NodeId, electorate: Collection[NodeId]) -> bool:
-        """Tell whether a reporting node reaches at least half of the electorate, itself included."""
-        return is_quorum({other for other in electorate if self.reaches(node, other)}, electorate)
+    def is_isolated(self, node: NodeId) -> bool:
+        """Tell whether a node is cut from more than half of the other reporting nodes."""
+        return node in self._cuts and 2 * len(self._cuts[node]) > len(self._down) - 1

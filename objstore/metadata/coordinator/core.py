@@ -1,6 +1,6 @@
 """Coordinator decisions: assigns partition leaders from the reports of nodes. Pure.
 
-* Nothing is decided until at least half of the electorate reports, and the other nodes have had time to report.
+* Nothing is decided until a majority of the electorate reports, and the other nodes have had time to report.
 * A replica can lead if its node reports, its own log lists it as a voter, and it reaches a majority of the voters in that log.
 * Of these, only the replicas that the most nodes reach are eligible. So leadership leaves both ends of a cut link.
 * An eligible leader stays. One that does not start to serve in time is replaced, and its successor gets twice the time.
@@ -31,7 +31,7 @@ __all__ = ["Coordinator", "NodeReport"]
 FRESH_S: Final = 3.0
 """How long a report counts. Nodes report twice per second."""
 GRACE_S: Final = 2.0
-"""How long a new coordinator, or one that was paused, waits for the report of a node that the others reach."""
+"""How long the coordinator waits for current reports after its election, a pause or a ring change."""
 CUT_S: Final = 1.5
 """How long both ends must keep reporting before a broken link counts as cut. Until then, one end may have just died."""
 TAKEOVER_S: Final = 3.0
@@ -58,7 +58,7 @@ class NodeReport(msgspec.Struct, frozen=True, array_like=True):
     """The membership in its logs, where that differs from its ring."""
     handed_over: dict[PartitionId, ReplicaId] = {}
     """Requested leadership transfers whose target has caught up."""
-    ring_version: int = 0
+    ring_version: int | None = None
     """The ring that it compares memberships with. Older nodes send neither this field nor the following ones."""
     blank: tuple[PartitionId, ...] = ()
     """The partitions that its ring assigns to it, and of which it has no log yet."""
@@ -92,6 +92,7 @@ class Coordinator:
         """Continue with a new ring or electorate."""
         if layout.ring_version != self.layout.ring_version:
             self._members.clear()
+            self._decided_at = float("-inf")
         self.layout = layout
 
     def hear(self, report: NodeReport, now: float) -> None:
@@ -100,7 +101,7 @@ class Coordinator:
         for partition, epoch in report.promised.items():
             self.promised[partition] = max(epoch, self.promised.get(partition, Epoch(0)))
         self._handed_over.update(report.handed_over)
-        if report.ring_version in {0, self.layout.ring_version}:
+        if self._knows_ring(report):
             for partition in report.serving:
                 self._members[partition] = _membership(report, partition, self.layout)
 
@@ -170,27 +171,30 @@ class Coordinator:
         self._decided_at = now
         if not has_quorum:
             return False
-        return now >= self._grace_until or all(
+        if now >= self._grace_until:
+            return True
+        return all(map(self._knows_ring, fresh.values())) and all(
             2 * sum(node in report.down for report in fresh.values()) > len(fresh)
             for node in set(self.layout.homes.values()) - fresh.keys()
         )
 
+    def _knows_ring(self, report: NodeReport) -> bool:
+        return report.ring_version in {None, self.layout.ring_version}
+
     def _cuts(self, links: Connectivity, now: float) -> Mapping[NodeId, int]:
-        """Count the nodes that cannot reach each node. Nodes without a quorum are not ready, so they do not count."""
+        """Count the nodes that cannot reach each node. A node that is mostly isolated does not count against the others."""
         self._broken_since = {link: self._broken_since.get(link, now) for link in links.cut_links()}
         cuts: dict[NodeId, int] = {}
         for (node, client), since in self._broken_since.items():
             both_reported_at = min(self._reports[node][0], self._reports[client][0])
-            if both_reported_at - since >= CUT_S and links.has_quorum(
-                client, self.layout.electorate
-            ):
+            if both_reported_at - since >= CUT_S and not links.is_isolated(client):
                 cuts[node] = cuts.get(node, 0) + 1
         return cuts
 
     def _behind(
         self, fresh: Mapping[NodeId, NodeReport], names: Assignments, now: float
     ) -> Collection[NodeId]:
-        """Return the nodes that do not learn of assignments, for example because they cannot reach etcd."""
+        """Return the nodes that do not learn of assignments or rings, for example because they cannot reach etcd."""
         newest = sum(name.epoch for name in names.values())
         lagging = {}
         for node, report in fresh.items():
@@ -198,7 +202,8 @@ class Coordinator:
                 target, since = self._lagging.get(node, (0, now))
                 lagging[node] = (target, since) if report.epochs_sum < target else (newest, now)
         self._lagging = lagging
-        return {node for node, (_, since) in lagging.items() if now - since > FRESH_S}
+        behind = {node for node, (_, since) in lagging.items() if now - since > FRESH_S}
+        return behind.union(node for node, report in fresh.items() if not self._knows_ring(report))
 
     # --- takeovers
 
@@ -277,8 +282,8 @@ class _Candidates:
     def eligible(
         self, partition: PartitionId, name: LeaderAssignment, *, is_serving: bool
     ) -> tuple[ReplicaId, ...]:
-        """Return the best replicas to lead a partition, or only its leader if that serves and no other can be better."""
-        if is_serving and self._rank(name.leader, partition) == (False, 0):
+        """Return the best replicas to lead a partition. A serving leader without broken links is the only choice."""
+        if is_serving and not self._links.cut_from(self._usable[name.leader]):
             return (name.leader,)
         ranks = {
             replica: rank
@@ -292,15 +297,8 @@ class _Candidates:
 
     def healthy(self) -> set[ReplicaId]:
         """Return the replicas that may receive a planned transfer: no link of their node is cut."""
-        electorate = self._layout.electorate
-        nodes = {
-            node
-            for node, report in self._fresh.items()
-            if node not in self._cuts
-            and node not in self._behind
-            and (not report.down or self._links.has_quorum(node, electorate))
-        }
-        return {replica for replica, node in self._usable.items() if node in nodes}
+        unfit = {*self._cuts, *self._behind, *filter(self._links.is_isolated, self._fresh)}
+        return {replica for replica, node in self._usable.items() if node not in unfit}
 
     def _possible_voters(self, partition: PartitionId) -> set[ReplicaId]:
         voters = set(self._layout.wanted[partition])
@@ -317,9 +315,8 @@ class _Candidates:
         node = self._usable[replica]
         report, homes = self._fresh[node], self._layout.homes
         logs = [] if partition in report.blank else [_membership(report, partition, self._layout)]
-        if (
-            not report.ring_version
-        ):  # Older nodes report outdated memberships of the partitions that they follow.
+        if report.ring_version is None:
+            # Older nodes report outdated memberships of the partitions that they follow.
             logs.append(Membership(self._layout.wanted[partition]))
         for voters in (log.voters for log in logs if replica in log.voters):
             reached = [v for v in voters if v in homes and self._links.reaches(node, homes[v])]

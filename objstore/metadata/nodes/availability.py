@@ -1,9 +1,13 @@
 """Catalog availability from one node, which decides its readiness.
 
-Every 2 seconds, a node asks the leaders which partitions they serve with a reachable majority of the voters. It is not ready if
-it reaches no majority of the nodes, if it can use no partition, or if another node can use more partitions. If the same
-partitions are unavailable everywhere, it stays ready and gives a notice. Otherwise a load balancer would turn a partial outage
-into a full one.
+Every 2 seconds, a node asks the leaders which partitions they serve with a reachable majority of the voters. If some are
+unavailable, the node is not ready:
+
+* at once, if it reaches no majority of the electorate;
+* after the time of a failover, if it can use no partition or another node can use more partitions.
+
+If the same partitions are unavailable everywhere, it stays ready and gives a notice. Otherwise a load balancer would turn a
+partial outage into a full one.
 """
 
 from __future__ import annotations
@@ -19,7 +23,7 @@ from objstore.metadata.nodes.host import NodeHost
 from objstore.metadata.nodes.partition_map import PartitionMap
 from objstore.model.names import NodeId, PartitionId
 from objstore.rpc.method import Method
-from objstore.rpc.router import Router
+from objstore.rpc.router import Router, is_unknown_method
 
 __all__ = ["AVAILABILITY", "Availability", "AvailabilityMonitor"]
 
@@ -82,7 +86,7 @@ class AvailabilityMonitor:
         served = {peer.node_id: response.served for peer, response in results.responses.items()}
         served[self._map.node_id] = self._host.served_with_quorum()
         for peer, error in results.errors.items():
-            if "method" in error.detail:  # An older node: rely on its assignments.
+            if is_unknown_method(error):  # An older node: rely on its assignments.
                 served[peer.node_id] = tuple(partitions)
         now = self._clock()
         self._unavailable_since = {
@@ -102,7 +106,7 @@ class AvailabilityMonitor:
         """Return why clients should use another node, or an empty text."""
         electorate = self._map.electorate
         reached = sum(node == self._map.node_id or not self._is_down(node) for node in electorate)
-        if electorate and 2 * reached <= len(electorate):
+        if self._unavailable_since and 2 * reached <= len(electorate):
             return (
                 f"this node reaches only {reached} of the {len(electorate)} nodes that hold the catalog, "
                 f"which is not a majority: start the other nodes or repair the network; {_STATUS}"

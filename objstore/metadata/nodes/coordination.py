@@ -102,7 +102,7 @@ class Coordination:
     # --- the election
 
     async def _has_failed(self, coordinator: NodeId) -> bool:
-        """Tell whether this node and at least half of the electorate consider the coordinator down."""
+        """Tell whether this node and a majority of the electorate consider the coordinator down."""
         if not await self._considers_down(coordinator):
             return False
         electorate = self._map.electorate

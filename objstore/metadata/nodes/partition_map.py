@@ -84,14 +84,16 @@ class PartitionMap:
         self._changed = asyncio.Event()
         self._in_flight: dict[PartitionId, set[asyncio.Task[object]]] = {}
         jitter = Random()  # noqa: S311 - spreads retries
+        self.handlers: Mapping[str, Callable[[Change], None]] = {
+            NODES: self._take_node,
+            METADATA_RINGS: self._take_ring,
+            LEADERS: self._take_names,
+            COORDINATOR_KEY: self._take_coordinator,
+        }
+        """The function that applies the changes below each key prefix."""
         self._views = [
             ControlView(control, prefix, jitter=jitter, on_change=take)
-            for prefix, take in (
-                (NODES, self._take_node),
-                (METADATA_RINGS, self._take_ring),
-                (LEADERS, self._take_names),
-                (COORDINATOR_KEY, self._take_coordinator),
-            )
+            for prefix, take in self.handlers.items()
         ]
 
     async def follow(self) -> None:

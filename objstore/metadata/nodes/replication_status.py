@@ -88,18 +88,16 @@ def surviving(
     homes = {replica: node for node, status in statuses.items() for replica in status.usable}
     links = Connectivity({node: status.down for node, status in statuses.items()})
 
-    def survives(holders: Holders, lost: NodeId) -> bool:
-        left = [homes[v] for v in holders.complete if homes.get(v, lost) != lost]
-        return 2 * len(left) > len(holders.voters) and any(
-            all(other == lost for other in links.cut_from(node)) for node in left
-        )
+    def survives(holders: Holders) -> bool:
+        nodes = [homes[voter] for voter in holders.complete if voter in homes]
+        for lost in {*nodes, NodeId("")}:  # The empty ID stands for any node without a replica.
+            left = [node for node in nodes if node != lost]
+            is_reached = any({*links.cut_from(node)} <= {lost} for node in left)
+            if 2 * len(left) <= len(holders.voters) or not is_reached:
+                return False
+        return True
 
-    return {
-        partition
-        for status in statuses.values()
-        for partition, holders in status.led.items()
-        if all(survives(holders, lost) for lost in statuses)
-    }
+    return {p for status in statuses.values() for p, held in status.led.items() if survives(held)}
 
 
 class ReplicationStatusBoard:

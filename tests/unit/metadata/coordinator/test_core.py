@@ -67,7 +67,7 @@ def test_the_next_leader_is_a_voter_in_its_own_log():
 
 def test_the_outdated_membership_of_an_older_node_does_not_exclude_it():
     outdated = {0: Membership(("r-a", "r-b", "r-d"))}
-    reports = (report(node, "bd", members=outdated, ring_version=0) for node in "ac")
+    reports = (report(node, "bd", members=outdated, ring_version=None) for node in "ac")
     assert assignments(*reports)[0] == (0.0, "r-a")
 
 

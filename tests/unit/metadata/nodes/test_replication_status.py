@@ -56,8 +56,8 @@ def test_a_machine_can_be_lost_where_all_others_have_everything(usable, complete
 def test_no_node_can_be_lost_if_the_election_or_a_cut_link_depends_on_it():
     statuses = {node: ReplicationStatus((node,), {}) for node in "bc"}
     statuses["a"] = ReplicationStatus(("a",), {0: Holders(VOTERS, VOTERS)})
-    assert surviving(statuses, "abcd") == {0}
-    assert not surviving(statuses, "abcde")
+    assert surviving(statuses, "abc") == {0}
+    assert not surviving(statuses, "abcd")
     statuses["b"] = ReplicationStatus(("b",), {}, down=("c",))
     assert not surviving(statuses, "abc")
 
