@@ -68,18 +68,18 @@ IS_SILENT = (
 )
 MUTANTS = {
     "after a power cut, a node that was never heard is believed to serve": (
-        r"(?s)liveness.*power_cut.*stays off", 0,
+        r"(?s)liveness.*power_cut.*stays off", 10,
         (Coordination, "report", "self._map.nodes.union", "frozenset().union"),
         (_Candidates, "is_serving", "return ", f"return bool({IS_SILENT}) or "),
         (_Candidates, "eligible", "if is_serving and not self._links", f"if ({IS_SILENT}) or is_serving and not self._links"),
     ),
     "after a removal, the removed node counts as down against the others": (
-        r"(?s)status.*remove", 0,
+        r"(?s)status.*remove", 22,
         (_Candidates, "_rank", "if 2 * len(reached) > len(voters)",
          "if 2 * len(reached) > len(voters) and 2 * len(report.down) < len(self._layout.electorate)"),
     ),
     "the status ignores cut links": (
-        "status", 0, (replication_status, "surviving", " or not is_reached", ""),
+        "status", 39, (replication_status, "surviving", " or not is_reached", ""),
     ),
     "leaders stay at the ends of a cut link": (
         "liveness", 0, (_Candidates, "_rank", "self._cuts.get(node, 0)", "0"),
@@ -100,13 +100,13 @@ MUTANTS = {
         "readiness", 0, (AvailabilityMonitor, "poll", "partition not in served.get(node, ())", "False"),
     ),
     "writes are not bound to the term": (
-        "is not the coordinator", 0, (TermStore, "put", "while_held=self._held", "while_held=None"),
+        "is not the coordinator", 106, (TermStore, "put", "while_held=self._held", "while_held=None"),
     ),
     "one node's verdict replaces the coordinator": (
         "healthy coordinator", 0, (Coordination, "_has_failed", "return is_quorum", "return True or is_quorum"),
     ),
     "a new coordinator does not wait for reports": (
-        "is healthy and loses", 0, (Coordinator, "_has_enough_reports", "now >= self._grace_until", "True"),
+        "is healthy and loses", 38, (Coordinator, "_has_enough_reports", "now >= self._grace_until", "True"),
     ),
 }  # fmt: skip
 """The expected violation, a seed that finds it, and the edits: the owner and name of a function, and the old and new text."""
