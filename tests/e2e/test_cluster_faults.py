@@ -1,7 +1,7 @@
-"""Machines that are killed, stopped, slow, without a drive or cut off from others, and take nothing along that was acknowledged.
+"""Nodes that are killed, paused, slow, cut off or without a drive lose no acknowledged write.
 
-OBJSTORE_FAULT_SECONDS=1800 .venv/bin/python -m pytest -s tests/e2e/test_cluster_faults.py goes on for half an hour.
-OBJSTORE_SEED=17 repeats the faults of a seed, as far as clocks let it; OBJSTORE_FAULTS=slow,broken takes only these.
+CI plays each fault once. With OBJSTORE_FAULT_SECONDS=1800 the cluster starts on the last release and is upgraded, and the faults
+alternate with the procedures of docs/cluster.md. OBJSTORE_SEED=17 sets their order; OBJSTORE_FAULTS=slow,broken selects faults.
 """
 
 from __future__ import annotations
@@ -10,18 +10,15 @@ import os
 import random
 import signal
 import time
-from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import contextmanager
-from itertools import cycle, permutations
 
 import pytest
-from botocore.config import Config
-from botocore.exceptions import BotoCoreError, ClientError
 
-from tests.kit.clients.key_histories import KeyHistories
+from tests.kit.machines.cluster_steps import STEPS, Workload, start_and_upgrade
+from tests.kit.machines.documented_cluster import DocumentedCluster
 from tests.kit.machines.hosts import Hosts
 from tests.kit.machines.loop_drives import LoopDrives
-from tests.kit.machines.trial_cluster import TrialCluster
+from tests.kit.machines.mixed_cluster import extract_release
 from tests.needs import require
 
 SECONDS = int(os.environ.get("OBJSTORE_FAULT_SECONDS", "0"))
@@ -29,13 +26,8 @@ SEED = int(os.environ.get("OBJSTORE_SEED", "0"))
 NODES = 3
 SIZE_MIB = 3072
 BUCKET = "faults"
-SAFE = "Any one machine can be lost."
-CONFIG = Config(retries={"max_attempts": 0}, connect_timeout=10, read_timeout=60)
-"""A call that is tried again by itself could take effect twice, and no history would tell."""
-OPTIONS = ("--trash-retention-s", "5")
-"""What clients delete gives its room back soon: half an hour of them would fill a drive."""
 QUIET_S = 300.0
-"""So long nodes may take to be one cluster again after a fault, on a machine with much else to do."""
+"""The time that the cluster may take to recover from a fault on a busy machine."""
 
 CHANGED = """
 import os
@@ -66,19 +58,25 @@ pytestmark = [pytest.mark.system(long=True), pytest.mark.timeout(900 + 2 * SECON
 
 @pytest.fixture
 def cluster(etcd_program, tmp_path):
-    """Give three machines with a node and a drive each."""
+    """Give machines with a drive each, and a spare one."""
     require("machines")
     require("drives")
     (tmp_path / "sitecustomize.py").write_text(CHANGED)
-    with Hosts(NODES) as hosts, LoopDrives(tmp_path, count=NODES, size_mib=SIZE_MIB) as drives:
-        cluster = TrialCluster(hosts, tmp_path, NODES, OPTIONS, drives.directories)
+    with (
+        Hosts(NODES + 1) as hosts,
+        LoopDrives(tmp_path, count=NODES + 1, size_mib=SIZE_MIB) as drives,
+        DocumentedCluster(hosts, tmp_path, drives.directories) as cluster,
+    ):
         cluster.drives = drives
-        for number in cluster.nodes:
+        for number in range(NODES + 1):
             clock = tmp_path / f"ahead-{number}"
             clock.write_text("0")
-            cluster.environment[number] |= {"PYTHONPATH": str(tmp_path), "AHEAD_MS": str(clock)}
-        with cluster:
-            yield cluster
+            cluster.environment[number] |= {
+                "PYTHONPATH": str(tmp_path),
+                "AHEAD_MS": str(clock),
+                "OBJSTORE_TRASH_RETENTION_S": "5",  # Deleted objects would fill the drives in a long run.
+            }
+        yield cluster
 
 
 @contextmanager
@@ -182,44 +180,42 @@ FAULTS = tuple(
 )
 
 
-def faults_of(seed):
-    """Yield faults with their victims and how long each lasts: each kind once, then whatever comes."""
-    chance = random.Random(seed)
-    order = chance.sample(FAULTS, len(FAULTS))
-    for kind in cycle(order) if not SECONDS else iter(lambda: chance.choice(FAULTS), None):
-        victim, other = chance.choice([*permutations(range(NODES), 2)])
-        yield kind, victim, other, chance.uniform(1.0, 3.0 if not SECONDS else 20.0)
+def fault_step(fault, chance):
+    """Return a step that applies a fault to random nodes, and waits until the cluster has recovered."""
+
+    def step(cluster, load):
+        victim, other = chance.sample(range(NODES), 2)
+        seconds = chance.uniform(1.0, 20.0 if SECONDS else 3.0)
+        troubled = {victim, other} if fault in (deaf, parted) else {victim}
+        spared = {str(number) for number in cluster.nodes if number not in troubled}
+        load.begin(f"{fault.__name__} {victim} {other} {seconds:.1f} s", spared)
+        with fault(cluster, victim, other):
+            time.sleep(seconds)
+        load.wait_for_all(QUIET_S)
+        settled = cluster.ask("wait", "--timeout", str(QUIET_S))
+        assert settled.returncode == 0, settled.stdout
+
+    step.__name__ = fault.__name__
+    return step
 
 
-def test_no_fault_of_one_machine_takes_what_was_acknowledged(cluster, pattern):
-    """What a client was told holds, whatever node it asks; and who talks to another machine than the broken one hears nothing."""
-    cluster.client(0).create_bucket(Bucket=BUCKET)
-    load = KeyHistories(BUCKET, pattern, random.Random(SEED), BotoCoreError, ClientError)
-    until = time.monotonic() + SECONDS
-    with ThreadPoolExecutor(2 * NODES) as pool:
-        running = [
-            pool.submit(load.run, cluster.client(number, config=CONFIG), f"{number}{twin}")
-            for number in cluster.nodes
-            for twin in "ab"
-        ]
-        try:
-            for count, (fault, victim, other, seconds) in enumerate(faults_of(SEED), start=1):
-                troubled = {victim, other} if fault in (deaf, parted) else {victim}
-                spared = {str(number) for number in cluster.nodes if number not in troubled}
-                load.begin(f"{fault.__name__} {victim} {other} {seconds:.1f} s", spared)
-                with fault(cluster, victim, other):
-                    time.sleep(seconds)
-                load.wait_for_all(QUIET_S)
-                while not (cluster.are_together() and SAFE in cluster.status()):
-                    time.sleep(0.1)  # two faults at the same time may be heard of
-                print(load.told(), flush=True)  # noqa: T201 - for whoever runs many, or sees one fail
-                if count >= len(FAULTS) and time.monotonic() > until:
-                    break
-        finally:
-            load.end()
-            wait(running)
-    load.check([cluster.client(number) for number in cluster.nodes])
-    assert not load.errors, (SEED, load.errors)
+def test_no_fault_of_one_machine_takes_what_was_acknowledged(cluster, pattern, tmp_path):
+    """Every node agrees with what clients were told, and clients of the other nodes see no error."""
+    chance, until = random.Random(SEED), time.monotonic() + SECONDS
+    steps, loads = [fault_step(fault, chance) for fault in FAULTS], []
+    if SECONDS:
+        loads.append(start_and_upgrade(cluster, extract_release(tmp_path / "release"), pattern))
+        steps += STEPS
+    else:
+        cluster.follow("Start a cluster")
+    with Workload(cluster, pattern, BUCKET, clients="ab", pause_s=0.05) as load:
+        for step in chance.sample(steps, len(steps)):
+            load.play(step)
+        while time.monotonic() < until:
+            load.play(chance.choice(steps))
+    print("Longest call through an unaffected node, in seconds:", load.longest_pause_s)  # noqa: T201 - the figure of a long run
+    for each in (*loads, load):
+        each.verify()
     await_whole(cluster)
     missing, damaged = shards_of_new_objects(cluster, 1, count=2)
     missing.unlink()

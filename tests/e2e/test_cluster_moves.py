@@ -15,8 +15,8 @@ from itertools import count
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
-from tests.e2e.test_cluster_faults import CONFIG
 from tests.kit.clients.key_histories import KeyHistories
+from tests.kit.machines.cluster_steps import CONFIG
 from tests.kit.machines.trial_cluster import Loopback, TrialCluster
 
 OBJECTS = int(os.environ.get("OBJSTORE_MOVE_OBJECTS", "60"))

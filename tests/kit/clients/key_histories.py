@@ -7,11 +7,12 @@ keys and are compared byte by byte.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from itertools import count
 from random import Random
 from threading import Condition
-from time import monotonic
+from time import monotonic, sleep
 from typing import Any, Final
 
 from tests.kit.log_simulation.linearizability import Operation, is_linearizable
@@ -39,7 +40,9 @@ class KeyHistories:
         pattern: Callable[[int, int], bytes],
         chance: Random,
         *errors: type[Exception],
+        pause_s: float = 0.0,
     ) -> None:
+        """`pause_s` is the time that each client waits between two calls."""
         self.errors: list[str] = []
         """What clients heard who should hear nothing."""
         self.longest_s = 0.0
@@ -62,23 +65,51 @@ class KeyHistories:
         self._what = "before any fault"
         self._spared: set[str] = set()
         self._is_over = False
+        self._pause_s = pause_s
+        self._is_paused = False
+        self._in_flight = 0
 
     def run(self, client: Any, name: str) -> None:
         """Write and read until `end`; the name of a client begins with the number of its node."""
         for number in count():
-            if self._is_over:
-                return
-            begun_s, what = monotonic(), self._what
+            sleep(self._pause_s)
+            with self._news:
+                self._news.wait_for(lambda: not self._is_paused)
+                if self._is_over:
+                    return
+                self._in_flight += 1
             try:
-                if number % _LARGE_EVERY:
-                    self._small(client, name, number)
-                else:
-                    self._put_large(client, f"large-{name}-{number}", number)
-                    self._delete_large(client, f"large-{name}-{number - _LARGE_LAST}")
-            except self._failures as error:
-                self._note(name, what, f"{type(error).__name__}: {error}", monotonic() - begun_s)
+                self._call(client, name, number)
+            finally:
+                with self._news:
+                    self._in_flight -= 1
+                    self._news.notify_all()
+
+    @contextmanager
+    def paused(self) -> Iterator[None]:
+        """Let the calls in flight finish, and start no new ones during the block."""
+        with self._news:
+            self._is_paused = True
+            self._news.wait_for(lambda: not self._in_flight)
+        try:
+            yield
+        finally:
+            with self._news:
+                self._is_paused = False
+                self._news.notify_all()
+
+    def _call(self, client: Any, name: str, number: int) -> None:
+        begun_s, what = monotonic(), self._what
+        try:
+            if number % _LARGE_EVERY:
+                self._small(client, name, number)
             else:
-                self._note(name, what, "", monotonic() - begun_s)
+                self._put_large(client, f"large-{name}-{number}", number)
+                self._delete_large(client, f"large-{name}-{number - _LARGE_LAST}")
+        except self._failures as error:
+            self._note(name, what, f"{type(error).__name__}: {error}", monotonic() - begun_s)
+        else:
+            self._note(name, what, "", monotonic() - begun_s)
 
     def _note(self, name: str, what: str, error: str, took_s: float) -> None:
         with self._news:

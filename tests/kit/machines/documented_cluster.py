@@ -1,0 +1,169 @@
+"""A cluster that is operated with the commands printed in docs/cluster.md.
+
+Each `console` block is run line by line in bash, on the node that its prompt names. Only addresses and paths are replaced.
+This module stands in for three programs of the host: `systemctl`, `scp` and `pip`.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tomllib
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final, Self
+
+from objstore.testing.program import inherited_environment
+from tests.kit.machines.etcd_process import find_etcd
+from tests.kit.machines.trial_cluster import ACCESS_KEY, SECRET_KEY, Places, TrialCluster
+
+__all__ = ["DocumentedCluster", "procedures"]
+
+_MANUAL: Final = Path(__file__).resolve().parents[3] / "docs" / "cluster.md"
+_COMMAND_S: Final = float(os.environ.get("OBJSTORE_COMMAND_SECONDS", "400"))
+_RELEASE_PROGRAM: Final = (sys.executable, "-Pc", "from objstore.server.entry import main; main()")
+_FOUNDERS: Final = 3
+
+
+def procedures() -> dict[str, list[str]]:
+    """Return the `console` blocks of each section that has any."""
+    _, *parts = re.split(r"^##+ (.*)\n", _MANUAL.read_text(), flags=re.MULTILINE)
+    blocks = (re.findall(r"```console\n(.*?)```", text, re.DOTALL) for text in parts[1::2])
+    return {title: found for title, found in zip(parts[::2], blocks, strict=True) if found}
+
+
+class DocumentedCluster(TrialCluster):
+    """Four machines, none of them started. `node1` in the manual is number 0."""
+
+    def __init__(self, places: Places, folder: Path, directories: Sequence[Path] = ()) -> None:
+        super().__init__(places, folder, _FOUNDERS, directories=directories)
+        self.secret.unlink()
+        self.secret = self._etc(0) / "objstore.key"
+        self.release: dict[int, Path] = {}
+        """The nodes that run an older release, and its code."""
+        self.covered: set[str] = set()
+        for number in range(_FOUNDERS + 1):
+            self.install(number)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def install(self, number: int) -> None:
+        """Write the settings file of the manual, with the address of this node."""
+        (printed,) = re.findall(r"```toml\n(.*?)```", _MANUAL.read_text(), re.DOTALL)
+        settings = printed.replace('address = "10.0.0.1:', f'address = "10.0.0.{number + 1}:')
+        self._etc(number).mkdir(exist_ok=True)
+        self.directory(number).mkdir(exist_ok=True)
+        (self._etc(number) / "objstore.toml").write_text(self._localize(settings, number))
+
+    def url(self, number: int) -> str:
+        settings = tomllib.loads((self._etc(number) / "objstore.toml").read_text())
+        return f"http://{settings['address']}"
+
+    def start(self, number: int) -> None:
+        code = {"PYTHONPATH": str(self.release[number])} if number in self.release else {}
+        program = _RELEASE_PROGRAM if code else ("objstore-node",)
+        with self.log(number).open("ab") as log:
+            self.processes[number] = self.places.run(
+                number,
+                ["setpriv", "--pdeathsig", "KILL", *program, "serve"],
+                env=self._environment(number) | self.environment[number] | code,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+            )
+
+    def ask(self, *words: str) -> subprocess.CompletedProcess[str]:
+        return self.shell(next(iter(self.processes)), " ".join(("objstore-node cluster", *words)))
+
+    def are_connected(self) -> bool:
+        """Return whether the first node reaches all members."""
+        return self.ask("status").returncode == 0
+
+    def follow(self, title: str) -> str:
+        """Run the procedure of a section, and return its output. An `each$` block runs on one node after another."""
+        output = ""
+        for block in procedures()[title]:
+            for each in sorted(self.processes) if block.startswith("each$") else [0]:
+                for prompt, _, command in (line.partition("$ ") for line in block.splitlines()):
+                    number = each if prompt == "each" else int(prompt.removeprefix("node")) - 1
+                    output += self._execute(number, command)
+        self.covered.add(title)
+        return output
+
+    def shell(self, number: int, command: str) -> subprocess.CompletedProcess[str]:
+        """Run a command line with the environment of a node."""
+        words = [
+            "timeout",
+            "--foreground",
+            f"{_COMMAND_S}",
+            "bash",
+            "-c",
+            self._localize(command, number),
+        ]
+        return subprocess.run(
+            words, env=self._environment(number), capture_output=True, text=True, check=False
+        )
+
+    def wipe(self, number: int) -> None:
+        """Empty the data directory of a stopped node."""
+        for entry in self.directory(number).iterdir():
+            (shutil.rmtree if entry.is_dir() else Path.unlink)(entry)
+
+    def _execute(self, number: int, command: str) -> str:
+        match command.split():
+            case ["systemctl", verb, *flags, "objstore"]:
+                self._systemctl(number, verb, waits=flags != ["--no-block"])
+            case ["scp", "-p", source, target]:
+                host, _, path = target.partition(":")
+                receiver = int(host.rpartition(".")[2]) - 1
+                shutil.copy2(self._localize(source, number), self._localize(path, receiver))
+            case ["pip", "install", "--upgrade", _]:
+                self.release.pop(number, None)
+            case _:
+                done = self.shell(number, command)
+                is_warning = done.returncode == 1 and "MAY BE MISSING" in done.stdout
+                assert done.returncode == 0 or is_warning, self._describe(done)
+                return done.stdout
+        return ""
+
+    def _systemctl(self, number: int, verb: str, *, waits: bool) -> None:
+        if verb in {"stop", "restart"}:
+            assert self.stop(number) == 0, self.log(number).read_text()[-4000:]
+        if verb in {"start", "restart"}:
+            self.start(number)
+            if waits:
+                self.wait_ready(number)
+
+    def _describe(self, done: subprocess.CompletedProcess[str]) -> str:
+        logs = (f"--- node{n + 1}\n{self.log(n).read_text()[-3000:]}" for n in self.processes)
+        return "\n".join(
+            (f"{done.args[-1]}: exit {done.returncode}", done.stdout, done.stderr, *logs)
+        )
+
+    def _etc(self, number: int) -> Path:
+        return self.folder / f"etc-{number + 1}"
+
+    def _localize(self, text: str, number: int) -> str:
+        paths = {
+            "/etc/": f"{self._etc(number)}/",
+            "/mnt/a": str(self.directory(number)),
+            "/mnt/backup": str(self.folder / "backup"),
+        }
+        text = re.sub("|".join(paths), lambda found: paths[found[0]], text)
+        return re.sub(r"10\.0\.0\.(\d)", lambda found: self.places.address(int(found[1]) - 1), text)
+
+    def _environment(self, number: int) -> dict[str, str]:
+        programs = [Path(sys.executable).parent, *([etcd.parent] if (etcd := find_etcd()) else [])]
+        own = {
+            "PATH": os.pathsep.join([*map(str, programs), os.environ.get("PATH", "")]),
+            "OBJSTORE_CONFIG": str(self._etc(number) / "objstore.toml"),
+            "OBJSTORE_CONSOLE_ADDRESS": f"{self.places.address(number)}:9001",
+            "OBJSTORE_ROOT_ACCESS_KEY": ACCESS_KEY,
+            "OBJSTORE_ROOT_SECRET_KEY": SECRET_KEY,
+        }
+        return inherited_environment() | own
