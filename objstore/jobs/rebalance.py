@@ -24,6 +24,7 @@ import msgspec
 import structlog
 
 from objstore.cluster.control.store import ControlStore
+from objstore.cluster.rings import BALANCED_RING, is_balanced
 from objstore.jobs.job import NO_BUCKET, Job, JobState, JobStatus, Pause, Scope
 from objstore.jobs.rebalance_progress import (
     THROTTLE_DEFAULT,
@@ -51,11 +52,8 @@ from objstore.replication.store import BodyReader
 from objstore.service.ports import Ids
 from objstore.storage import Buffer
 
-__all__ = ["MovableCatalog", "Rebalancer", "is_balanced"]
+__all__ = ["MovableCatalog", "Rebalancer"]
 
-_IN_PLACE: Final = "data/in-place"
-"""Item of the control store: version of the ring by which all data is kept."""
-_FIRST_RING: Final = 1
 _BATCH: Final = 256
 _IDLE_S: Final = 5.0
 _IDLE_S_MAX: Final = 600.0
@@ -64,14 +62,6 @@ _NOTE_EVERY_S: Final = 2.0
 _NO_NODE: Final = NodeId("")
 replace = msgspec.structs.replace
 _log = structlog.get_logger("objstore.mover")
-
-
-async def is_balanced(control: ControlStore, ring_version: int) -> bool:
-    """Return whether all data matches the ring of this version."""
-    if ring_version <= _FIRST_RING:
-        return True
-    item = await control.get(_IN_PLACE)
-    return item is not None and int(item.value) >= ring_version
 
 
 class Urgency(IntEnum):
@@ -196,7 +186,7 @@ class Rebalancer(Job):
         if self.is_done:
             if not await self._has_late_writes():
                 return JobState.IDLE
-            await self._control.delete(_IN_PLACE)
+            await self._control.delete(BALANCED_RING)
             self._in_place = 0
         version = self._ring_version()
         if not await is_balanced(self._control, version):
@@ -209,7 +199,7 @@ class Rebalancer(Job):
             await self._note(is_done=not waits, cause=self.progress.cause if waits else "")
             if waits:
                 return JobState.IDLE
-            await self._control.put(_IN_PLACE, b"%d" % version)
+            await self._control.put(BALANCED_RING, b"%d" % version)
             self._moved_at_s = self._clock.monotonic_s()
             self._recheck_after_s = min(_IDLE_S, self._late_writes_s)
         self._in_place = version

@@ -20,8 +20,7 @@ from objstore.cluster.drive_records import nodes_of, slot_of
 from objstore.cluster.nodes import DRAINED, REMOVED, STORAGE, NodeRecord, list_nodes, record_node
 from objstore.cluster.peers.peer import NodeView
 from objstore.cluster.ring_builder import PlacementError
-from objstore.cluster.rings import DATA_RINGS, read_rings
-from objstore.jobs.rebalance import is_balanced
+from objstore.cluster.rings import DATA_RINGS, is_balanced, read_rings
 from objstore.jobs.rebalance_progress import (
     MoveProgress,
     obstacle,
@@ -36,6 +35,7 @@ from objstore.model.objects import Scheme
 from objstore.placement import Ring, plan
 from objstore.replication.data_rings import open_rings, wanted_ring
 from objstore.replication.durability import describe
+from objstore.replication.placement_report import PlacementReport, placement_report
 from objstore.replication.scheme import scheme_for, scheme_of_class
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router
@@ -96,6 +96,8 @@ class Outlook(msgspec.Struct, frozen=True, kw_only=True):
     """How data is kept then, as `k+m`: any k shards of a block are enough."""
     losses_max: int = 0
     """So many nodes can be lost at present, and all data is still there."""
+    placement: PlacementReport = PlacementReport()
+    """The usable capacity, and the effect of losing a zone."""
 
 
 CHANGE: Final = Method[ChangeRequest, Outlook]("cluster.change", 60.0)
@@ -112,17 +114,19 @@ class RingChanges:
         forget_etcd: Callable[[str], Awaitable[tuple[str, ...]]] | None = None,
         *,
         is_reduced: bool = False,
+        etcd_nodes: Callable[[], Awaitable[Collection[str]]] | None = None,
     ) -> None:
-        """Make it; `views` is how this node sees all, `stored_bytes` counts what all buckets hold.
+        """`views` returns the state of all nodes, and `stored_bytes` the size of all buckets.
 
-        `forget_etcd` ends the counting of the etcd at an address, where nodes run their own, and returns the others.
-        Where new data `is_reduced` that is what is told, of all data.
+        For the managed etcd, `forget_etcd` removes the member at an address and returns the others, and `etcd_nodes` returns the
+        addresses of the members. `is_reduced` says that REDUCED_REDUNDANCY is the default storage class.
         """
         self._control = control
         self._views = views
         self._stored_bytes = stored_bytes
         self._forget_etcd = forget_etcd
         self._is_reduced = is_reduced
+        self._etcd_nodes = etcd_nodes
 
     def register(self, router: Router) -> None:
         router.register(CHANGE, self.carry_out)
@@ -181,6 +185,18 @@ class RingChanges:
             etcd=etcd,
             shards=f"{scheme.k}+{scheme.m}",
             losses_max=await self._losses_max(rings, nodes),
+            placement=await self._placement(after),
+        )
+
+    async def _placement(self, ring: Ring) -> PlacementReport:
+        """Without an answer from etcd, the report leaves out the zones of its members."""
+        members: Collection[str] = ()
+        if self._etcd_nodes is not None and len({member.zone for member in ring.members}) > 1:
+            with suppress(TimeoutError, ObjstoreError):
+                async with asyncio.timeout(_LOOKUP_S):
+                    members = await self._etcd_nodes()
+        return await placement_report(
+            self._control, ring, is_reduced=self._is_reduced, etcd_addresses=members
         )
 
     async def _apply(

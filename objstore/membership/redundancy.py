@@ -11,8 +11,8 @@ import msgspec
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.drive_records import nodes_of, slot_of
 from objstore.cluster.nodes import list_nodes
-from objstore.cluster.rings import DATA_RINGS, read_rings
-from objstore.jobs.rebalance import Urgency, is_balanced
+from objstore.cluster.rings import DATA_RINGS, is_balanced, read_rings
+from objstore.jobs.rebalance import Urgency
 from objstore.jobs.rebalance_progress import MoveProgress, read_progress
 from objstore.jobs.rebuild import marked_for_rebuild
 from objstore.model.errors import ObjstoreError

@@ -32,6 +32,7 @@ def plan_lines(outlook: Outlook) -> Iterator[str]:
     width = max((len(node.address) for node in outlook.nodes), default=0)
     for node in outlook.nodes:
         yield f"  {node.address:<{width}}  {node.share:6.1%} of the data  {node.out}".rstrip()
+    yield from outlook.placement.lines
     if outlook.etcd:
         survives = (len(outlook.etcd) - 1) // 2
         what = (

@@ -17,7 +17,6 @@ from objstore.cluster.control.etcd_mirror import EtcdMirror
 from objstore.cluster.control.proxy_store import STATE_WORD, register_control_reads
 from objstore.cluster.control.retrying_store import RetryingControlStore
 from objstore.cluster.control.store import ControlStore
-from objstore.cluster.drive_records import DRIVES, records_in, slot_of
 from objstore.cluster.feature_level import register_feature_level
 from objstore.cluster.peers.peers import Peers
 from objstore.cluster.peers.secret import ClusterSecret
@@ -130,6 +129,7 @@ class ClusterBackend(Backend):
             stored_bytes,
             None if self.etcd.membership is None else self.etcd.membership.remove,
             is_reduced=self.settings.s3.is_reduced,
+            etcd_nodes=None if self.etcd.membership is None else self.etcd.membership.addresses,
         )
         check = ClusterCheck(
             self.node, self.drives, self.rings, self.directories, peers, bucket_names
@@ -178,8 +178,7 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
     process.readiness.step = "opening the data"
     drives = ClusterDrives(directories.cluster_id, peers.others, peers.watch, directories.drives)
     await drives.look()
-    records = records_in(await control.list(DRIVES)).values()
-    rings = await open_rings(retrying, [slot_of(record) for record in records])
+    rings = await open_rings(retrying, ())
     root_keys = await shared_root_keys(retrying, secrets, settings.access, in_service(directories))
 
     def on_return(site: DataDirectory) -> None:

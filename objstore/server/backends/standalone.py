@@ -11,6 +11,7 @@ from typing import Final
 import structlog
 
 from objstore.cluster.control.store import ControlStore
+from objstore.cluster.rings import is_balanced
 from objstore.config.root_keys import RootKeys, find_root_keys_on
 from objstore.config.settings import Settings
 from objstore.drives.degraded import Availability, degraded_state, why_none
@@ -18,7 +19,6 @@ from objstore.drives.directories import DataDirectories
 from objstore.drives.file_limit import drive_settings
 from objstore.drives.file_owners import foreign_files, refuse_foreign
 from objstore.drives.store_key import open_store_key
-from objstore.jobs.rebalance import is_balanced
 from objstore.observability.health import Readiness
 from objstore.replication import durability
 from objstore.replication.data_rings import DataRings

@@ -5,8 +5,9 @@ from __future__ import annotations
 import anyio
 import pytest
 
+from objstore.cluster.rings import is_balanced
 from objstore.jobs.gc import GarbageCollector
-from objstore.jobs.rebalance import Rebalancer, Urgency, is_balanced
+from objstore.jobs.rebalance import Rebalancer, Urgency
 from objstore.jobs.rebalance_progress import read_progress, set_throttle
 from objstore.jobs.repair import MoveGuard
 from objstore.model.errors import DriveUnavailable, NoSuchKey

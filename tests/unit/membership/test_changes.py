@@ -9,7 +9,7 @@ import pytest
 from objstore.cli.cluster.changes import plan_lines
 from objstore.cluster.nodes import DRAINED, NEW, REMOVED, WITNESS, list_nodes
 from objstore.cluster.peers.peer import NodeView
-from objstore.jobs import rebalance as mover
+from objstore.cluster.rings import BALANCED_RING
 from objstore.jobs.rebalance_progress import MoveProgress, note_progress
 from objstore.membership.changes import ChangeRequest, RingChanges
 from objstore.model.errors import InvalidArgument, Unavailable
@@ -225,7 +225,7 @@ def test_losses_count_by_the_weakest_ring_that_still_has_data(play) -> None:
         ask = changes(control).carry_out
         moving = await ask(ChangeRequest(is_trial=True))
         assert (moving.shards, moving.losses_max, moving.is_in_place) == ("1+2", 0, False)
-        await control.put(mover._IN_PLACE, b"%d" % moving.ring_version)
+        await control.put(BALANCED_RING, b"%d" % moving.ring_version)
         assert (await ask(ChangeRequest(is_trial=True))).losses_max == 2
 
     play(scenario, 1)
