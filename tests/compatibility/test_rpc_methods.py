@@ -31,6 +31,15 @@ ETCD_CALL = {
     "expected_revision": 0,
     "while_held": None,
 }
+RECOVERED = {"source": "a:1", "items": 3, "not_heard": ["b:1"], "backup_at": 0}
+RECOVERY = RECOVERED | {
+    "is_dry_run": True,
+    "rebuilds_etcd": True,
+    "forced_partitions": 2,
+    "empty_partitions": 1,
+    "lost_nodes": ["b:1"],
+    "obstacle": "",
+}
 ADDED = {
     "control.updates": (
         SizedMethod,
@@ -42,6 +51,15 @@ ADDED = {
         Method,
         [pack("mirror"), pack(None)],
         [pack({"conflicts": ["k"], "is_resolved": True})],
+    ),
+    "cluster.recover": (Method, [pack({"without": ["b:1"], "is_dry_run": True})], [pack(RECOVERY)]),
+    "recovery.force": (Method, [pack({"d": {0: 2**32}})], [b""]),
+    "recovery.open_buckets": (Method, [b""], [b""]),
+    "recovery.plan_etcd": (Method, [pack(["b:1"])], [pack(RECOVERED), pack(None)]),
+    "recovery.survey": (
+        Method,
+        [b""],
+        [pack({"address": "a:1", "node_id": "n", "logs": {"d": {0: [1, 2, [["d"], []]]}}})],
     ),
     "cluster.feature_level": (
         Method,
@@ -72,6 +90,11 @@ ADDED = {
         SizedMethod,
         [pack([["usage", [1, 9], b"arguments"], [[1, 2, "r1"]]])],
         [pack([{"objects": 1}, [{1: ["r1", "r2", "r3"]}, {"r1": [1]}]])],
+    ),
+    "led.export": (
+        SizedMethod,
+        [pack({"partition": 7, "token": ""})],
+        [pack({"slices": [b"slice"], "token": "t"})],
     ),
     "replicas.availability": (Method, [b""], [pack([[0, 7], 2])]),
     "steward.relay": (
