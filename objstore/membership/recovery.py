@@ -22,9 +22,11 @@ import msgspec
 import structlog
 
 from objstore.cluster.control.cluster_id import RECOVERIES_KEY
+from objstore.cluster.control.mirror_messages import Position
 from objstore.cluster.control.retrying_store import RetryingControlStore
 from objstore.cluster.control.store import CLUSTER_KEY
 from objstore.cluster.etcd.store import EtcdControlStore
+from objstore.cluster.peers.peer import Peer
 from objstore.membership.control_backup import (
     RESTORED_KEY,
     SavedControl,
@@ -35,7 +37,7 @@ from objstore.membership.control_backup import (
 from objstore.membership.control_directory import ControlDirectory
 from objstore.model.errors import InvalidArgument, ObjstoreError, Unavailable
 from objstore.model.instant import Clock
-from objstore.rpc.client import Client, RemoteNode
+from objstore.rpc.client import Client
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router
 
@@ -136,8 +138,8 @@ def judge(
     lost: Collection[str],
     *,
     members_count: int,
-) -> RecoveryState:
-    """Return the state of the newest mirror. Raise `InvalidArgument` if a rebuild would needlessly risk changes. Pure."""
+) -> None:
+    """Raise `InvalidArgument` if a rebuild would needlessly risk changes. Pure."""
     known = {*silent, *(each.address for each in states)}
     if strange := sorted(name for name in lost if not any(is_named(each, name) for each in known)):
         raise InvalidArgument(
@@ -166,7 +168,6 @@ def judge(
         raise InvalidArgument(
             f"the nodes belong to several clusters, {_listed(clusters)}: correct --join"
         )
-    return max(states, key=lambda each: (bool(each.cluster), each.revision))
 
 
 def is_named(address: str, name: str) -> bool:
@@ -220,7 +221,7 @@ class Recovery:
         self,
         home: ControlDirectory,
         source: EtcdControlStore,
-        peers: Sequence[RemoteNode],
+        peers: Sequence[Peer],
         clock: Clock,
         seat: Seat,
     ) -> None:
@@ -339,7 +340,8 @@ class Recovery:
         states, silent = await self._collect_states()
         if has_begun:  # The members' data belongs to the new etcd.
             states = [msgspec.structs.replace(each, has_etcd=False) for each in states]
-        newest = judge(states, silent, lost, members_count=await self._members_count())
+        judge(states, silent, lost, members_count=await self._members_count())
+        newest = self._newest(states)
         saved = await self._fetch(newest.address)
         content = recovered_content(saved.content)
         blank = [each.address for each in states if not each.cluster]
@@ -350,6 +352,18 @@ class Recovery:
             backup_at=int(saved.content.get(RESTORED_KEY, b"0")),
         )
         return _Plan(result, saved.cluster, content, silent, has_begun)
+
+    def _newest(self, states: Sequence[RecoveryState]) -> RecoveryState:
+        """A node that missed an earlier recovery may have a higher revision, so the generation ranks first."""
+        local = self._home.control.position.generation  # Older releases report none.
+        generations = {
+            peer.address: Position.of(peer.control_position).generation
+            for peer in self._peers
+            if peer.control_position
+        }
+        return max(
+            states, key=lambda s: (bool(s.cluster), generations.get(s.address, local), s.revision)
+        )
 
     async def _etcd_keys(self) -> set[str] | None:
         """Return the keys in etcd, or None if it is unavailable."""

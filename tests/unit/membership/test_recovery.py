@@ -9,6 +9,7 @@ import pytest
 
 from objstore.clock import SystemClock
 from objstore.cluster.control.cluster_id import RECOVERIES_KEY
+from objstore.cluster.control.mirror_messages import Position
 from objstore.cluster.control.store import CLUSTER_KEY, Item
 from objstore.membership.recovery import PLAN_REBUILD, RECOVER, Recovery, RecoveryState, Seat, judge
 from objstore.model.errors import InvalidArgument
@@ -18,14 +19,6 @@ from tests.kit.fakes.router_client import RouterClient, router_with
 
 def standing(number, revision, **about):
     return RecoveryState(address=f"n{number}", **{"cluster": "c", "revision": revision} | about)
-
-
-def test_the_newest_copy_has_all_that_was_acknowledged():
-    """A change is answered when the node that was asked has it, and all nodes hear of changes in one order."""
-    told = [standing(1, 7), standing(2, 9), standing(3, 12, cluster="")]
-    assert judge(told, (), (), members_count=3).address == "n2"
-    assert judge(told, {"n4:1"}, ["n4"], members_count=3).address == "n2"
-    assert judge(told, {"n4:1"}, ["n4:1"], members_count=3).address == "n2"
 
 
 @pytest.mark.parametrize(
@@ -45,19 +38,34 @@ def test_nothing_is_given_up_that_can_be_had(told, silent, lost, why):
         judge(told, silent, lost, members_count=3)
 
 
-def node(address, etcd, revision, peers=()):
+def node(address, etcd, revision, peers=(), recoveries=0):
     """Return a client for a node whose mirror is at `revision`, beside an external etcd."""
     items = [Item(CLUSTER_KEY, b"c", 1), Item("key", b"%d" % revision, revision)]
     mirror = SimpleNamespace(
         cluster="c",
+        position=Position(recoveries, 0, revision),
+        is_following=False,
         revision=lambda: asyncio.sleep(0, revision),
         list=lambda _: asyncio.sleep(0, items),
     )
     home = SimpleNamespace(control=mirror, join=lambda: None)
     seat = Seat(address, None, lambda: asyncio.sleep(0, 3))
-    return RouterClient(
-        router_with(Recovery(home, etcd, peers, SystemClock(), seat).register), address
-    )
+    recovery = Recovery(home, etcd, peers, SystemClock(), seat)
+    client = RouterClient(router_with(recovery.register), address)
+    client.control_position = mirror.position
+    return client
+
+
+def test_a_mirror_from_before_an_earlier_recovery_is_not_the_newest():
+    async def scenario():
+        etcd = MemoryEtcd()
+        lost = node("n4:1", etcd, 0)
+        lost.is_connected = False
+        peers = [node("n2", etcd, 7, recoveries=1), node("n3", etcd, 9, recoveries=1), lost]
+        return await PLAN_REBUILD.call(node("n1", etcd, 500, peers), ["n4"])
+
+    plan = asyncio.run(scenario())
+    assert (plan.source, plan.not_heard) == ("n3", ("n4:1",))
 
 
 def test_an_empty_etcd_is_filled_from_the_newest_mirror_as_planned():
