@@ -42,6 +42,10 @@ class Expulsion:
         self._control = control
         await self.check()
 
+    def unfollow(self) -> None:
+        """Stop reading the control store. It closes before the watch ends."""
+        self._control = None
+
     async def check(self, *, reads_marker: bool = False) -> None:
         """Raise `StartupError` if this node is expelled."""
         peers = self._peers

@@ -85,6 +85,7 @@ async def join_cluster_node(
         etcd.report_to(readiness)
         readiness.add_notice("removed", etcd.removed.notice)
         control = etcd.home.control
+        stack.callback(expulsion.unfollow)
         await expulsion.follow(control)
         _serve_recovery(stack, ThisNode(peers.address, node_id, paths, peers.router), peers, etcd)
         members = MemberWatch(peers, control)
