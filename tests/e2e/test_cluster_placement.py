@@ -1,4 +1,4 @@
-"""Zones and drive sizes on real nodes, including a rollback of one node to a release without weights."""
+"""Zones and drive sizes on real nodes, while one node is upgraded from a release without weights and rolled back."""
 
 from __future__ import annotations
 
@@ -46,8 +46,14 @@ def test_copies_follow_zones_and_drive_sizes():
     require("mounting")
     require("release")
     with quick_directory() as folder, SizedCluster(folder, nodes=4) as cluster:
-        cluster.start_all()
+        release = extract_release(folder / "release")
+        for node in cluster.nodes:
+            cluster.start(node, release if node == 1 else CURRENT)
+        for node in cluster.nodes:
+            cluster.wait_ready(node)
+        # While an older node runs, the bucket does not raise the feature level, which would prevent the rollback.
         cluster.client(0, attempts=5).create_bucket(Bucket="racks")
+        cluster.restart(1, CURRENT)
         only_in_zone = {read_identity(cluster.directories(node)[0]).drive_id for node in (0, 1)}
         version = json.loads(cluster.cluster_command(0, "plan", "--json").stdout)["ring_version"]
         wait_until(lambda: blocks_of(cluster, "probe")[0]["ring_version"] == version, "the ring")
@@ -60,6 +66,6 @@ def test_copies_follow_zones_and_drive_sizes():
             in_zone_c.update(slots - only_in_zone)
         assert max(in_zone_c.values()) > 0.65 * OBJECTS_COUNT
 
-        for code in (extract_release(folder / "release"), CURRENT):
+        for code in (release, CURRENT):
             cluster.restart(1, code)
             assert blocks_of(cluster, "probe")[0]["ring_version"] == version
