@@ -395,7 +395,6 @@ class Schedule:
                 and sent_at - self._named_at[partition] > HEALTHY_S
                 and node.store is not None
                 and node.store.can_commit(partition)
-                and partition in node.host.served_with_quorum()
                 and partition not in node.store.transfers
                 and layout is not None
                 and old.leader in layout.wanted[partition]

@@ -235,8 +235,8 @@ class Node:
                 self.replica,
                 self.disk,
                 self._reach,
-                self.host.on_report,
-                cluster.committed,  # type: ignore[arg-type]  # a stand-in
+                self.host.on_report,  # type: ignore[arg-type]  # a stand-in
+                cluster.committed,
             )
             self.store = store
             self.host.add(store)

@@ -54,6 +54,12 @@ def test_a_connected_majority_recovers_from_any_history():
         assert counts["status checks"] > 0.1 * SCHEDULES
 
 
+@pytest.mark.parametrize("seed", [8808, 25792])
+def test_schedules_that_once_failed(seed):
+    """A quick restart was taken for a cut link, and an unreachable gateway made a node count as isolated."""
+    assert Schedule(seed).play() == ""
+
+
 def test_a_seed_always_gives_the_same_schedule():
     for seed in range(10):
         first, second = Schedule(seed), Schedule(seed)

@@ -39,6 +39,11 @@ class Connectivity:
         """Return the broken links between reporting nodes, in both directions."""
         return {(node, other) for node, others in self._cuts.items() for other in others}
 
-    def is_isolated(self, node: NodeId) -> bool:
-        """Tell whether a node is cut from more than half of the other reporting nodes."""
-        return node in self._cuts and 2 * len(self._cuts[node]) > len(self._down) - 1
+    def isolated(self, electorate: Collection[NodeId]) -> set[NodeId]:
+        """Return the nodes that are cut from most of the other reporting nodes of the electorate."""
+        reporting = self._down.keys() & electorate
+        return {
+            node
+            for node, cuts in self._cuts.items()
+            if 2 * len(cuts & reporting) > len(reporting - {node})
+        }

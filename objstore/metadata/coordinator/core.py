@@ -97,7 +97,11 @@ class Coordinator:
 
     def hear(self, report: NodeReport, now: float) -> None:
         """Record a report."""
-        self._reports[report.node_id] = (now, report)
+        node = report.node_id
+        if node in self._reports and now - self._reports[node][0] > CUT_S:
+            # The node was down, which explains its broken links so far.
+            self._broken_since = {k: at for k, at in self._broken_since.items() if node not in k}
+        self._reports[node] = (now, report)
         for partition, epoch in report.promised.items():
             self.promised[partition] = max(epoch, self.promised.get(partition, Epoch(0)))
         self._handed_over.update(report.handed_over)
@@ -184,10 +188,11 @@ class Coordinator:
     def _cuts(self, links: Connectivity, now: float) -> Mapping[NodeId, int]:
         """Count the nodes that cannot reach each node. A node that is mostly isolated does not count against the others."""
         self._broken_since = {link: self._broken_since.get(link, now) for link in links.cut_links()}
+        isolated = links.isolated(self.layout.electorate)
         cuts: dict[NodeId, int] = {}
         for (node, client), since in self._broken_since.items():
             both_reported_at = min(self._reports[node][0], self._reports[client][0])
-            if both_reported_at - since >= CUT_S and not links.is_isolated(client):
+            if both_reported_at - since >= CUT_S and client not in isolated:
                 cuts[node] = cuts.get(node, 0) + 1
         return cuts
 
@@ -297,7 +302,7 @@ class _Candidates:
 
     def healthy(self) -> set[ReplicaId]:
         """Return the replicas that may receive a planned transfer: no link of their node is cut."""
-        unfit = {*self._cuts, *self._behind, *filter(self._links.is_isolated, self._fresh)}
+        unfit = {*self._cuts, *self._behind, *self._links.isolated(self._layout.electorate)}
         return {replica for replica, node in self._usable.items() if node not in unfit}
 
     def _possible_voters(self, partition: PartitionId) -> set[ReplicaId]:
