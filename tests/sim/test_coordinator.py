@@ -54,9 +54,9 @@ def test_a_connected_majority_recovers_from_any_history():
         assert counts["status checks"] > 0.1 * SCHEDULES
 
 
-@pytest.mark.parametrize("seed", [8808, 25792])
+@pytest.mark.parametrize("seed", [978, 8808, 25792])
 def test_schedules_that_once_failed(seed):
-    """A quick restart was taken for a cut link, and an unreachable gateway made a node count as isolated."""
+    """A quick restart was taken for a cut link, and nodes outside the electorate distorted the choice of leaders."""
     assert Schedule(seed).play() == ""
 
 
@@ -88,7 +88,7 @@ MUTANTS = {
         "status", 39, (replication_status, "surviving", " or not is_reached", ""),
     ),
     "leaders stay at the ends of a cut link": (
-        "liveness", 0, (_Candidates, "_rank", "self._cuts.get(node, 0)", "0"),
+        "liveness", 0, (_Candidates, "_rank", "self._cuts.get(node, _NO_CUTS)", "_NO_CUTS"),
     ),
     "reports are not relayed": (
         "liveness", 0, (Coordination, "_deliver_or_relay", "if not relays", "if True"),

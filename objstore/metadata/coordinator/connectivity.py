@@ -39,11 +39,6 @@ class Connectivity:
         """Return the broken links between reporting nodes, in both directions."""
         return {(node, other) for node, others in self._cuts.items() for other in others}
 
-    def isolated(self, electorate: Collection[NodeId]) -> set[NodeId]:
-        """Return the nodes that are cut from most of the other reporting nodes of the electorate."""
-        reporting = self._down.keys() & electorate
-        return {
-            node
-            for node, cuts in self._cuts.items()
-            if 2 * len(cuts & reporting) > len(reporting - {node})
-        }
+    def isolated(self) -> set[NodeId]:
+        """Return the nodes without a working link to any other, such as a removed node that still runs."""
+        return {node for node, cuts in self._cuts.items() if len(cuts) == len(self._down) - 1}

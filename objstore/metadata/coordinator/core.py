@@ -40,6 +40,9 @@ TAKEOVER_S_MAX: Final = 24.0
 """The timeout doubles up to this limit. With a fixed timeout, no takeover on slow drives would ever finish."""
 
 Assignments = Mapping[PartitionId, LeaderAssignment]
+_Cuts = tuple[int, int]
+"""The cut links of a node: to the electorate, which weigh more, and in total."""
+_NO_CUTS: Final[_Cuts] = (0, 0)
 
 
 class NodeReport(msgspec.Struct, frozen=True, array_like=True):
@@ -185,15 +188,16 @@ class Coordinator:
     def _knows_ring(self, report: NodeReport) -> bool:
         return report.ring_version in {None, self.layout.ring_version}
 
-    def _cuts(self, links: Connectivity, now: float) -> Mapping[NodeId, int]:
-        """Count the nodes that cannot reach each node. A node that is mostly isolated does not count against the others."""
+    def _cuts(self, links: Connectivity, now: float) -> Mapping[NodeId, _Cuts]:
+        """Count the nodes that cannot reach each node. An isolated node does not count: no leader could serve it."""
         self._broken_since = {link: self._broken_since.get(link, now) for link in links.cut_links()}
-        isolated = links.isolated(self.layout.electorate)
-        cuts: dict[NodeId, int] = {}
+        isolated = links.isolated()
+        cuts: dict[NodeId, _Cuts] = {}
         for (node, client), since in self._broken_since.items():
             both_reported_at = min(self._reports[node][0], self._reports[client][0])
             if both_reported_at - since >= CUT_S and client not in isolated:
-                cuts[node] = cuts.get(node, 0) + 1
+                electors, total = cuts.get(node, _NO_CUTS)
+                cuts[node] = electors + (client in self.layout.electorate), total + 1
         return cuts
 
     def _behind(
@@ -268,7 +272,7 @@ class _Candidates:
         layout: Layout,
         fresh: Mapping[NodeId, NodeReport],
         links: Connectivity,
-        cuts: Mapping[NodeId, int],
+        cuts: Mapping[NodeId, _Cuts],
         behind: Collection[NodeId],
     ) -> None:
         self._layout = layout
@@ -302,7 +306,7 @@ class _Candidates:
 
     def healthy(self) -> set[ReplicaId]:
         """Return the replicas that may receive a planned transfer: no link of their node is cut."""
-        unfit = {*self._cuts, *self._behind, *self._links.isolated(self._layout.electorate)}
+        unfit = {*self._cuts, *self._behind, *self._links.isolated()}
         return {replica for replica, node in self._usable.items() if node not in unfit}
 
     def _possible_voters(self, partition: PartitionId) -> set[ReplicaId]:
@@ -312,7 +316,7 @@ class _Candidates:
                 voters.update(membership.voters)
         return voters
 
-    def _rank(self, replica: ReplicaId, partition: PartitionId) -> tuple[bool, int] | None:
+    def _rank(self, replica: ReplicaId, partition: PartitionId) -> tuple[bool, _Cuts] | None:
         """Return None if a usable replica cannot lead. Otherwise lower is better.
 
         The rank is whether its majority depends on replicas that are not reported as usable, and then its number of cut links.
@@ -327,7 +331,7 @@ class _Candidates:
             reached = [v for v in voters if v in homes and self._links.reaches(node, homes[v])]
             if 2 * len(reached) > len(voters):
                 confirmed = sum(voter in self._usable for voter in reached)
-                return 2 * confirmed <= len(voters), self._cuts.get(node, 0)
+                return 2 * confirmed <= len(voters), self._cuts.get(node, _NO_CUTS)
         return None
 
 

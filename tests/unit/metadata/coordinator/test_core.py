@@ -49,7 +49,7 @@ def test_leadership_leaves_the_ends_of_a_cut_link():
 
 
 def test_an_isolated_gateway_moves_no_leader():
-    gateway = NodeReport("g", down=("a", "b", "d"))
+    gateway = NodeReport("g", down=("a", "b", "c", "d"))
     assert assignments(report("a"), report("b", serving={0: 1}), report("c"), gateway) == []
 
 
