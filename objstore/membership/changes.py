@@ -20,13 +20,19 @@ from objstore.cluster.drive_records import nodes_of, slot_of
 from objstore.cluster.nodes import DRAINED, REMOVED, STORAGE, NodeRecord, list_nodes, record_node
 from objstore.cluster.peers.peer import NodeView
 from objstore.cluster.ring_builder import PlacementError
-from objstore.cluster.rings import DATA_RINGS, is_balanced, read_rings
+from objstore.cluster.rings import DATA_RINGS, METADATA_RINGS, is_balanced, newest_ring, read_rings
 from objstore.jobs.rebalance_progress import (
     MoveProgress,
     obstacle,
     read_progress,
     read_throttle,
     set_throttle,
+)
+from objstore.membership.change_risks import (
+    change_warnings,
+    idle_nodes,
+    offline_nodes,
+    require_catalog_quorum,
 )
 from objstore.membership.diagnosis import Problem
 from objstore.model.errors import InvalidArgument, ObjstoreError, Unavailable
@@ -98,6 +104,8 @@ class Outlook(msgspec.Struct, frozen=True, kw_only=True):
     """So many nodes can be lost at present, and all data is still there."""
     placement: PlacementReport = PlacementReport()
     """The usable capacity, and the effect of losing a zone."""
+    warnings: tuple[str, ...] = ()
+    """The risks of this change."""
 
 
 CHANGE: Final = Method[ChangeRequest, Outlook]("cluster.change", 60.0)
@@ -138,8 +146,11 @@ class RingChanges:
         """
         records = tuple((await list_nodes(self._control)).values())
         drained = _named(request.drain, records)
+        offline = offline_nodes(records, self._views())
         if request.is_gone:
             self._refuse_alive(drained)
+            catalog_ring = await newest_ring(self._control, METADATA_RINGS)
+            require_catalog_quorum(catalog_ring, drained, offline)
         added = _named(request.add, records)
         out = REMOVED if request.is_gone else DRAINED
         change = partial(_changed, added=added, drained=drained, out=out)
@@ -186,6 +197,7 @@ class RingChanges:
             shards=f"{scheme.k}+{scheme.m}",
             losses_max=await self._losses_max(rings, nodes),
             placement=await self._placement(after),
+            warnings=tuple(change_warnings(before, after, offline)),
         )
 
     async def _placement(self, ring: Ring) -> PlacementReport:
@@ -231,27 +243,27 @@ class RingChanges:
             return 0
 
     async def problems(self) -> list[Problem]:
-        """Report a rebalance that makes no progress."""
-        version = max(await read_rings(self._control, DATA_RINGS))
-        with suppress(
-            TimeoutError, ObjstoreError
-        ):  # The nodes report an unavailable etcd themselves.
+        """Report nodes that get no data, and a rebalance that makes no progress."""
+        found = list(idle_nodes(list((await list_nodes(self._control)).values())))
+        # The nodes report an unavailable etcd themselves.
+        with suppress(TimeoutError, ObjstoreError):
             async with asyncio.timeout(_LOOKUP_S):
-                if await is_balanced(self._control, version):
-                    return []
-                progress, pace = (
-                    await read_progress(self._control),
-                    await read_throttle(self._control),
-                )
-                if text := obstacle(progress, version, pace):
-                    return [Problem(name="rebalance", text=text)]
-        return []
+                if text := await self._obstacle():
+                    found.append(Problem(name="rebalance", text=text))
+        return found
+
+    async def _obstacle(self) -> str:
+        version = max(await read_rings(self._control, DATA_RINGS))
+        if await is_balanced(self._control, version):
+            return ""
+        progress = await read_progress(self._control)
+        return obstacle(progress, version, await read_throttle(self._control))
 
     def _refuse_alive(self, nodes: Collection[NodeId]) -> None:
         for view in self._views():
             if view.node_id in nodes and view.state in {"self", "alive"}:
                 raise InvalidArgument(
-                    f"{view.address} answers: drain it first, which keeps the redundancy, then stop and remove it"
+                    f"{view.address} answers: drain it first, then stop and remove it"
                 )
 
     async def _losses_max(self, rings: Mapping[int, Ring], nodes: Mapping[DriveId, NodeId]) -> int:

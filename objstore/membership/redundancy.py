@@ -44,6 +44,8 @@ class Redundancy(msgspec.Struct, frozen=True, kw_only=True):
     """Why etcd accepts no writes, which failover needs."""
     rebuilding: tuple[str, ...] = ()
     """The nodes with a drive that is being rebuilt."""
+    data_nodes: int = 0
+    """The number of nodes that get data. Older nodes do not report it."""
 
     @property
     def is_whole(self) -> bool:
@@ -122,6 +124,7 @@ class RedundancyHandler:
             is_missing_some=bool(missing),
             etcd_missing=etcd_missing,
             control_error=control_error,
+            data_nodes=len({holding[slot] for slot in staying}),
             rebuilding=tuple(each.address for each in records if each.node_id in rebuilding),
         )
 
@@ -195,6 +198,8 @@ def _cause(safety: Redundancy) -> str:
         )
     if safety.control_error:
         return f"failover needs etcd, which accepts no writes: {safety.control_error}"
+    if safety.data_nodes == 1:
+        return "only one node stores data. Add nodes with `objstore-node cluster add`."
     if min(safety.catalogue, safety.data) < 1:
         return (
             f"{int(100 * safety.catalogue)} % of the catalogue and {int(100 * safety.data)} % of the data would stay available. "

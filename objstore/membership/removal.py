@@ -24,7 +24,7 @@ from objstore.model.errors import InvalidArgument, Unavailable
 __all__ = ["EtcdMembership", "RemovedNodes", "node_address"]
 
 _WHAT_TO_DO: Final = (
-    "this node was removed from the cluster, and holds none of its data: `objstore-node cluster add {0}` takes it back; "
+    "this node was removed from the cluster, and gets no data: `objstore-node cluster add {0}` takes it back; "
     "otherwise stop it"
 )
 _REJECTIONS: Final = ("unhealthy cluster", "not enough started members")

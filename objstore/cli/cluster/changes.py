@@ -45,6 +45,8 @@ def plan_lines(outlook: Outlook) -> Iterator[str]:
         hours = outlook.takes_s / _HOUR_S
         size = format_size(outlook.moves_bytes, is_decimal=True)
         yield f"this moves {size}, about {hours:.1f} hours at {outlook.pace} % of the time"
+    for warning in outlook.warnings:
+        yield f"WARNING: {warning}"
     if outlook.is_in_place:
         yield "all data is where it belongs"
         return

@@ -17,6 +17,8 @@ from objstore.rpc.client import Client
 __all__ = ["wait_until_settled"]
 
 _POLL_S: Final = 1.0
+_OBSTACLES: Final = frozenset({"catalogue", "etcd", "rebalance"})
+"""The problems that keep a rebalance from finishing."""
 
 
 def wait_until_settled(
@@ -52,7 +54,7 @@ async def _unsettled(node: Client) -> str:
     if status.safety is None:
         return "the node is still starting"
     if not (await CHANGE.call(node, ChangeRequest(is_trial=True))).is_in_place:
-        blocked = (problem.text for problem in status.problems if problem.name == "rebalance")
+        blocked = (problem.text for problem in status.problems if problem.name in _OBSTACLES)
         return next(
             blocked, "the rebalance is running; `objstore-node cluster plan` shows its progress"
         )

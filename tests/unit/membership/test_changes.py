@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 
 import pytest
 
 from objstore.cli.cluster.changes import plan_lines
 from objstore.cluster.nodes import DRAINED, NEW, REMOVED, WITNESS, list_nodes
 from objstore.cluster.peers.peer import NodeView
-from objstore.cluster.rings import BALANCED_RING
+from objstore.cluster.ring_builder import cluster_metadata_ring
+from objstore.cluster.rings import BALANCED_RING, METADATA_RINGS, publish_ring
 from objstore.jobs.rebalance_progress import MoveProgress, note_progress
 from objstore.membership.changes import ChangeRequest, RingChanges
 from objstore.model.errors import InvalidArgument, Unavailable
@@ -102,13 +104,15 @@ def test_a_blocked_rebalance_is_reported_with_its_cause(play) -> None:
         handler = changes(control)
         assert await handler.problems() == []
         version = (await handler.carry_out(ChangeRequest(drain="n3"))).ring_version
-        assert await handler.problems() == []
+        assert [(p.name, p.nodes) for p in await handler.problems()] == [
+            (DRAINED, (address_of(3),))
+        ]
         blocked = MoveProgress(ring_version=version, waiting=7, cause="the drive is full")
         await note_progress(control, NodeId("n0"), blocked)
-        (problem,) = await handler.problems()
+        _, problem = await handler.problems()
         assert "cannot move 7 object(s) or part(s): the drive is full" in problem.text
         paused = await handler.carry_out(ChangeRequest(pace=0))
-        (problem,) = await handler.problems()
+        _, problem = await handler.problems()
         assert "cluster pace 50" in problem.text
         assert f"WARNING: {problem.text}" in plan_lines(paused)
 
@@ -253,3 +257,27 @@ def test_the_pace_is_kept_for_whoever_moves(play) -> None:
         assert (await ask(ChangeRequest(is_trial=True))).pace == 0
 
     play(scenario, 1)
+
+
+def test_a_node_that_a_partition_needs_for_its_quorum_is_not_removed(play) -> None:
+    async def scenario(control):
+        await publish_ring(
+            control, METADATA_RINGS, partial(cluster_metadata_ring, control, listed_count=5)
+        )
+        remove, before = ChangeRequest(drain="n4", is_gone=True), await control.revision()
+        with pytest.raises(InvalidArgument, match=r"recover --without \S+3:1 --without \S+4:1"):
+            await changes(control, down=[3, 4]).carry_out(remove)
+        assert await control.revision() == before
+        assert (await changes(control, down=[4]).carry_out(remove)).warnings == ()
+
+    play(scenario, 5)
+
+
+def test_a_drain_warns_about_fewer_copies_and_offline_receivers(play) -> None:
+    async def scenario(control):
+        plan = await changes(control, down=[0]).carry_out(ChangeRequest(drain="n2", is_trial=True))
+        fewer, offline = (line for line in plan_lines(plan) if line.startswith("WARNING"))
+        assert "loss of 1 node(s) instead of 2" in fewer
+        assert "until 10.0.0.0:1 responds" in offline
+
+    play(scenario, 3)

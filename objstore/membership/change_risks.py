@@ -1,0 +1,74 @@
+"""The risks of a membership change, and the states of nodes that an operator should know about. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from typing import Final
+
+from objstore.cluster.nodes import ABSENT, DRAINED, NEW, STORAGE, NodeRecord
+from objstore.cluster.peers.peer import NodeView
+from objstore.membership.diagnosis import Problem
+from objstore.model.errors import InvalidArgument
+from objstore.model.names import NodeId
+from objstore.placement import Ring
+from objstore.replication.scheme import scheme_for
+
+__all__ = ["change_warnings", "idle_nodes", "offline_nodes", "require_catalog_quorum"]
+
+_IDLE: Final = {
+    NEW: "has joined and stores no data yet. `objstore-node cluster add {0}` gives it its share.",
+    DRAINED: "is drained. When `objstore-node cluster wait` returns, stop and remove it; `cluster add {0}` undoes the drain.",
+    ABSENT: "was offline too long, so its data is rebuilt on the others. Start it, or run `objstore-node cluster remove {0}`.",
+}
+
+
+def offline_nodes(records: Sequence[NodeRecord], views: Sequence[NodeView]) -> dict[NodeId, str]:
+    """Return the address of each node that does not respond."""
+    silent = {view.address for view in views if view.state not in {"self", "alive"}}
+    return {record.node_id: record.address for record in records if record.address in silent}
+
+
+def require_catalog_quorum(
+    catalog_ring: Ring | None, removed: Collection[NodeId], offline: dict[NodeId, str]
+) -> None:
+    """Refuse to remove a node that a partition needs for its quorum: only a quorum can replace a replica.
+
+    Raises `InvalidArgument`.
+    """
+    if catalog_ring is None:
+        return
+    stuck: list[set[NodeId]] = []
+    for row in catalog_ring.rows():
+        silent = {catalog_ring.members[index].node for index in row} & offline.keys()
+        if 2 * len(silent) >= len(row) and not silent.isdisjoint(removed):
+            stuck.append(silent)
+    if stuck:
+        needed = sorted({offline[node] for nodes in stuck for node in nodes})
+        without = " ".join(f"--without {address}" for address in sorted(offline.values()))
+        raise InvalidArgument(
+            f"{len(stuck)} catalog partitions have no quorum without {' and '.join(needed)}, and a removal would not restore it. "
+            f"Start a missing node first. If they are lost, run `objstore-node cluster recover {without}`"
+        )
+
+
+def change_warnings(before: Ring, after: Ring, offline: dict[NodeId, str]) -> Iterator[str]:
+    """Yield what is dangerous about a change of the data ring."""
+    if after is before:
+        return
+    old, new = scheme_for(before.width), scheme_for(after.width)
+    if new.m < old.m:
+        yield (
+            f"this lowers the redundancy: data survives the loss of {new.m} node(s) instead of {old.m}. "
+            "To keep it, add another node first."
+        )
+    receivers = {member.node for member in after.members if not member.is_draining}
+    if silent := sorted(offline[node] for node in receivers & offline.keys()):
+        yield f"the rebalance cannot finish until {' and '.join(silent)} responds or is removed."
+
+
+def idle_nodes(records: Sequence[NodeRecord]) -> Iterator[Problem]:
+    """Report the storage nodes that get no data."""
+    for record in records:
+        if STORAGE in record.roles and record.out in _IDLE:
+            text = f"this node {_IDLE[record.out].format(record.address)}"
+            yield Problem(name=record.out, text=text, nodes=(record.address,))
