@@ -192,8 +192,11 @@ def line_of(safety: Redundancy) -> str:
 
 def _cause(safety: Redundancy) -> str:
     if safety.etcd_missing:
+        effect = (
+            "it accepts no writes" if safety.control_error else "one more loss would end its quorum"
+        )
         return (
-            f"etcd does not serve on {' and '.join(safety.etcd_missing)}, and one more loss would end its quorum. "
+            f"etcd does not serve on {' and '.join(safety.etcd_missing)}, and {effect}. "
             "Start that node, or look for `etcd_ended` in its log. If it is lost, run `objstore-node cluster remove`."
         )
     if safety.control_error:

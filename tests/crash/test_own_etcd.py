@@ -9,7 +9,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from objstore.cluster.etcd.client import EtcdClient
-from objstore.cluster.etcd.initial_members import MemberState
+from objstore.cluster.etcd.initial_members import MemberState, NodeAddress
 from objstore.cluster.etcd.membership import list_members
 from objstore.cluster.etcd.program import find_program
 from objstore.cluster.etcd.store import EtcdControlStore
@@ -82,6 +82,37 @@ def test_a_member_is_looked_for_where_its_machine_is_now(program, tmp_path):
 
     async def inside():
         async with EtcdNodes(program, tmp_path, 4) as cluster:
+            await scenario(cluster)
+
+    asyncio.run(inside())
+
+
+def test_two_members_swap_their_addresses(program, tmp_path):
+    async def scenario(cluster):
+        first, second, third = cluster.nodes
+        for member in [cluster.start(node) for node in cluster.nodes]:
+            await member.serving.wait()
+        await cluster.kill(second)
+        await cluster.kill(third)
+        aside = NodeAddress(first.host, 0)
+        for source, target in ((second, aside), (third, second), (aside, third)):
+            cluster.move(source, target)
+        for member in [cluster.start(node) for node in (second, third)]:
+            await member.serving.wait()
+        client = EtcdClient(cluster.settings)
+        wanted = {(node.member_url, node.client_url) for node in cluster.nodes}
+        while True:
+            found = await patiently(lambda: list_members(client))
+            if {(*each.urls, *each.client_urls) for each in found} == wanted:
+                break
+            await asyncio.sleep(0.1)
+        client.close()
+        await cluster.kill(first)
+        async with EtcdControlStore(cluster.settings, jitter=random.Random(1)) as store:
+            assert await patiently(lambda: store.put("a", b"1"))
+
+    async def inside():
+        async with EtcdNodes(program, tmp_path, 3) as cluster, asyncio.timeout(120):
             await scenario(cluster)
 
     asyncio.run(inside())

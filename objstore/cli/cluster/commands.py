@@ -42,7 +42,7 @@ The command asks one node over its peer port. It takes the address from the opti
 Below the table it lists nodes that are not ready, settings and versions that differ, problems of etcd, a blocked rebalance, and
 policies that are not fully enforced. The last line says whether the cluster survives the loss of any one node.
 
-Exit code: 0 all nodes respond; 1 some do not; 2 the node cannot be reached.
+Exit code: 0 all nodes respond and are ready; 1 some are not; 2 the node cannot be reached.
 
 \b
 Examples:
@@ -169,7 +169,7 @@ def status(config: Path | None, *, is_json: bool, **given: str | None) -> int:
         echo_json(found.json())
     for line in [] if is_json else found.lines():
         echo(line)
-    return 0 if all(view.state in {"self", "alive"} for view in found.nodes) else 1
+    return 0 if found.is_healthy() else 1
 
 
 @cluster.command(help=_HELP_OF_WAIT, short_help="Wait until any one node can be lost.")

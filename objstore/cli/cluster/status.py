@@ -45,6 +45,11 @@ class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
     feature_level: LevelStatus | None = None
     problems: Sequence[Problem] = ()
 
+    def is_healthy(self) -> bool:
+        """Return whether all nodes respond and are ready."""
+        is_blocked = any(problem.is_blocking for problem in self.problems)
+        return not is_blocked and all(view.state in {"self", "alive"} for view in self.nodes)
+
     def json(self) -> str:
         return msgspec.json.format(msgspec.json.encode(self), indent=2).decode()
 

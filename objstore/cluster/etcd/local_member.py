@@ -48,6 +48,7 @@ from objstore.model.errors import Unavailable
 
 __all__ = ["Knowledge", "LocalMember", "MemberProof"]
 
+_ADDRESS_CHECK_S: Final = 5.0
 RETRY_MIN_S: Final = 0.2
 RETRY_MAX_S: Final = 10.0
 END_S: Final = 5.0
@@ -321,7 +322,7 @@ class LocalMember:
         return options
 
     async def _await_service(self) -> None:
-        """Wait until the member answers for a majority; the founding is over then."""
+        """Wait until the member answers for a majority. Then keep its peer URL correct until cancelled."""
         settings = EtcdSettings(
             (self._own.client_url,), key_prefix="objstore/", tls=self._proof.calling
         )
@@ -333,12 +334,16 @@ class LocalMember:
                     await correct_address(client, self._own)
                     break
                 await asyncio.sleep(RETRY_MIN_S)
+            self._files.note_served()
+            self._told = None
+            self.serving.set()
+            _log.info("etcd_serves", member=str(self._own))
+            while True:
+                await asyncio.sleep(_ADDRESS_CHECK_S)
+                with suppress(Unavailable):
+                    await correct_address(client, self._own)
         finally:
             client.close()
-        self._files.note_served()
-        self._told = None
-        self.serving.set()
-        _log.info("etcd_serves", member=str(self._own))
 
     def _tell(self, event: str, cause: object, **more: object) -> None:
         """Log what keeps this member from running, once for each reason."""

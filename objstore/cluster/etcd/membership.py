@@ -40,9 +40,18 @@ async def correct_address(client: EtcdClient, node: NodeAddress) -> None:
     """Update a member's peer URL if its node has moved. `client` must call only that member. Raises `Unavailable`."""
     found = await client.read(_LIST, {}, MembersReply)
     own = next((each for each in found.members if each.id == found.header.member_id), None)
-    if own is not None and node.member_url not in own.urls:
-        moved = {"ID": str(own.id), "peerURLs": [node.member_url]}
-        await client.write(_UPDATE, moved, DeleteReply)
+    if own is None or node.member_url in own.urls:
+        return
+    for other in found.members:
+        # Two nodes have swapped addresses, and etcd refuses a URL that is in use. The other member gets a placeholder, which
+        # it corrects itself. Its client URL shows that it runs elsewhere: a member publishes that at each start.
+        if node.member_url in other.urls and node.client_url not in other.client_urls:
+            await _set_url(client, other, node.client_url)
+    await _set_url(client, own, node.member_url)
+
+
+async def _set_url(client: EtcdClient, member: MemberFound, url: str) -> None:
+    await client.write(_UPDATE, {"ID": str(member.id), "peerURLs": [url]}, DeleteReply)
 
 
 async def remove_member(client: EtcdClient, member: MemberFound) -> None:

@@ -6,6 +6,7 @@ This module stands in for three programs of the host: `systemctl`, `scp` and `pi
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import shutil
@@ -82,7 +83,11 @@ class DocumentedCluster(TrialCluster):
 
     def are_connected(self) -> bool:
         """Return whether the first node reaches all members."""
-        return self.ask("status").returncode == 0
+        output = self.ask("status", "--json").stdout
+        return bool(output) and {node["state"] for node in json.loads(output)["nodes"]} <= {
+            "self",
+            "alive",
+        }
 
     def follow(self, title: str) -> str:
         """Run the procedure of a section, and return its output. An `each$` block runs on one node after another."""

@@ -72,7 +72,9 @@ def test_status_explains_a_node_that_is_still_starting(run):
     readiness.step = "waiting for etcd"
     router.register(VIEWS, views)
     Diagnosis(readiness).serve(SimpleNamespace(address="a:1", others=(), router=router))
-    versions, problem, verdict = run(router, "status")[1].splitlines()[-3:]
+    code, output = run(router, "status")
+    versions, problem, verdict = output.splitlines()[-3:]
+    assert code == 1
     assert versions.startswith("WARNING: nodes run different versions (1.0, 1.1)")
     assert problem == "NOT READY a:1: starting: waiting for etcd"
     assert "cannot tell" in verdict

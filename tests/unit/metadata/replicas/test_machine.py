@@ -94,7 +94,7 @@ def test_a_snapshot_above_the_cursor_replaces_the_rows(machine, effects, connect
     deliver(machine, InstallSnapshot(A, B, Epoch(1), Snapshot(5, 1, ALL)))
     assert cursor_of(connection) == 5
     assert effects.sent[-1] == AppendReply(B, A, Epoch(1), True, 5, 0, 0, 5)
-    assert effects.reports == []
+    assert [report.membership for report in effects.reports] == [ALL]
 
 
 def test_a_snapshot_behind_the_cursor_is_not_installed(machine, effects, connection):
@@ -203,7 +203,7 @@ def test_a_snapshot_is_installed_before_the_rows_of_the_one_before_are_gone(
         copy = Copy(machine, A, index)
         copy.send(shard(1), objects(b"%d" % index), end_of_copy(index))
         deliver(machine, InstallSnapshot(A, B, Epoch(1), Snapshot(index, 1, ALL)))
-    assert effects.reports == []
+    assert {report.membership for report in effects.reports} == {ALL}
     assert (cursor_of(connection), keys_of(connection)) == (13, "13")
     while machine.has_chores:
         machine.do_chore()

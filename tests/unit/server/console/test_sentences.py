@@ -30,7 +30,7 @@ def sentences():
         yield why_none(reach)
         yield degraded_state(reach, Scheme(1, 2), inline_limit_bytes=9)
     for error in (ConnectionRefusedError(), socket.gaierror(), TimeoutError()):
-        yield peer._explain(error)
+        yield peer.explain(error)
     one, other = (node(name, nodes=("a", name)) for name in "bc")
     yield greeting.lists_differ(one.about, other.about)
     yield str(one.stranger("a"))
