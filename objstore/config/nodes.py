@@ -9,10 +9,8 @@ from ipaddress import ip_address
 from objstore.config.addresses import ANY_HOST, Address, parse_address
 from objstore.config.settings import ClusterSettings, Settings
 
-__all__ = ["SURVIVES", "cluster_problems", "listed_nodes", "own_node"]
+__all__ = ["cluster_problems", "listed_nodes", "own_node"]
 
-SURVIVES = "any one of three nodes with directories may be lost"
-"""Printed when a cluster node starts."""
 _ZONE_CHARACTERS_MAX = 64
 
 

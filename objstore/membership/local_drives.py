@@ -117,6 +117,8 @@ async def open_local_drives(
             next_step="name the directories that hold it, or empty ones",
         )
     opening = replace(opening, store=owner.store, node=owner.node)
+    if cluster.witness:
+        _refuse_data_node((await list_nodes(control)).get(owner.node))
     sites = DataDirectories(opening, clock, drive_settings(settings), system)
     sites.open()
     # The record comes first: a ring must not include a drive before its zone is known and the node is admitted.
@@ -128,6 +130,15 @@ async def open_local_drives(
         await control.delete(NODES + node.node_id)
     await sites.settle(control)
     return sites
+
+
+def _refuse_data_node(record: NodeRecord | None) -> None:
+    """A data node that restarted as a witness would lower the redundancy without any command."""
+    if record is not None and STORAGE in record.roles and not record.out:
+        raise StartupError(
+            "witness: this node stores data, and a witness stores none",
+            next_step=f"start it without --witness. To change its role, run `objstore-node cluster drain {record.address}` first",
+        )
 
 
 async def _replaced_nodes(

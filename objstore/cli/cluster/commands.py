@@ -53,8 +53,8 @@ Examples:
 
 _HELP_OF_WAIT = """Wait until all nodes are ready, the rebalance is finished, and any one node can be lost.
 
-Run it between the steps of an upgrade or a replacement. It prints what it is waiting for. A cluster with fewer than three nodes
-that store data never reaches this state.
+Run it between the steps of an upgrade or a replacement. It prints what it is waiting for. A cluster of one or two nodes,
+without a witness, never reaches this state.
 
 Exit code: 0 the cluster is settled; 1 the timeout expired; 2 the settings are wrong.
 

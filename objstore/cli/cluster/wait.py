@@ -7,6 +7,8 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final
 
+import msgspec
+
 from objstore.cli.cluster.connection import Given, dial_node
 from objstore.cli.cluster.failures import NodeUnavailable, UnknownOutcome
 from objstore.cli.cluster.status import query_status
@@ -17,6 +19,8 @@ from objstore.rpc.client import Client
 __all__ = ["wait_until_settled"]
 
 _POLL_S: Final = 1.0
+_PAIR: Final = 2
+"""Two data nodes need each other for large writes, so that is nothing to wait for."""
 _OBSTACLES: Final = frozenset({"catalogue", "etcd", "rebalance"})
 """The problems that keep a rebalance from finishing."""
 
@@ -58,4 +62,7 @@ async def _unsettled(node: Client) -> str:
         return next(
             blocked, "the rebalance is running; `objstore-node cluster plan` shows its progress"
         )
-    return "" if status.safety.is_whole else line_of(status.safety)
+    safety = status.safety
+    if safety.data_nodes == _PAIR:
+        safety = msgspec.structs.replace(safety, is_writable=True)
+    return "" if safety.is_whole else line_of(safety)

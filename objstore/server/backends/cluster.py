@@ -21,7 +21,6 @@ from objstore.cluster.feature_level import register_feature_level
 from objstore.cluster.peers.peers import Peers
 from objstore.cluster.peers.secret import ClusterSecret
 from objstore.config.cluster_secret import read_secret_file
-from objstore.config.nodes import SURVIVES
 from objstore.config.root_keys import copy_root_keys
 from objstore.config.settings import Secret, Settings
 from objstore.consensus import ReplicaId
@@ -243,7 +242,7 @@ def _notices(
 ) -> list[str]:
     lines = [
         ("Gateway", "" if directories.sites else "this node holds no data"),
-        ("Cluster", SURVIVES),
+        ("Cluster", "`objstore-node cluster status` shows whether a node can be lost"),
         *(("SETTINGS", problem.text) for problem in differences),
         ("REMOVED", removed),
     ]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import shutil
 from contextlib import asynccontextmanager
+from dataclasses import replace
 
 import pytest
 from msgspec.structs import replace
@@ -110,6 +111,16 @@ def serve(settings, scenario):
             await scenario(Start(settings, control))
 
     asyncio.run(run())
+
+
+def test_a_data_node_does_not_restart_as_a_witness(settings) -> None:
+    async def scenario(start):
+        await start.run()
+        start.settings = replace(settings, cluster=replace(settings.cluster, witness=True))
+        with pytest.raises(StartupError, match="cluster drain b:1"):
+            await start.run()
+
+    serve(settings, scenario)
 
 
 def test_drives_stay_the_same_over_restarts(settings) -> None:
