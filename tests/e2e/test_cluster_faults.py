@@ -208,7 +208,7 @@ def test_no_fault_of_one_machine_takes_what_was_acknowledged(cluster, pattern, t
         steps += STEPS
     else:
         cluster.follow("Start a cluster")
-    with Workload(cluster, pattern, BUCKET, clients="ab", pause_s=0.05) as load:
+    with Workload(cluster, pattern, BUCKET, clients="ab", pause_s=0.15) as load:
         for step in chance.sample(steps, len(steps)):
             load.play(step)
         while time.monotonic() < until:

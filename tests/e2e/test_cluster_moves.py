@@ -5,7 +5,6 @@ OBJSTORE_MOVE_OBJECTS=2000 .venv/bin/python -m pytest -s tests/e2e/test_cluster_
 
 from __future__ import annotations
 
-import json
 import os
 import random
 import time
@@ -15,6 +14,7 @@ from itertools import count
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
+from objstore.cli.cluster.changes import ask_for_change
 from tests.kit.clients.key_histories import KeyHistories
 from tests.kit.machines.cluster_steps import CONFIG
 from tests.kit.machines.trial_cluster import Loopback, TrialCluster
@@ -48,7 +48,7 @@ def test_a_machine_comes_and_goes_under_load(cluster, pattern):
         clients[0].put_object(Bucket=BUCKET, Key=f"kept-{number}", Body=pattern(SIZE, number))
     first = shards_of(cluster)
     assert not first[LAST]
-    load = KeyHistories(BUCKET, pattern, random.Random(1), BotoCoreError, ClientError)
+    load = KeyHistories(BUCKET, pattern, random.Random(1), BotoCoreError, ClientError, pause_s=0.05)
     turns = count()
 
     def read_right():
@@ -90,6 +90,7 @@ def test_a_machine_comes_and_goes_under_load(cluster, pattern):
         assert time.monotonic() < until, [
             len(there) for there in last
         ]  # what moved goes a little later
+        time.sleep(0.1)
     assert known <= set().union(*last)
 
 
@@ -100,17 +101,19 @@ def change(cluster, word):
 
 
 def await_moved(cluster, beside):
-    """Do something again and again until all data is where it shall be."""
+    """Call `beside` repeatedly until the rebalance has finished."""
     until = time.monotonic() + DEADLINE_S
-    while not read_plan(cluster)["is_in_place"]:
+    while not is_balanced(cluster):
         assert time.monotonic() < until
         beside()
+        time.sleep(0.3)
 
 
-def read_plan(cluster):
-    done = cluster.ask("plan", "--json")
-    assert done.returncode == 0, done.stderr
-    return json.loads(done.stdout)
+def is_balanced(cluster):
+    """Ask the node that has run longest, without the cost of starting the command."""
+    address = f"{cluster.places.address(next(iter(cluster.processes)))}:9002"
+    given = {"peer_address": address, "cluster_secret_file": str(cluster.secret)}
+    return ask_for_change(given, {}, None, {"is_trial": True})[1].is_in_place
 
 
 def begun_s(log):

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import shutil
 from contextlib import asynccontextmanager
-from dataclasses import replace
 
 import pytest
 from msgspec.structs import replace
@@ -116,7 +116,8 @@ def serve(settings, scenario):
 def test_a_data_node_does_not_restart_as_a_witness(settings) -> None:
     async def scenario(start):
         await start.run()
-        start.settings = replace(settings, cluster=replace(settings.cluster, witness=True))
+        witness = dataclasses.replace(settings.cluster, witness=True)
+        start.settings = dataclasses.replace(settings, cluster=witness)
         with pytest.raises(StartupError, match="cluster drain b:1"):
             await start.run()
 
