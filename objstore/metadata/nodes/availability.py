@@ -33,6 +33,10 @@ RETRY_S: Final = 0.5
 FAILOVER_S: Final = 10.0
 """A partition may be unavailable for this long without affecting readiness. Requests wait longer than that for a leader."""
 
+_REMEDY: Final = (
+    "start the missing nodes and check that etcd works. If nodes or drives were lost, emptied or restored from snapshots, "
+    "run `objstore-node cluster recover --dry-run`"
+)
 _STATUS: Final = "`objstore-node cluster status` shows the state of the nodes and of etcd"
 
 
@@ -112,7 +116,7 @@ class AvailabilityMonitor:
                 f"which is not a majority: start the other nodes or repair the network; {_STATUS}"
             )
         if self._overdue and len(self._overdue) == len(self._partitions()):
-            return f"no catalog partition has a working leader: start the missing nodes and check that etcd works; {_STATUS}"
+            return f"no catalog partition has a working leader: {_REMEDY}"
         if self._is_better_elsewhere:
             return (
                 f"{self._share()} are unavailable from this node, and other nodes can use more of them: "
@@ -124,10 +128,7 @@ class AvailabilityMonitor:
         """Return a warning about the partitions that no node can use, or an empty text."""
         if not self._overdue or self.problem():
             return ""
-        return (
-            f"{self._share()} are unavailable, so some requests fail on every node: start the missing nodes and check "
-            f"that etcd works; {_STATUS}"
-        )
+        return f"{self._share()} are unavailable, so some requests fail on every node: {_REMEDY}"
 
     def _share(self) -> str:
         return f"{len(self._overdue)} of {len(self._partitions())} catalog partitions"
