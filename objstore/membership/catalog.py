@@ -15,6 +15,7 @@ from objstore.cluster.peers.peers import Peers
 from objstore.cluster.ring_builder import cluster_metadata_ring
 from objstore.cluster.rings import METADATA_RINGS, publish_ring
 from objstore.drives.directories import DataDirectories
+from objstore.membership.drive_rollback import rebuild_if_rolled_back, register_acknowledged
 from objstore.membership.local_replicas import LocalReplicas
 from objstore.metadata.nodes.bootstrap import FOUNDED, missing_founders
 from objstore.metadata.nodes.node import CatalogNode
@@ -49,6 +50,9 @@ async def open_catalog(
     replicas = LocalReplicas(node, patient, sites)
     stack.push_async_callback(replicas.close)
     stores = await replicas.open()
+    logs = {store.replica: store.log_ends for store in stores}
+    await rebuild_if_rolled_back(patient, peers.others, logs, [site.slot for site in sites.sites])
+    register_acknowledged(peers.router, node.host)
     node.register(peers.router)
     replicas.register(peers.router)
     await stack.enter_async_context(background(lambda: node.run([publisher(peers.others)])))

@@ -96,6 +96,7 @@ ADDED = {
         [pack({"partition": 7, "token": ""})],
         [pack({"slices": [b"slice"], "token": "t"})],
     ),
+    "replicas.acknowledged": (Method, [pack(["r"])], [pack({"r": {0: 7}})]),
     "replicas.availability": (Method, [b""], [pack([[0, 7], 2])]),
     "steward.relay": (
         Method,

@@ -137,11 +137,16 @@ def damage_etcd_member(cluster: DocumentedCluster, load: Workload) -> None:
 
 def roll_back_one_node(cluster: DocumentedCluster, load: Workload) -> None:
     load.begin("restore one node from a snapshot", {"0", "1"})
+    cluster.client(0).create_bucket(Bucket="scratch")
     with _snapshot(cluster, 2):
+        for number in range(16):
+            body = bytes(_KEPT_SIZES[-1])
+            cluster.client(2).put_object(Bucket="scratch", Key=str(number), Body=body)
         load.wait_for_all(_QUIET_S)
         cluster.kill(2)
     cluster.start(2)
     cluster.follow("A node or etcd was restored from a snapshot")
+    assert "node_rolled_back" in cluster.log(2).read_text()
 
 
 def lose_etcd(cluster: DocumentedCluster, load: Workload) -> None:

@@ -1,0 +1,33 @@
+"""A node whose logs are shorter than what it acknowledged has its drives rebuilt."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+
+from objstore.consensus import Membership
+from objstore.jobs.rebuild import marked_for_rebuild
+from objstore.membership import drive_rollback
+from objstore.metadata.replicas.log import LogEnd
+from objstore.metadata.replicas.survey import ReplicaProgress
+from objstore.rpc.router import Router
+from tests.kit.fakes.router_client import RouterClient
+
+
+@pytest.mark.parametrize(("entry", "marked"), [(6, ["s1", "s2"]), (7, []), (8, [])])
+def test_only_a_log_that_went_backwards_causes_a_rebuild(play, monkeypatch, entry, marked):
+    async def standings(_host, partitions):
+        return dict.fromkeys(partitions, ReplicaProgress(9, {"own": 7, "other": 9}))
+
+    async def scenario(control):
+        host = SimpleNamespace(voted_by=lambda _: [3, 4], is_serving=lambda p: p == 3)
+        leader, older_node = Router(), Router()
+        drive_rollback.register_acknowledged(leader, host)
+        logs = {"own": {3: LogEnd(1, entry, Membership(())), 4: LogEnd(1, 0, Membership(()))}}
+        peers = [RouterClient(older_node), RouterClient(leader)]
+        await drive_rollback.rebuild_if_rolled_back(control, peers, logs, ["s1", "s2"])
+        assert await marked_for_rebuild(control) == marked
+
+    monkeypatch.setattr(drive_rollback, "standings", standings)
+    play(scenario, 1)
