@@ -64,6 +64,8 @@ class ControlRepair:
     """`Repairer` for `PeerSync`, and the handler of `objstore-node cluster resolve`."""
 
     def __init__(self, source: ControlSource) -> None:
+        self.restored_buckets: set[str] = set()
+        """The buckets that were written back, until `RestoredBuckets` has reopened them."""
         self._source = source
         self._repairing = asyncio.Lock()
         self._blocked: Snapshot | None = None
@@ -126,7 +128,11 @@ class ControlRepair:
                 conflicts=_names(conflicts),
                 step=_CONFLICT_NOTICE.format(count=len(conflicts)) if conflicts else "none",
             )
-        await self._write(etcd, writes if conflicts else writes | {record: value}, record)
+        try:
+            await self._write(etcd, writes if conflicts else writes | {record: value}, record)
+        finally:
+            buckets = (key for key in writes if key.startswith(BUCKETS))
+            self.restored_buckets.update(key.removeprefix(BUCKETS) for key in buckets)
         if not conflicts:
             self._repaired_s = _now_s()
             _log.warning("control_store_repaired", items=len(writes))

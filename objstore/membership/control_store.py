@@ -45,6 +45,8 @@ class ClusterControl(NamedTuple):
     """Whose etcd would have to serve, so that any one machine can be lost."""
     report_to: Callable[[Readiness], None]
     """Adds the checks and notices of the control store."""
+    restored_buckets: set[str]
+    """See `ControlRepair`."""
 
 
 @asynccontextmanager
@@ -101,4 +103,6 @@ async def open_cluster_control(
         recovery.register(peers.router)
         await node.check_cluster(control)
         membership = None if named else EtcdMembership(node.etcd())
-        yield ClusterControl(node.home, removal, membership, node.missing, health.report_to)
+        yield ClusterControl(
+            node.home, removal, membership, node.missing, health.report_to, repair.restored_buckets
+        )

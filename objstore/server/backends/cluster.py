@@ -41,6 +41,7 @@ from objstore.membership.local_drives import (
 )
 from objstore.membership.mark_out import MarkOutJob
 from objstore.membership.redundancy import RedundancyHandler
+from objstore.membership.restored_buckets import RestoredBuckets
 from objstore.membership.root_keys import record_root_key, shared_root_keys
 from objstore.membership.standalone_migration import forget_control
 from objstore.metadata.nodes.node import CatalogNode
@@ -201,7 +202,10 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
         distance=drives.distance,
         rings=rings,
         root_keys=root_keys,
-        jobs=[MarkOutJob(control, peers.others, peers.views, process.clock)],
+        jobs=[
+            MarkOutJob(control, peers.others, peers.views, process.clock),
+            RestoredBuckets(etcd.restored_buckets, control, replicas.node.catalog, process.clock),
+        ],
         notices=_notices(directories, differences, etcd.removed.notice()),
         peers=peers,
         place=NodePlace(directories.node_id, Secret("\n".join(secret.text for secret in secrets))),

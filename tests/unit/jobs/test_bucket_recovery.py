@@ -6,8 +6,10 @@ import msgspec
 import pytest
 
 from objstore.jobs.bucket_recovery import ABANDONED_S, BucketRecovery
-from objstore.model.errors import OperationAborted
+from objstore.membership.restored_buckets import RestoredBuckets
+from objstore.model.errors import NoSuchBucket, OperationAborted
 from objstore.model.names import ObjectKey
+from objstore.service.registry import _CODEC, BUCKETS
 
 
 class Clock:
@@ -59,5 +61,20 @@ def test_a_stale_mark_deletes_nothing(run):
             await world.registry.take_over_removal(stale, world.clock.now())
         await world.put(bucket, ObjectKey(b"key"), b"data")
         assert await world.registry.find(bucket.name) == bucket
+
+    run(story)
+
+
+def test_a_bucket_record_without_its_partition_is_reopened_after_a_rollback(run):
+    async def story(world):
+        existing = await world.bucket()
+        lost = msgspec.structs.replace(existing, name="lost", bucket_id=bytes(16))
+        await world.control.put(BUCKETS + "lost", _CODEC.encode(lost))
+        with pytest.raises(NoSuchBucket):
+            await world.put(lost, ObjectKey(b"key"), b"data")
+        names = {"lost", existing.name, "deleted-since"}
+        await RestoredBuckets(names, world.control, world.catalog, world.clock).work()
+        assert not names
+        await world.put(lost, ObjectKey(b"key"), b"data")
 
     run(story)
