@@ -70,6 +70,8 @@ class Schedule:
         self._named_at = [self.cluster.now] * PARTITIONS
         self._coordinator = self.cluster.nodes[0]
         self._ring_nodes = {node.name for node in self.cluster.homes.values()}
+        self._unwanted: set[tuple[PartitionId, Node]] = set()
+        """The nodes that some ring has omitted from a partition. Such a leader may be replaced while healthy."""
         self._removed: set[NodeId] = set()
         self._majority_since: dict[Node, float] = {}
         self._uncut_since: dict[Node, float] = {}
@@ -370,16 +372,22 @@ class Schedule:
         elif writer is not holder:
             raise Violation(f"safety: {writer.name} writes {key} and is not the coordinator")
         elif key == LEADERS:
-            self._check_assignments(writer, sent_at)
+            self._check_assignments(sent_at)
         elif key.startswith(METADATA_RINGS):
             ring = Ring.decode(self.cluster.etcd.items[key].value)
             self._ring_nodes = {member.node for member in ring.members}
             self._note(f"ring {ring.version} of {' '.join(sorted(self._ring_nodes))}")
+            self._unwanted.update(
+                (p, node)
+                for p in _ALL
+                for node in self.cluster.nodes
+                if str(node.replica) not in ring.homes(p)
+            )
             self._majority_since.clear()
             self._apply()
 
-    def _check_assignments(self, writer: Node, sent_at: float) -> None:
-        cluster, layout = self.cluster, writer.map.layout
+    def _check_assignments(self, sent_at: float) -> None:
+        cluster = self.cluster
         before, self._names = self._names, decode_assignments(cluster.etcd.items[LEADERS].value)
         for partition, old, new in zip(_ALL, before, self._names, strict=True):
             if new == old:
@@ -396,8 +404,7 @@ class Schedule:
                 and node.store is not None
                 and node.store.can_commit(partition)
                 and partition not in node.store.transfers
-                and layout is not None
-                and old.leader in layout.wanted[partition]
+                and (partition, node) not in self._unwanted
             ):
                 raise Violation(f"safety: {node.name} is healthy and loses partition {partition}")
             self._named_at[partition] = cluster.now
