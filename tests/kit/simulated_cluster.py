@@ -272,6 +272,8 @@ class Node:
         finish(self.cluster.etcd.put(FOUNDERS + self.name, b"1"))
 
     async def coordinate(self) -> None:
+        if not self.mirror.position:
+            return  # A real node loads a blank mirror before it opens the catalog.
         coordinator = self.coordination.driver
         await coordinator.attempt("step", coordinator.step())
         if coordinator.is_coordinator:
