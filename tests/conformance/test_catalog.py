@@ -89,7 +89,9 @@ async def open_followed(directory):
         register_writer(router, group.catalog.submit_to)
         async with beside(directory, router) as owner:
             followed = FollowedReplicas(reader, owner)
-            yield ReplicatedCatalog(followed)
+            catalog = ReplicatedCatalog(followed)
+            catalog.retry_timeout_s = group.catalog.retry_timeout_s
+            yield catalog
             followed.close()
     reader.close()
     page.close()
