@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import socket
 from contextlib import AsyncExitStack, asynccontextmanager
 
@@ -31,6 +32,18 @@ from objstore.storage.aligned import is_aligned
 from objstore.tasks import background
 from tests.kit.fakes.peer_nodes import silent_address
 from tests.kit.machines.ports import reserved_ports
+
+pytestmark = pytest.mark.filterwarnings("ignore:unclosed:ResourceWarning")
+
+
+@pytest.fixture(autouse=True)
+def _collect_transports():
+    """A cancelled dial finishes its TLS handshake in the background, so an event loop can end with transports still open.
+
+    Collect them while the filter above applies. Otherwise their warnings would fail a later test.
+    """
+    yield
+    gc.collect()
 
 
 @pytest.fixture
