@@ -39,7 +39,7 @@ class Workload(KeyHistories):
         bucket: str,
         *,
         clients: str = "a",
-        pause_s: float = 0.1,
+        pause_s: float = 0.3,
     ) -> None:
         """`clients` has a letter for each client of a node."""
         super().__init__(bucket, pattern, Random(0), BotoCoreError, ClientError, pause_s=pause_s)
