@@ -32,8 +32,11 @@ CLIENTS_BIN = ROOT / ".venv-clients" / "bin"
 CLIENTS_CACHE = (
     Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "objstore-clients"
 )
-CLIENTS_FOLDERS = (CLIENTS_BIN, CLIENTS_CACHE / "bin", CLIENTS_CACHE / "s5cmd")
-"""Directories with third-party clients, searched before PATH."""
+CLIENTS_FOLDERS = (
+    CLIENTS_BIN,
+    *(CLIENTS_CACHE / folder for folder in ("bin", "s5cmd", "conda/bin")),
+)
+"""Directories with third-party programs, searched before PATH."""
 
 BROWSERS = ("chromium", "chromium-browser", "google-chrome")
 BROWSER_ENVIRONMENT = ROOT / ".venv-clients-browser"
@@ -64,12 +67,17 @@ class Need:
     """The tiers whose tests may require it."""
 
 
+def program(name: str) -> str:
+    """Return the path of a third-party program, or an empty string if it is not installed."""
+    path = os.pathsep.join([*map(str, CLIENTS_FOLDERS), os.environ.get("PATH", ""), "/usr/sbin"])
+    return shutil.which(name, path=path) or ""
+
+
 def programs(*names: str) -> Callable[[], str]:
-    """Return a check that the programs are on the PATH of the client tests."""
+    """Return a check that the programs are installed."""
 
     def why_not() -> str:
-        path = os.pathsep.join([*map(str, CLIENTS_FOLDERS), os.environ.get("PATH", "")])
-        missing = [name for name in names if shutil.which(name, path=path) is None]
+        missing = [name for name in names if not program(name)]
         return f"{' and '.join(missing)} not found" if missing else ""
 
     return why_not
@@ -148,6 +156,16 @@ def _why_no_ruby() -> str:
     return programs("ruby")() or ("" if RUBY_SDK.exists() else "not installed")
 
 
+def _why_no_mc() -> str:
+    # On Debian, `mc` on PATH is the file manager Midnight Commander.
+    return "" if (CLIENTS_CACHE / "conda/bin/mc").exists() else "mc not found"
+
+
+def _why_no_containers() -> str:
+    missing = programs("buildah", "podman", "runc", "mmdebstrap")()
+    return missing or ("" if os.geteuid() == 0 else "not running as root")
+
+
 def _why_no_mounting() -> str:
     if missing := programs("unshare")():
         return missing
@@ -157,6 +175,7 @@ def _why_no_mounting() -> str:
 
 SKIPPED = "not tested: "
 GET = "run `make client-programs`"
+GET_CONDA = f"{GET} (needs micromamba)"
 NEEDS = {
     "clients": Need(
         "the AWS CLI, s3cmd and other Python clients",
@@ -242,6 +261,24 @@ NEEDS = {
     ),
     "litestream": Need(
         "Litestream as a client", programs("litestream"), "run `make clients-all` (needs Go)"
+    ),
+    "mc": Need("the MinIO client", _why_no_mc, GET_CONDA),
+    "helm": Need("the Helm chart", programs("helm"), GET_CONDA),
+    "kube-apiserver": Need(
+        "the Helm chart on a Kubernetes API server",
+        programs("kube-apiserver", "kubectl"),
+        GET_CONDA,
+    ),
+    "compose": Need("the Compose files", programs("docker-compose"), GET_CONDA),
+    "traefik": Need("the Traefik configuration", programs("traefik"), GET_CONDA),
+    "nginx": Need("the nginx configuration", programs("nginx"), f"{GET} as root"),
+    "caddy": Need("the Caddy configuration", programs("caddy"), f"{GET} as root"),
+    "haproxy": Need("the HAProxy configuration", programs("haproxy"), f"{GET} as root"),
+    "prometheus": Need(
+        "the alert rules and the dashboard", programs("prometheus", "promtool"), f"{GET} as root"
+    ),
+    "containers": Need(
+        "the container image and the Debian package", _why_no_containers, f"{GET} as root"
     ),
 }
 

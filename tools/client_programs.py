@@ -1,14 +1,14 @@
 #!/usr/bin/env python3
-"""Gets clients of other people that are not Python packages, for tests/clients; none of them is needed to run a store.
+"""Installer of the third-party programs that the system tests use. The server needs none of them.
 
     python3 tools/client_programs.py
-    python3 tools/client_programs.py all   also what takes many minutes to compile
+    python3 tools/client_programs.py all   also the programs that take many minutes to compile
 
-Five things, side by side, each within a bound of time: packages of the distribution (only as root and with apt-get), the
-packages of npm, a Go program and a Java program of tests/clients with the libraries that they name, and s5cmd. What is built
-goes to `$XDG_CACHE_HOME/objstore-clients/` (or `~/.cache/`), outside of the checkout, and stays until its sources change.
+It installs Debian packages (as root), conda-forge packages (with micromamba), and the JavaScript, Go and Java clients of
+tests/clients, in parallel and with a time limit for each. All but the Debian packages go to `~/.cache/objstore-clients/`
+(or below `$XDG_CACHE_HOME`) and are rebuilt only when their sources change.
 
-What this machine cannot get is named and left out: the report of the tests then says which clients were not run.
+A program that cannot be installed is reported and skipped. The test report then lists what was not tested.
 """
 
 from __future__ import annotations
@@ -36,8 +36,26 @@ PACKAGES = {
     "docker-registry": "docker-registry",
     "chromium": "chromium",
     "ruby-aws-sdk-s3": "/usr/lib/ruby/vendor_ruby/aws-sdk-s3.rb",
+    "nginx-light": "/usr/sbin/nginx",
+    "haproxy": "/usr/sbin/haproxy",
+    "caddy": "caddy",
+    "prometheus": "promtool",
+    "buildah": "buildah",
+    "podman": "podman",
+    "runc": "/usr/sbin/runc",
+    "mmdebstrap": "mmdebstrap",
+    "systemd-container": "systemd-nspawn",
 }
-"""Packages of Debian and its kin, each with a program or a file that tells whether it is there."""
+"""Debian packages, each with a program or file that shows whether it is installed."""
+CONDA_PACKAGES = (
+    "docker-compose",
+    "kubernetes-client",
+    "kubernetes-helm",
+    "kubernetes-server",
+    "minio-client",
+    "traefik",
+)
+"""Packages from conda-forge, for programs that Debian lacks."""
 GO_COMMANDS = {
     "litestream": "github.com/benbjohnson/litestream/cmd/litestream@v0.5.18",
     "rclone": "github.com/rclone/rclone@v1.75.1",
@@ -58,6 +76,7 @@ def main(arguments: list[str]) -> int:
         return 1
     jobs: dict[str, Callable[[], str]] = {
         "packages": lambda: install_packages(PACKAGES),
+        "conda": lambda: build("conda", install_conda_packages),
         "javascript": lambda: build("javascript", build_javascript),
         "go": lambda: build("go", build_go),
         "java": lambda: build("java", build_java),
@@ -105,6 +124,14 @@ def build(language: str, builder: Callable[[Path, Path], None]) -> str:
     builder(sources, folder)
     stamp.write_text(digest.hexdigest(), encoding="ascii")
     return "built"
+
+
+def install_conda_packages(_sources: Path, folder: Path) -> None:
+    """Create a conda environment with CONDA_PACKAGES."""
+    _need("micromamba")
+    folder.rmdir()
+    create = ["micromamba", "create", "--quiet", "--yes", "--prefix", str(folder)]
+    _run([*create, "--override-channels", "--channel", "conda-forge", *CONDA_PACKAGES], CACHE)
 
 
 def build_javascript(sources: Path, folder: Path) -> None:
