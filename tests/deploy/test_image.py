@@ -1,0 +1,103 @@
+"""The container image: a locked-down container, the entry point, and the `mc` stand-in."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+
+import pytest
+
+from tests.deploy.containers import (
+    Containers,
+    Network,
+    built_image,
+    exit_code,
+    logs,
+    podman,
+    wait_until_healthy,
+)
+
+pytestmark = pytest.mark.system
+
+KEYS = ["--env=OBJSTORE_ROOT_ACCESS_KEY=admin", "--env=OBJSTORE_ROOT_SECRET_KEY=admin-secret"]
+URL = "http://localhost:9100"
+
+
+def test_a_locked_down_container_serves_and_keeps_its_data(tmp_path) -> None:
+    """An arbitrary user, a read-only root and no capabilities, on a port that the health check has to find."""
+    image = built_image()
+    content = os.urandom(20_000_000)
+    (tmp_path / "upload").write_bytes(content)
+    (tmp_path / "upload").chmod(0o644)
+    volume = f"objstore-test-{os.getpid()}"
+    with Network() as network, Containers() as containers:
+        containers.callback(podman, "volume", "rm", "--force", volume)
+        options = [*network.options(), *KEYS, "--user=123456", "--cap-drop=all", "--read-only"]
+        options += ["--read-only-tmpfs=false", "--security-opt=no-new-privileges"]
+        options += [f"--volume={volume}:/data", f"--volume={tmp_path}/upload:/upload:ro"]
+        command = ["serve", "/data", "--address", ":9100", "--workers", "2"]
+        first = containers.start(image, *command, options=options)
+        wait_until_healthy(first)
+        assert "admin-secret" not in logs(first)
+        use_the_stand_in(first)
+        podman("exec", first, "curl", "-fsS", "-T", "/upload", f"{URL}/open/large")
+        podman("exec", first, "curl", "-fsS", f"http://{network.address()}:9001/")
+        podman("stop", "--time=120", first)
+        assert exit_code(first) == 0, logs(first)
+
+        second = containers.start(image, *command, options=options)
+        wait_until_healthy(second)
+        digest = podman("exec", second, "sh", "-c", f"curl -fsS {URL}/open/large | sha256sum")
+        assert digest.stdout.startswith(hashlib.sha256(content).hexdigest())
+
+
+def use_the_stand_in(container: str) -> None:
+    """Create the public bucket `open`, and check each command of the stand-in by its effect."""
+    script = f"""
+        status() {{ curl -s -o /dev/null -w '%{{http_code}}' "$@"; }}
+        fails() {{ word=$1; shift; if said=$("$@" 2>&1); then exit 1; fi; echo "$said" | grep "$word"; }}
+        fails SignatureDoesNotMatch mc alias set s3 {URL} admin wrong-secret
+        fails 'unknown alias' mc mb s3/open
+        mc alias set s3 {URL} admin admin-secret
+        mc ready s3
+        mc mb --with-versioning s3/open
+        MC_HOST_other=http://admin:admin-secret@localhost:9100 mc mb -p --region eu-north-1 other/open other/closed
+        fails InvalidBucketName mc mb s3/A_B
+        fails stand-in mc admin info s3
+        fails stand-in mc mb --with-lock s3/locked
+        test "$(status {URL}/closed)" = 403
+        mc anonymous set download s3/closed
+        test "$(status {URL}/closed)" = 200
+        test "$(status -X PUT -d text {URL}/closed/key)" = 403
+        mc anonymous set none s3/closed
+        test "$(status {URL}/closed)" = 403
+        mc anonymous set public s3/open
+        rule='<AllowedOrigin>*</AllowedOrigin><AllowedMethod>PUT</AllowedMethod>'
+        echo "<CORSConfiguration><CORSRule>$rule</CORSRule></CORSConfiguration>" | mc cors set s3/open -
+        curl -fsSi -X PUT -d text -H 'Origin: http://app' {URL}/open/key > /dev/shm/response
+        grep -i '^access-control-allow-origin' /dev/shm/response
+        grep -i '^x-amz-version-id' /dev/shm/response
+    """
+    podman("exec", container, "sh", "-euxc", script)
+
+
+def test_the_image_has_its_programs_and_nothing_of_the_build() -> None:
+    image = built_image()
+    (details,) = json.loads(podman("image", "inspect", image).stdout)
+    assert not details["Config"].get("Volumes")
+    assert "objstore-healthcheck" in json.dumps(details)
+    script = """
+        etcd --version
+        docker-entrypoint.sh version | grep objstore
+        test ! -e /etc/pip.conf -a ! -e /source -a ! -e /builder
+        test -z "$(find /usr/lib/objstore/lib -name '*.py' -printf '%h\\n' | sort -u | while read -r folder; do
+            test -d "$folder/__pycache__" || echo "$folder"; done)"
+        # The entry point prefers a program to an objstore-node command of the same name.
+        for name in $(objstore-node --help | sed -n '/^Commands:/,$s/^  \\([a-z-]*\\)  .*/\\1/p'); do
+            if command -v "$name"; then exit 1; fi
+        done
+        test "$name"
+        objstore-healthcheck | grep 'no objstore server'
+    """
+    podman("run", "--rm", "--network=none", image, "sh", "-euxc", script)
