@@ -51,4 +51,4 @@ if __name__ == "__main__":
 
         sys.exit(main(sys.argv[1:]))
     except KeyboardInterrupt:
-        sys.exit("setup: interrupted; the same command starts it again")
+        sys.exit("setup: interrupted; run the same command to try again")

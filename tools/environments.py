@@ -69,14 +69,14 @@ def make_environment(profile: str, *, is_python_given: bool = False) -> None:
         from uv_program import Uv  # noqa: PLC0415 - most calls end above, and would load it for nothing
 
         uv = Uv()
-        say(f"making {folder.name} from requirements/{profile}.lock with {interpreter}")
+        say(f"creating {folder.name} from requirements/{profile}.lock with {interpreter}")
         build(uv, folder, profile, interpreter)
         (folder / STAMP).write_text(digest(folder, profile), encoding="ascii")
 
 
 def build(uv: Uv, folder: Path, profile: str, interpreter: str) -> None:
     """Make an environment from nothing."""
-    failed = f"{folder.name} cannot be made"
+    failed = f"{folder.name} cannot be created"
     empty(folder)
     uv.run(failed, "venv", "--relocatable", "--python", interpreter, folder)
     python = folder / "bin" / "python"
@@ -157,7 +157,7 @@ def _alone() -> Iterator[None]:
         try:
             fcntl.flock(folder, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            say("waiting for another set-up of this checkout")
+            say("waiting for another setup of this checkout to finish")
             fcntl.flock(folder, fcntl.LOCK_EX)
         except OSError:
             pass  # a file system of a network may have no locks for folders

@@ -46,7 +46,7 @@ def main() -> int:
     finally:
         shutil.rmtree(WORK, ignore_errors=True)
     if find_etcd() is None:
-        return _give_up("the version in the package is one that the store refuses")
+        return _give_up("the package has an etcd version that objstore does not support")
     return 0
 
 
@@ -89,7 +89,10 @@ def _run(command: list[str], *, seconds: int) -> bool:
 
 
 def _give_up(reason: str) -> int:
-    print(f"etcd: {reason}; put etcd 3.5.6 or later on PATH, or its tests do not run", flush=True)
+    print(
+        f"etcd: {reason}; put etcd 3.5.6 or later on PATH, or the tests that need it are skipped",
+        flush=True,
+    )
     return 0
 
 

@@ -59,7 +59,7 @@ def pip_settings() -> dict[str, str]:
         try:
             parser.read_string(file.read_bytes().decode("utf-8-sig", "replace"))
         except configparser.Error as error:
-            say(f"{file} is passed over, as it cannot be read: {str(error).splitlines()[0]}")
+            say(f"skipping {file}, which cannot be read: {str(error).splitlines()[0]}")
         except OSError:
             continue
         for section in ("global", "install"):
@@ -121,7 +121,7 @@ def uv_settings(settings: dict[str, str]) -> dict[str, Any]:
         try:
             told = tomllib.loads(file.read_bytes().decode("utf-8-sig", "replace"))
         except tomllib.TOMLDecodeError as error:
-            say(f"{file} is passed over, as it cannot be read: {error}")
+            say(f"skipping {file}, which cannot be read: {error}")
             continue
         except OSError:
             continue

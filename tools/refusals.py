@@ -1,4 +1,4 @@
-"""What a set-up says when it cannot go on: one sentence with the cause, and what helps."""
+"""Setup error messages: one sentence with the cause and the remedy."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ import re
 import sys
 
 REMEDIES = (
-    (r"Permission denied|Read-only file system", "clone into a folder that you can write"),
+    (r"Permission denied|Read-only file system", "clone into a writable directory"),
     (r"No space left|Disk quota", "free 1 GB there, then run the same command again"),
     (
         r"[Cc]onnect|[Tt]imed? ?out|retries|fetch|resolution|not known",
-        "see to the network, or to the index and proxy in pip's settings, then run the same command again",
+        "check the network and pip's index and proxy settings, then run the same command again",
     ),
 )
 
@@ -24,7 +24,7 @@ def explain(what: str, cause: str) -> SetupError:
     """Return the refusal for a cause that another program or the system told."""
     remedy = next(
         (text for pattern, text in REMEDIES if re.search(pattern, cause)),
-        "mend this, then run the same command again",
+        "fix this, then run the same command again",
     )
     return SetupError(f"{what}: {cause.rstrip('.')}: {remedy}")
 
@@ -40,7 +40,7 @@ def cause_of(output: str) -> str:
     if broken := re.findall(r"connection broken by '.*?([^:]+?)'?\)?': /", output):
         return broken[-1].strip()
     refused = re.findall(r"^ERROR: (.+)$", output, re.MULTILINE)
-    return (refused or output.strip().splitlines()[-1:] or ["it gave no reason"])[0]
+    return (refused or output.strip().splitlines()[-1:] or ["no reason was given"])[0]
 
 
 def administrator(command: str) -> str:

@@ -73,7 +73,9 @@ class Uv:
             command = [*pip, "install", *options.split(), *source, "--target", str(TOOLS)]
             _run("uv cannot be installed", command, environment)
         if version_of(ours) < UV_MIN:
-            raise SetupError("the uv from the package index does not run here: put uv on PATH")
+            raise SetupError(
+                "the uv from the package index does not run on this machine: install uv on PATH"
+            )
         return ours
 
 
@@ -139,7 +141,9 @@ def fetch_pip(settings: dict[str, str]) -> bytes:
     except OSError as error:
         raise explain("pip cannot be fetched", str(error)) from error
     if hashlib.sha256(content).hexdigest() != PIP_SHA256:
-        raise SetupError(f"{PIP_WHEEL} of the package index is not the pinned one: not used")
+        raise SetupError(
+            f"{PIP_WHEEL} from the package index does not match its pinned hash and was not used"
+        )
     return content
 
 

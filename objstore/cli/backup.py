@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import sys
 import time
 from collections.abc import Mapping, Sequence
@@ -14,6 +15,7 @@ import click
 
 from objstore.cli.errors import print_startup_error
 from objstore.config.text import printable
+from objstore.model.plural import counted
 from objstore.model.startup import StartupError
 
 if TYPE_CHECKING:
@@ -24,7 +26,7 @@ __all__ = ["backup", "restore"]
 _LINE_S: Final = 0.2
 
 _REPLICA_WARNING: Final = "warning: damaged files for which the backup has an intact replica"
-_REPLICA_STEP: Final = "run `objstore-node check` on the store, and replace the directory with the damaged file like a dead disk."
+_REPLICA_STEP: Final = "run `objstore-node check` on the store, and replace the affected directory as you would a failed disk."
 _LOST_STEP: Final = (
     "run `objstore-node check` on the store. Upload lost objects again or copy them from an earlier backup; "
     "--keep does not remove the last one that can hold them."
@@ -38,24 +40,25 @@ _NEW_CLUSTER: Final = (
     "cluster options as the first node of --join. The other nodes start with empty directories."
 )
 _MISSING_STEP: Final = (
-    "start the server, then run `objstore-node check` on its directories: it lists those of these objects that answer with "
-    "an error. Upload them again, copy them from another backup restored with --as-new, or delete them; upload the parts of "
-    "an open upload again. Backups of earlier versions can lack the data of writes that were in flight while they were taken."
+    "start the server, then run `objstore-node check` on its directories: it lists those of these objects that cannot be "
+    "read. Upload them again, copy them from another backup restored with --as-new, or delete them. For an incomplete multipart "
+    "upload, upload its parts again. Backups made by earlier versions can lack the data of writes that were in flight."
 )
 
 _BACKUP_HELP: Final = """Back up a standalone store or a cluster, including all objects.
 
-Standalone store: name all its directories, including any whose disk has failed. Its server may be running.
+Standalone store: list all its directories, including any whose disk has failed. Its server may be running.
 
-Cluster: name no directory, but any running node and the cluster secret, as for the `cluster` commands. The backup is read over
+Cluster: omit the directories, and pass any running node and the cluster secret instead. The backup is read over
 the network from any machine, while clients keep writing, and holds one copy of the data.
 
 Each backup is a self-contained folder below FOLDER, so you can remove any of them. Shards that the previous backup has are
-linked, not copied. A backup also holds the root keys: keep it as safe as the store.
+hard-linked, not copied. A backup contains the root credentials, so protect it like the store itself.
 
-A copy that is made by other means while the server runs lacks objects. On the same disk a backup helps against deletes only.
+Do not copy the directories of a running server with other tools: such a copy can lack objects. A backup on the same disk
+protects only against accidental deletion.
 
-Exit code: 0; 1 when the backup is incomplete, and the output says how; 2 when no backup was made.
+Exit code: 0 success; 1 the backup is incomplete, as described in the output; 2 no backup was created.
 
 \b
 Examples:
@@ -65,14 +68,15 @@ Examples:
   objstore-node backup --to /mnt/backup --peer-address 10.0.0.1:9002 \\
       --cluster-secret-file cluster.key
 """
-_RESTORE_HELP: Final = """Make a store from a backup.
+_RESTORE_HELP: Final = """Restore a store from a backup.
 
-Needs as many empty directories as the store had. The catalog and all object data are verified. Then start the server with them.
+Pass as many empty directories as the store had. The command verifies the catalog and all object data. Afterwards, start the
+server with these directories.
 
 The backup of a cluster needs one directory. It becomes a standalone store with a new ID, which can then be the first node of a
 new cluster.
 
-Exit code: 0; 1 when the store was restored with problems, which are named; 2 when no store was made.
+Exit code: 0 success; 1 the store was restored with the problems listed in the output; 2 nothing was restored.
 
 \b
 Examples:
@@ -123,51 +127,53 @@ class _Line:
     metavar="FOLDER",
     required=True,
     type=click.Path(path_type=Path, readable=False),
-    help="Where backups are kept; best on another disk.",
+    help="Directory in which to create the backup, preferably on another disk.",
 )
 @click.option(
     "--keep",
     metavar="COUNT",
     type=click.IntRange(min=1),
-    help="Afterwards, remove all but this many of the newest backups. The newest complete one always stays.  [default: all stay]",
+    help="After the backup, keep only the newest COUNT backups. The newest complete backup is never deleted.  "
+    "[default: keep all]",
 )
-@click.option("--peer-address", metavar="HOST:PORT", help="Cluster: any running node.")
+@click.option(
+    "--peer-address", metavar="HOST:PORT", help="Cluster: peer address of any running node."
+)
 @click.option(
     "--cluster-secret-file",
     metavar="PATH",
     type=click.Path(readable=False),
-    help="Cluster: the file with the cluster secret.",
+    help="Cluster: file that contains the cluster secret.",
 )
 @click.option(
     "--config",
     metavar="FILE",
     type=click.Path(path_type=Path, readable=False),
-    help="Cluster: a node's settings file, which names both.  [env OBJSTORE_CONFIG]",
+    help="Cluster: a node's settings file, instead of the two options above.  [env OBJSTORE_CONFIG]",
 )
 def backup(
     dirs: tuple[Path, ...], to: Path, keep: int | None, config: Path | None, **given: str | None
 ) -> int:
-    """See the help."""
     if dirs and (config or any(given.values())):
         raise click.UsageError(
-            "Name either the directories of a standalone store or a node of a cluster. For a cluster, omit the directories."
+            "Pass either the directories of a standalone store or a cluster node. For a cluster, omit the directories."
         )
     line = _Line("saved")
     try:
         save = partial(_save_directories, dirs) if dirs else partial(_save_cluster, given, config)
         made = save(to, keep or 0, line)
-    except StartupError as refusal:
-        return print_startup_error(refusal, "objstore-node backup saved nothing:")
+    except StartupError as error:
+        return print_startup_error(error, "No backup was created:")
     finally:
         line.end()
     click.echo(
-        f"{made.folder}: {made.manifest.shards:,} shards, {made.copied_bytes / 1e6:,.1f} MB copied"
+        f"{made.folder}: {counted(made.manifest.shards, 'shard')}, {made.copied_bytes / 1e6:,.1f} MB copied"
     )
-    _tell(_REPLICA_WARNING, made.replica_warnings, _REPLICA_STEP)
+    _report(_REPLICA_WARNING, made.replica_warnings, _REPLICA_STEP)
     return max(
-        _tell("warnings", made.warnings),
-        _tell(
-            "objects that the store cannot read, and that are not in it",
+        _report("warnings", made.warnings),
+        _report(
+            "unreadable objects that were left out of the backup",
             made.manifest.unreadable,
             _LOST_STEP if dirs else _CLUSTER_LOST_STEP,
         ),
@@ -195,7 +201,7 @@ def _save_cluster(
     )
 
 
-@click.command(help=_RESTORE_HELP, short_help="Make a store from a backup.")
+@click.command(help=_RESTORE_HELP, short_help="Restore a store from a backup.")
 @click.argument("folder", metavar="BACKUP", type=click.Path(path_type=Path, readable=False))
 @click.option(
     "--to",
@@ -204,39 +210,38 @@ def _save_cluster(
     required=True,
     multiple=True,
     type=click.Path(path_type=Path, readable=False),
-    help="An empty directory; once for each that the store had.",
+    help="Empty target directory. Repeat it for each directory that the store had.",
 )
 @click.option(
     "--as-new",
     is_flag=True,
-    help="Give the store a new id, to run it beside the one that was saved.",
+    help="Give the restored store a new ID, so that it can run alongside the original.",
 )
 def restore(folder: Path, dirs: tuple[Path, ...], *, as_new: bool) -> int:
-    """See the help."""
     from objstore.integrity.backup.restore import restore_backup  # noqa: PLC0415 - see the module docstring
 
     line = _Line("restored")
     try:
         made = restore_backup(folder, dirs, as_new=as_new, progress=line.show)
-    except StartupError as refusal:
-        return print_startup_error(refusal, "objstore-node restore made no store:")
+    except StartupError as error:
+        return print_startup_error(error, "The restore failed:")
     finally:
         line.end()
     click.echo(
-        f"restored {made.shards:,} shards; start it: objstore-node serve {' '.join(map(str, dirs))}"
+        f"Restored {counted(made.shards, 'shard')}. Start the server with: objstore-node serve {shlex.join(map(str, dirs))}"
     )
     if made.manifest.is_cluster:
         click.echo(_NEW_CLUSTER)
-    _tell(_REPLICA_WARNING, made.replica_warnings, _REPLICA_STEP)
+    _report(_REPLICA_WARNING, made.replica_warnings, _REPLICA_STEP)
     return max(
-        _tell("warnings", made.warnings),
-        _tell("files of the backup that are damaged", made.damaged),
-        _tell("objects that were not in the backup", made.manifest.unreadable),
-        _tell("objects whose data is missing from the backup", made.unreadable, _MISSING_STEP),
+        _report("warnings", made.warnings),
+        _report("damaged files in the backup", made.damaged),
+        _report("objects that were not in the backup", made.manifest.unreadable),
+        _report("objects whose data is missing from the backup", made.unreadable, _MISSING_STEP),
     )
 
 
-def _tell(what: str, names: Sequence[str], next_step: str = "") -> int:
+def _report(what: str, names: Sequence[str], next_step: str = "") -> int:
     """List problems of one kind; return the exit code."""
     if not names:
         return 0

@@ -22,20 +22,22 @@ def print_startup_error(error: StartupError, what: str) -> int:
         step = error.next_step.replace("`objstore-node ", f"`{_as_typed()} ")
         click.echo(f"Next step: {step}", err=True)
         if " --" in step and _is_made():
-            click.echo('`make run` takes options so: make run ARGS="--address ..."', err=True)
+            click.echo(
+                'To pass options through `make run`, use: make run ARGS="--address ..."', err=True
+            )
     return EXIT_STARTUP_ERROR
 
 
 def _is_made() -> bool:
-    """Tell whether `make run` started this, which hands on no option that is typed behind it."""
+    """Return whether `make run` started this process. It passes options only through ARGS."""
     return "MAKELEVEL" in os.environ and sys.argv[0] == ".venv/bin/objstore-node"
 
 
 def _as_typed() -> str:
-    """Return this command as a person can type it here: `make run` starts it by its path."""
+    """Return the name that runs this program from the user's shell: its path, unless it is on PATH."""
     if shutil.which("objstore-node"):
         return "objstore-node"
     try:
         return os.path.relpath(sys.argv[0])
-    except FileNotFoundError:  # the folder in which this was started is gone
+    except FileNotFoundError:  # the working directory was deleted
         return sys.argv[0]

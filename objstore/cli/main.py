@@ -91,7 +91,9 @@ _ELSEWHERE = {
         ("access", "account", "bucket", "key", "policy", "user"),
         "objstore.cli.admin.commands",
     ),
-    **dict.fromkeys(("explain", "search", "share", "status"), "objstore.cli.admin.api_commands"),
+    **dict.fromkeys(
+        ("explain", "locate", "search", "share", "status"), "objstore.cli.admin.api_commands"
+    ),
     **dict.fromkeys(("backup", "restore"), "objstore.cli.backup"),
     "bench": "objstore.cli.bench.command",
     "cluster": "objstore.cli.cluster.commands",

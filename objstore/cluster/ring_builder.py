@@ -68,7 +68,9 @@ def next_ring(
     try:
         return build(members, previous, partitions_count=partitions, width=width, version=version)
     except ObjstoreError as error:
-        raise PlacementError(f"the directories form no ring: {error}") from error
+        raise PlacementError(
+            f"cannot build a placement ring from the directories: {error}"
+        ) from error
 
 
 class DataMembers(NamedTuple):

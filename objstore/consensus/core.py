@@ -104,7 +104,7 @@ class PartitionLog(TakingOver):
         """Take a hint that the control store named a leader; it ends a leadership, it promises nothing."""
         if epoch > self._epoch and leader != self.replica:
             self._hint = (epoch, leader)
-            self._become_follower("another leader was named")
+            self._become_follower("another leader was assigned")
 
     # --- time -----------------------------------------------------------------------------------------
 

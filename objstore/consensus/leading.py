@@ -123,9 +123,9 @@ class Leading(Following):
 
     def _not_leader(self) -> NotLeader:
         if self._handover_target:
-            return NotLeader("leadership is being handed over", leader=self._handover_target)
+            return NotLeader("a leadership transfer is in progress", leader=self._handover_target)
         if self._role is CANDIDATE:
-            return NotLeader("the takeover is not finished", leader=self.replica)
+            return NotLeader("the new leader is still taking over", leader=self.replica)
         return NotLeader(leader=self.leader)
 
     def _is_overloaded(self, entries: int, size_bytes: int) -> bool:
@@ -400,7 +400,7 @@ class Leading(Following):
         membership = change.applied_to(self.membership)
         if membership is None:
             return OperationAborted(
-                "the change does not fit the membership", replica=change.replica
+                "the change is not valid for the current membership", replica=change.replica
             )
         return self._append_membership(membership, now)
 
@@ -421,9 +421,9 @@ class Leading(Following):
         if not self._has_opened:
             return "the epoch has not committed its first entry"
         if self._memberships[-1][0] > self._commit:
-            return "another change of the membership is not committed yet"
+            return "another membership change is not committed yet"
         if change.replica == self.replica:
-            return "a leader cannot change its own membership: hand over first"
+            return "a leader cannot change its own membership: transfer leadership first"
         if change.kind is ChangeKind.PROMOTE and self._match_of(change.replica) < self._commit:
             return "the learner has not caught up"
         return ""
@@ -506,7 +506,9 @@ class Leading(Following):
         if self._role is not LEADER or self._handover_target:
             return self._not_leader()
         if target == self.replica or not self.membership.is_voter(target):
-            return OperationAborted("leadership goes to another voter", replica=target)
+            return OperationAborted(
+                "leadership is being transferred to another voter", replica=target
+            )
         self._handover_target = target
         self._handover_deadline = Instant(now + self.config.handover_ms)
         self._handover_told = False

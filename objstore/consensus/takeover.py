@@ -59,10 +59,10 @@ class TakingOver(Leading):
         if epoch == self._epoch and self._leader == self.replica and self._role is not FOLLOWER:
             return None
         if epoch <= self._epoch:
-            return NotLeader("the epoch is spent", leader=self.leader)
+            return NotLeader("the epoch was already used", leader=self.leader)
         if not self.membership.is_voter(self.replica):
             return NotLeader("only a voter can lead", leader=self.leader)
-        self._become_follower("named for a higher epoch")
+        self._become_follower("assigned as leader for a higher epoch")
         self._promise(epoch, self.replica)
         self._take_role(CANDIDATE)
         self._trace("takeover", epoch=epoch)
@@ -183,7 +183,7 @@ class TakingOver(Leading):
 
     def _open_epoch(self, now: Instant) -> None:
         if not self.membership.is_voter(self.replica):
-            self._become_follower("the best log says that this replica is no voter")
+            self._become_follower("this replica is not a voter in the most recent log")
             return
         self._take_role(LEADER)
         self._may_be_stale = self._awaits_all = False

@@ -137,7 +137,7 @@ class ClusterCheck:
         if slot is None:
             return ShardMissing()
         if slot not in self._drives:
-            return DriveUnavailable("no node has it")
+            return DriveUnavailable("no online node has this drive")
         try:
             await self._drives[slot].verify(shard)
         except ObjstoreError as error:

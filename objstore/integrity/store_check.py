@@ -26,6 +26,7 @@ from objstore.metadata.sqlite.row_scan import READ_ERRORS
 from objstore.model.errors import Corrupt, DriveUnavailable, ObjstoreError, ShardMissing
 from objstore.model.names import DriveId, PartitionId
 from objstore.model.objects import Extent
+from objstore.model.plural import counted
 from objstore.model.startup import StartupError
 from objstore.placement import Ring
 from objstore.replication.data_rings import DataRings
@@ -72,14 +73,13 @@ class StoreCheck:
         """Yield the outcome as text."""
         for checked in self.directories:
             text = checked.problem or (
-                f"{checked.shards} shards verified, {len(checked.missing)} missing, "
-                f"{len(checked.damaged)} damaged"
+                f"{counted(checked.shards, 'shard')} verified, {len(checked.missing)} missing, {len(checked.damaged)} damaged"
             )
             yield f"{checked.directory}: {text}"
             yield from (f"  missing {name}" for name in checked.missing[:_FINDINGS_SHOWN])
             yield from (f"  damaged {name}" for name in checked.damaged[:_FINDINGS_SHOWN])
         counts = ", ".join(f"{self.partitions[kind]} {kind.value}" for kind in Agreement)
-        yield f"partitions of the catalogue by their replicas: {counts}"
+        yield f"catalog partitions by replica state: {counts}"
         yield from (f"  {finding}" for finding in self.findings[:_FINDINGS_SHOWN])
         yield from self.database_problems
         yield from self.key_problems
@@ -95,7 +95,7 @@ def check_store(directories: Sequence[Path]) -> StoreCheck:
     if layout is None:
         raise StartupError(
             *(f"{d}: {why_no_layout(d)}" for d in directories),
-            next_step="name all directories of the store; one of several machines is checked with `objstore-node cluster check`",
+            next_step="list all directories of the store; for a cluster, use `objstore-node cluster check`",
         )
     result = StoreCheck([CheckedDirectory(directory=directory) for directory in directories])
     readings: dict[DriveId, dict[PartitionId, ReplicaReading]] = {}
@@ -161,7 +161,7 @@ def _record(layout: StoreLayout, directory: Path) -> DriveRecord:
         raise DriveUnavailable(problem)
     identity = read_identity(directory)
     if identity is None:
-        raise DriveUnavailable("no drive: it is empty, or not mounted")
+        raise DriveUnavailable("no data found: the directory is empty or not mounted")
     record = layout.records.get(identity.drive_id)
     if record is None:
         raise DriveUnavailable("its drive does not belong to the store", drive=identity.drive_id)
@@ -177,7 +177,9 @@ def _not_named(
     for record in layout.records.values():
         path, slot = Path(record.path), slot_of(record)
         if slot in members - found and path.absolute() not in named:
-            yield CheckedDirectory(directory=path, problem="belongs to the store and was not named")
+            yield CheckedDirectory(
+                directory=path, problem="belongs to the store but was not listed"
+            )
 
 
 def _homes(

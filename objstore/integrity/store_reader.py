@@ -206,5 +206,5 @@ def object_name(owner: Owner, layout: StoreLayout) -> str:
     """Return the printable name under which reports list an object version or an open upload."""
     bucket = layout.buckets.get(owner.bucket_id, owner.bucket_id.hex())
     version = f" (version {owner.version_id})" if owner.version_id != "null" else ""
-    what = version if owner.version_id else " (an open upload)"
+    what = version if owner.version_id else " (incomplete multipart upload)"
     return printable(f"{bucket}/{owner.key.decode(errors='backslashreplace')}{what}")

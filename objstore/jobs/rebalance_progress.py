@@ -9,6 +9,7 @@ import msgspec
 from objstore.cluster.control.store import ControlStore
 from objstore.jobs.checkpoints import Checkpoint, last_checkpoint, save_checkpoint
 from objstore.model.names import NodeId
+from objstore.model.plural import counted
 
 __all__ = [
     "THROTTLE_DEFAULT",
@@ -48,12 +49,13 @@ class MoveProgress(msgspec.Struct, frozen=True, kw_only=True):
 def obstacle(progress: MoveProgress | None, ring_version: int, throttle: int) -> str:
     """Explain why the unfinished rebalance to a ring makes no progress. Return an empty string if nothing blocks it. Pure."""
     if not throttle:
-        return "the rebalance is paused. Resume it with `objstore-node cluster pace 50`."
+        return "the rebalance is paused. Resume it with `objstore-node cluster throttle 50`."
     if progress is None or progress.ring_version != ring_version or not progress.waiting:
         return ""
     return (
-        f"the rebalance cannot move {progress.waiting} object(s) or part(s): {progress.cause or 'a drive is offline'}. Start the "
-        "offline node, free space on its drives, or `objstore-node cluster remove` it. The rebalance retries by itself."
+        f"the rebalance cannot move {counted(progress.waiting, 'object or part', 'objects or parts')}: "
+        f"{progress.cause or 'a drive is offline'}. Start the offline node, free space on its drives, or "
+        "`objstore-node cluster remove` it. The rebalance retries automatically."
     )
 
 

@@ -155,7 +155,9 @@ class Rebuilder(Job):
             try:
                 left = await self._data.repair(extent, block, expected=slot)
                 if any(places[item.shard] == slot != item.drive for item in left):
-                    raise DriveUnavailable("the shard found no place there", drive=slot)
+                    raise DriveUnavailable(
+                        "the rebuilt shard could not be written to the drive", drive=slot
+                    )
             except UnreadableData as error:
                 lost[extent] = error
             except ObjstoreError as error:

@@ -36,6 +36,7 @@ from objstore.membership.root_keys import KEY as ROOT_KEYS
 from objstore.membership.root_keys import seal_keys_of
 from objstore.membership.standalone_migration import StandaloneStore
 from objstore.model.errors import Unavailable
+from objstore.model.plural import counted
 from objstore.model.startup import StartupError
 from objstore.rpc.method import TEXT, Method
 
@@ -64,7 +65,8 @@ def require_first(cluster: ClusterSettings, before: StandaloneStore) -> None:
     first, local = listed_nodes(cluster)[0], own_node(cluster)
     if local != first:
         raise StartupError(
-            f"{before.directories[0]} has a store of its own, and a cluster goes on with that of its first node, {first}",
+            f"{before.directories[0]} contains a standalone store, but a new cluster "
+            f"can adopt only the store of its first node, {first}",
             next_step=f"to keep this store, list all nodes in --join and put {local} first, on every node; otherwise use "
             "empty directories here, because two stores cannot be merged",
         )
@@ -80,8 +82,9 @@ async def require_no_other(cluster: ClusterSettings, peers: Peers, local: str) -
     )
     if found not in {"", local}:
         raise StartupError(
-            f"these directories have a store of their own, {local}, and the nodes of the list serve {found} already",
-            next_step="name empty directories here, start this store alone beside them, and copy its objects with any S3 client",
+            f"these directories contain the standalone store {local}, but the nodes in --join already serve store {found}",
+            next_step="give this node empty directories; then serve the old store "
+            "separately and copy its objects with any S3 client",
         )
 
 
@@ -146,9 +149,9 @@ async def begin_cluster(
 def awaited(known: str, cluster: ClusterSettings) -> str:
     """Return the readiness step of a node that waits for its control store. `known` is its cluster ID, if any."""
     if not known:
-        return "waiting for a majority of etcd, and for the first founder to create the cluster: start all initial nodes"
+        return "waiting for a majority of etcd, and for the first node to create the cluster: start all initial nodes"
     if cluster.control != OWN_ETCD:
-        return "waiting for the etcd that --control names"
+        return "waiting for the etcd in --control"
     return (
         "waiting for a majority of etcd: start the other nodes. If most members are lost or have new addresses, "
         "run `objstore-node cluster recover`"
@@ -170,7 +173,7 @@ async def bootstrap_cluster(control: ControlStore, founder: Bootstrapper) -> Non
     """Create the cluster. Raises `Unavailable` while a recovery is refilling etcd."""
     before, content, fresh = founder.before, {NEW_CLUSTER_KEY: b""}, os.urandom(16).hex()
     if await control.get(RECOVERIES_KEY) is not None:
-        raise Unavailable("the cluster is about to begin anew with what its nodes know")
+        raise Unavailable("the control store is being recovered from the nodes' mirrors")
     if before is not None:
         fresh = before.store_id
         keys = await seal_keys_of(before.control, before.directories, founder.secret)
@@ -189,8 +192,8 @@ async def _bring(control: ControlStore, content: Mapping[str, bytes]) -> None:
     there = {item.key: item.value for item in await control.list("")}
     if there and BEGUN_KEY not in there:
         raise StartupError(
-            f"etcd has {len(there)} other items where the cluster is to be, as {next(iter(there))}",
-            next_step="give the cluster a place of its own: --control etcd://HOST:2379/?prefix=NAME/",
+            f"etcd already has {counted(len(there), 'unrelated key')} under the cluster's prefix, such as {next(iter(there))}",
+            next_step="give the cluster its own prefix: --control etcd://HOST:2379/?prefix=NAME/",
         )
     await control.put(BEGUN_KEY, b"")
     wanted = [key for key, value in content.items() if there.get(key) != value]

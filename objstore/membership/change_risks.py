@@ -10,15 +10,17 @@ from objstore.cluster.peers.peer import NodeView
 from objstore.membership.diagnosis import Problem
 from objstore.model.errors import InvalidArgument
 from objstore.model.names import NodeId
+from objstore.model.plural import counted
 from objstore.placement import Ring
 from objstore.replication.scheme import scheme_for
 
 __all__ = ["change_warnings", "idle_nodes", "offline_nodes", "require_catalog_quorum"]
 
 _IDLE: Final = {
-    NEW: "has joined and stores no data yet. `objstore-node cluster add {0}` gives it its share.",
+    NEW: "has joined and stores no data yet. Run `objstore-node cluster add {0}` to rebalance data to it.",
     DRAINED: "is drained. When `objstore-node cluster wait` returns, stop and remove it; `cluster add {0}` undoes the drain.",
-    ABSENT: "was offline too long, so its data is rebuilt on the others. Start it, or run `objstore-node cluster remove {0}`.",
+    ABSENT: "was offline too long, so its data is rebuilt on the other nodes. "
+    "Start it, or run `objstore-node cluster remove {0}`.",
 }
 
 
@@ -58,8 +60,8 @@ def change_warnings(before: Ring, after: Ring, offline: dict[NodeId, str]) -> It
     old, new = scheme_for(before.width), scheme_for(after.width)
     if new.m < old.m:
         yield (
-            f"this lowers the redundancy: data survives the loss of {new.m} node(s) instead of {old.m}. "
-            "To keep it, add another node first."
+            f"this lowers the redundancy: data survives the loss of {counted(new.m, 'node')} "
+            f"instead of {old.m}. To keep it, add another node first."
         )
     receivers = {member.node for member in after.members if not member.is_draining}
     if silent := sorted(offline[node] for node in receivers & offline.keys()):

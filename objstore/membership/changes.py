@@ -156,7 +156,7 @@ class RingChanges:
         change = partial(_changed, added=added, drained=drained, out=out)
         holding = [record for record in records if STORAGE in record.roles]
         if all(change(record).out for record in holding):
-            raise InvalidArgument("no node would be left that holds data")
+            raise InvalidArgument("this change would leave no node that stores data")
         rings = await read_rings(self._control, DATA_RINGS)
         before = rings[max(rings)]
         try:
@@ -263,7 +263,7 @@ class RingChanges:
         for view in self._views():
             if view.node_id in nodes and view.state in {"self", "alive"}:
                 raise InvalidArgument(
-                    f"{view.address} answers: drain it first, then stop and remove it"
+                    f"{view.address} is still running: drain it first, then stop and remove it"
                 )
 
     async def _losses_max(self, rings: Mapping[int, Ring], nodes: Mapping[DriveId, NodeId]) -> int:

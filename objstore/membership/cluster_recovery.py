@@ -166,7 +166,7 @@ class ClusterRecovery:
             raise InvalidArgument(
                 plan.obstacle
                 or "etcd and every metadata partition have a majority: there is nothing to recover. "
-                "To give up a lost node, use `objstore-node cluster remove`"
+                "To remove a lost node, use `objstore-node cluster remove`"
             )
         if command.is_dry_run:
             return msgspec.structs.replace(report, is_dry_run=True)

@@ -140,7 +140,7 @@ class ControlDirectory:
             await self._move(self._folder)
         except apsw.Error as error:
             raise DriveUnavailable(
-                "the control store has no place", drive=str(self._folder)
+                "the control store cannot be written to this directory", drive=str(self._folder)
             ) from error
         self._forget_temporary()
         # One with data may be needed for a majority. A blank one takes it away for a moment when it joins, and the return of the

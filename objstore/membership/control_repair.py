@@ -37,8 +37,8 @@ _CURRENT_S: Final = 8.0
 """Attempts repeat every few seconds while a conflict exists. An older result belongs to a node that has left."""
 _LOGGED_MAX: Final = 200
 _CONFLICT_NOTICE: Final = (
-    "etcd was rolled back, and {count} record(s) were changed differently before and after that: "
-    "`objstore-node cluster resolve` lists them, and its option --keep decides"
+    "etcd was rolled back, and changes from before and after the rollback conflict ({count} in total): "
+    "`objstore-node cluster resolve` lists them, and its --keep option resolves them"
 )
 _REPAIRED_NOTICE: Final = (
     "etcd was rolled back to an older state, and this node has written the lost changes back; "

@@ -117,7 +117,7 @@ class EtcdNode:
                 task.cancel()
         if isinstance(self._failure, OtherCluster):
             raise StartupError(
-                str(self._failure), next_step="name the etcd of its own cluster with --control"
+                str(self._failure), next_step="set --control to the etcd of this node's cluster"
             )
 
     def _current_nodes(self) -> Sequence[NodeAddress]:

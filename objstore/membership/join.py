@@ -39,7 +39,7 @@ _LONE_START_S: Final = 3.0
 _SURVEY_S: Final = 0.5
 _BUFFERS_KEPT_BYTES_MAX: Final = 32 * MIB
 """Memory for shards that is kept for reuse."""
-_UNCHANGED: Final = "nothing was changed here; do that, and start again"
+_UNCHANGED: Final = "fix this and start the node again; nothing was changed on it"
 
 _log = structlog.get_logger("objstore.peers")
 
@@ -124,4 +124,4 @@ def nodes_notice(peers: Peers) -> str:
     away = sum(view.state not in {"self", "alive"} for view in peers.views())
     if not away:
         return ""
-    return f"{away} of {len(peers.others) + 1} nodes do not answer: `objstore-node cluster status` names them"
+    return f"no response from {away} of {len(peers.others) + 1} nodes: `objstore-node cluster status` lists them"

@@ -113,8 +113,8 @@ async def open_local_drives(
     opening = decide(seen, known_here)
     if opening.store not in {"", owner.store}:
         raise StartupError(
-            f"the directories belong to store {opening.store}, and the nodes serve store {owner.store}",
-            next_step="name the directories that hold it, or empty ones",
+            f"the directories belong to store {opening.store}, but the cluster serves store {owner.store}",
+            next_step="use directories of this cluster, or empty ones",
         )
     opening = replace(opening, store=owner.store, node=owner.node)
     if cluster.witness:
@@ -136,7 +136,7 @@ def _refuse_data_node(record: NodeRecord | None) -> None:
     """A data node that restarted as a witness would lower the redundancy without any command."""
     if record is not None and STORAGE in record.roles and not record.out:
         raise StartupError(
-            "witness: this node stores data, and a witness stores none",
+            "witness: this node stores data, so it cannot be a witness",
             next_step=f"start it without --witness. To change its role, run `objstore-node cluster drain {record.address}` first",
         )
 

@@ -19,9 +19,7 @@ __all__ = ["bind_peer_address"]
 
 _RETRY_S: Final = 1.0
 _DEBIAN_HOST: Final = "127.0.1.1"
-_OWN_ADDRESS: Final = (
-    "give each node an address of its own machine as --peer-address; two nodes never share one"
-)
+_OWN_ADDRESS: Final = "set --peer-address to an address of this machine that no other node uses"
 
 _log = structlog.get_logger("objstore.peers")
 

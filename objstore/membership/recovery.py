@@ -413,8 +413,8 @@ class Recovery:
         name = await source.get(CLUSTER_KEY)
         if name is None or name.value.decode() != cluster:
             raise Unavailable(
-                "a blank node has created another cluster meanwhile. Stop all nodes, remove cluster/etcd from their first "
-                "directories, and start only the nodes that have data"
+                "a node with empty directories has created another cluster in the meantime. Stop all nodes, remove "
+                "cluster/etcd from their first directories, and start only the nodes that have data"
             )
 
 

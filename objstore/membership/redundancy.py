@@ -179,14 +179,14 @@ def surviving_data(ring_version: int, progress: MoveProgress | None) -> float:
 def line_of(safety: Redundancy) -> str:
     """Return the last line of `cluster status`. Scripts wait for its exact text."""
     if safety.is_whole and safety.is_missing_some:
-        return "Any one more machine can be lost, but for objects of the class REDUCED_REDUNDANCY."
+        return "Any one more machine can be lost, except that REDUCED_REDUNDANCY objects may become unreadable."
     if safety.is_whole:
         return "Any one machine can be lost."
     if cause := _cause(safety):
-        return f"Not every machine can be lost: {cause}"
+        return f"The cluster cannot tolerate the loss of a node: {cause}"
     return (
-        "Everything can be read without any one machine, but large objects could not be stored: "
-        "too few nodes with working drives and free space would be left."
+        "If a node fails, all data stays readable, but large objects cannot be written: "
+        "too few nodes with working drives and free space would remain."
     )
 
 
@@ -196,8 +196,8 @@ def _cause(safety: Redundancy) -> str:
             "it accepts no writes" if safety.control_error else "one more loss would end its quorum"
         )
         return (
-            f"etcd does not serve on {' and '.join(safety.etcd_missing)}, and {effect}. "
-            "Start that node, or look for `etcd_ended` in its log. If it is lost, run `objstore-node cluster remove`."
+            f"etcd is not running on {' and '.join(safety.etcd_missing)}, and {effect}. Start that node, or look "
+            "for `etcd_ended` in its log. If it is lost, run `objstore-node cluster remove`."
         )
     if safety.control_error:
         return f"failover needs etcd, which accepts no writes: {safety.control_error}"
@@ -205,8 +205,9 @@ def _cause(safety: Redundancy) -> str:
         return "only one node stores data. Add nodes with `objstore-node cluster add`."
     if min(safety.catalogue, safety.data) < 1:
         return (
-            f"{int(100 * safety.catalogue)} % of the catalogue and {int(100 * safety.data)} % of the data would stay available. "
-            "If these figures do not rise, a node, a drive or a link is down: `objstore-node cluster check` names it."
+            f"only {int(100 * safety.catalogue)}% of the catalog and {int(100 * safety.data)}% of "
+            "the data would stay available. If these figures do not rise, a node, drive or link "
+            "is down: `objstore-node cluster check` identifies it."
         )
     if safety.rebuilding:
         return f"a drive of {' and '.join(safety.rebuilding)} is being rebuilt. `objstore-node status` shows the progress."

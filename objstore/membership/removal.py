@@ -24,8 +24,8 @@ from objstore.model.errors import InvalidArgument, Unavailable
 __all__ = ["EtcdMembership", "RemovedNodes", "node_address"]
 
 _WHAT_TO_DO: Final = (
-    "this node was removed from the cluster, and gets no data: `objstore-node cluster add {0}` takes it back; "
-    "otherwise stop it"
+    "this node was removed from the cluster and receives no data: add it "
+    "again with `objstore-node cluster add {0}`, or stop it"
 )
 _REJECTIONS: Final = ("unhealthy cluster", "not enough started members")
 """etcd rejects a membership change with these words before it proposes it."""

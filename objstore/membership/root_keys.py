@@ -125,10 +125,10 @@ async def _opened(control: ControlStore, secrets: Sequence[ClusterSecret]) -> _K
     opening = _opening(items, secrets)
     if not opening:
         raise StartupError(
-            "the root keys of the cluster were sealed with another cluster secret",
-            next_step="put the secret of before beside the new one in the file, on all nodes, and start them so once. "
-            f"If that secret is lost, create the empty file {RESET_FILE} in a data directory of every node and start them "
-            "all: they restore the keys from the copies in their directories",
+            "the cluster's root keys were encrypted with a different cluster secret",
+            next_step="add the previous secret to the secret file on all nodes, next to the new one, and start them once "
+            f"with both. If that secret is lost, create the empty file {RESET_FILE} in a data directory of every "
+            "node and start them all: they restore the keys from the copies in their directories",
         )
     text = next(iter(opening.values()))[1]
     for secret in secrets:
@@ -190,6 +190,6 @@ def unseal_root_keys(content: Mapping[str, bytes], secrets: Sequence[ClusterSecr
             keys.access_key, secret_key, KeyOrigin.STORED, Path(ROOT_KEYS_FILE), store_key
         )
     raise StartupError(
-        "the cluster secret does not open the root keys of the cluster",
+        "the cluster secret cannot decrypt the cluster's root keys",
         next_step="use the cluster secret file of a running node",
     )

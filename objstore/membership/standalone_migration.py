@@ -141,7 +141,7 @@ async def standalone_store(
         await asyncio.to_thread(sites.open)
         control = await (open_control if is_replicated else _open_in_home)(stack, sites)
         if is_replicated and await control.get(FOUNDED) is None:
-            raise _unfinished("its catalogue is about to be replicated")
+            raise _unfinished("its conversion to a replicated catalog is unfinished")
         yield StandaloneStore(
             sites, control, DriveId("") if is_replicated else sites.sites[0].drive_id
         )
@@ -159,16 +159,16 @@ def _look(directories: Sequence[Path], wanted: str) -> tuple[StartupPlan, bool]:
     known = known and replace(known, cluster="")  # a start that was cut off goes on
     opening = decide(seen, known, wanted=wanted)
     if known is None or opening.is_founding:
-        raise _unfinished("its first start was cut off")
+        raise _unfinished("its first start was interrupted")
     if opening.is_live_copy:
-        raise _unfinished("it is a copy that was made while it was running")
+        raise _unfinished("it was copied while its server was running")
     return opening, known.is_replicated
 
 
 def _unfinished(why: str) -> StartupError:
     return StartupError(
         f"the store in these directories is not ready to become a cluster: {why}",
-        next_step="start it once without --join, end it, and start it like this again",
+        next_step="start it once without --join, stop it, then repeat this command",
     )
 
 
@@ -177,7 +177,7 @@ async def _open_in_home(stack: AsyncExitStack, sites: DataDirectories) -> Contro
     if home.drive is None:
         raise StartupError(
             f"{home.directory} cannot be used: {home.cause}",
-            next_step="it holds the catalogue: end the other server that uses it, or mount its drive",
+            next_step="it holds the catalog: stop the other server that uses it, or mount its drive",
         )
     path = home.directory / CONTROL_FILE_NAME
     try:
@@ -185,7 +185,7 @@ async def _open_in_home(stack: AsyncExitStack, sites: DataDirectories) -> Contro
     except (apsw.Error, ObjstoreError, OSError) as error:
         raise StartupError(
             f"{path} cannot be opened: {error}",
-            next_step="mend what its drive says, or put the file back from a backup",
+            next_step="fix the drive error, or restore the file from a backup",
         ) from error
 
 

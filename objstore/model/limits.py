@@ -50,77 +50,77 @@ MIB: Final = 1024 * KIB
 GIB: Final = 1024 * MIB
 
 KEY_BYTES_MAX: Final = 1024
-"""Of a key, decoded, in UTF-8; S3 rule 1.2.6."""
+"""Maximum length of an object key, in UTF-8 after URL decoding; S3 rule 1.2.6."""
 HEADER_SECTION_BYTES_MAX: Final = 8 * KIB
-"""Of all header lines of a request, request line excluded; S3 rule 1.6.6."""
+"""Maximum total size of a request's headers, without the request line; S3 rule 1.6.6."""
 USER_METADATA_BYTES_MAX: Final = 2 * KIB
-"""Of `x-amz-meta-*`: names without prefix plus values, in UTF-8; S3 rule 4.6.2."""
+"""Maximum size of user metadata (`x-amz-meta-*`): names without the prefix, plus values, in UTF-8; S3 rule 4.6.2."""
 REDIRECT_LOCATION_BYTES_MAX: Final = 2 * KIB
-"""Of `x-amz-website-redirect-location`; S3 rule 4.7."""
+"""Maximum length of `x-amz-website-redirect-location`; S3 rule 4.7."""
 
 BODY_XML_BYTES_MAX: Final = 1 * MIB
-"""Of a document in a request; S3 rule 1.6.4."""
+"""Maximum size of an XML request body, unless another limit is listed; S3 rule 1.6.4."""
 DELETE_XML_BYTES_MAX: Final = 2 * MIB
-"""Of the document of DeleteObjects; S3 rule 1.6.4."""
+"""Maximum size of a DeleteObjects request body; S3 rule 1.6.4."""
 COMPLETE_XML_BYTES_MAX: Final = 4 * MIB
-"""Of the document of CompleteMultipartUpload: 10,000 parts with a checksum each take about 2.5 MiB when a client indents them."""
+"""Maximum size of a CompleteMultipartUpload request body. Indented XML for 10,000 parts with checksums takes about 2.5 MiB."""
 CORS_XML_BYTES_MAX: Final = 64 * KIB
-"""Of the document of PutBucketCors, as S3 has it."""
+"""Maximum size of a CORS configuration, as in AWS S3."""
 BUCKET_POLICY_BYTES_MAX: Final = 20 * KIB
-"""Of the policy of a bucket, as it is sent; S3 rule 6.3.1."""
+"""Maximum size of a bucket policy, as sent; S3 rule 6.3.1."""
 XML_DEPTH_MAX: Final = 16
-"""Elements inside each other in a document."""
+"""Maximum nesting depth of an XML request body."""
 
 FORM_FIELDS_BYTES_MAX: Final = 20 * KIB
-"""Of everything before the file in a browser's form; S3 rule 2.6.1."""
+"""Maximum size of the fields before the file in a POST form upload; S3 rule 2.6.1."""
 CHUNK_HEADER_BYTES_MAX: Final = 1 * KIB
-"""Of the line before a chunk of an aws-chunked body; S3 rule 2.4.8."""
+"""Maximum length of a chunk header in an aws-chunked body; S3 rule 2.4.8."""
 TRAILER_BYTES_MAX: Final = 16 * KIB
-"""Of the trailer of an aws-chunked body; S3 rule 2.4.8."""
+"""Maximum size of the trailer of an aws-chunked body; S3 rule 2.4.8."""
 
 SINGLE_PUT_BYTES_MAX: Final = 5 * GIB
-"""Of an object that is stored with one request; S3 rule 1.6.3."""
+"""Maximum size of an object uploaded in one request; S3 rule 1.6.3."""
 PART_BYTES_MAX: Final = 5 * GIB
-"""Of one part of an upload; S3 rule 1.6.3."""
+"""Maximum size of a part in a multipart upload; S3 rule 1.6.3."""
 PART_BYTES_MIN: Final = 5 * MIB
-"""Of every part but the last, checked at Complete; S3 rule 4.11.4."""
+"""Minimum size of every part except the last, checked by CompleteMultipartUpload; S3 rule 4.11.4."""
 COPY_SOURCE_BYTES_MAX: Final = 5 * GIB
-"""Of an object that CopyObject copies; larger ones are copied in parts; S3 rule 1.6.3."""
+"""Maximum source size for CopyObject. Use a multipart copy for larger objects; S3 rule 1.6.3."""
 PARTS_MAX: Final = 10_000
-"""Parts of an upload; their numbers go from 1 to this; S3 rule 4.11.3."""
+"""Maximum number of parts in a multipart upload, and the highest part number; S3 rule 4.11.3."""
 
 LIST_KEYS_MAX: Final = 1_000
-"""Entries on a page of a listing of objects, versions, uploads or parts; S3 rule 5.1.6."""
+"""Maximum entries per page when listing objects, versions, multipart uploads or parts; S3 rule 5.1.6."""
 BUCKETS_PER_PAGE_MAX: Final = 10_000
-"""Buckets on a page of ListBuckets; S3 rule 5.6.2."""
+"""Maximum buckets per page of ListBuckets; S3 rule 5.6.2."""
 DELETE_KEYS_MAX: Final = 1_000
-"""Keys in one DeleteObjects; S3 rule 4.14.3."""
+"""Maximum keys per DeleteObjects request; S3 rule 4.14.3."""
 OBJECT_TAGS_MAX: Final = 10
-"""Tags of an object; S3 rule 4.8.1."""
+"""Maximum tags per object; S3 rule 4.8.1."""
 BUCKET_TAGS_MAX: Final = 50
-"""Tags of a bucket; S3 rule 4.8.1."""
+"""Maximum tags per bucket; S3 rule 4.8.1."""
 TAG_KEY_UNITS_MAX: Final = 128
-"""Of the key of a tag, in UTF-16 code units, as S3 counts; S3 rule 4.8.1."""
+"""Maximum length of a tag key, in UTF-16 code units; S3 rule 4.8.1."""
 TAG_VALUE_UNITS_MAX: Final = 256
-"""Of the value of a tag, in UTF-16 code units; S3 rule 4.8.1."""
+"""Maximum length of a tag value, in UTF-16 code units; S3 rule 4.8.1."""
 CORS_RULES_MAX: Final = 100
-"""Rules of a bucket for pages of other origins; S3 rule 6.5.1."""
+"""Maximum CORS rules per bucket; S3 rule 6.5.1."""
 
 CLOCK_SKEW_MS_MAX: Final = 15 * 60 * 1000
-"""Between the clock of a client and ours, either way; S3 rule 2.2.11."""
+"""Maximum clock skew between a client and the server, in either direction; S3 rule 2.2.11."""
 PRESIGNED_EXPIRES_S_MAX: Final = 7 * 24 * 3600
-"""From the signature of a presigned URL to its end; S3 rule 2.3.3."""
+"""Maximum lifetime of a presigned URL; S3 rule 2.3.3."""
 
 INLINE_BYTES_ALONE: Final = 128 * KIB
-"""Of an object that is stored beside its row in a catalogue of one file, unless `inline_limit_bytes` says otherwise."""
+"""Default `inline_limit_bytes` with one or two directories. Objects up to this size are stored inline in the catalog."""
 INLINE_BYTES_REPLICATED: Final = 16 * KIB
-"""The same where the catalogue is replicated, three directories and more: the bytes go through the log to every replica."""
+"""Default `inline_limit_bytes` with a replicated catalog (three or more directories, or a cluster)."""
 INLINE_BYTES_MAX: Final = 128 * KIB
-"""The most that setting may say: inline bytes travel through the log to every replica."""
+"""Maximum `inline_limit_bytes`, because inline data is sent through the log to every replica."""
 SLICE_ROWS_MAX: Final = 2_000
-"""Rows that one read transaction may visit: a longer one would keep the WAL from being reset."""
+"""Maximum rows per catalog read transaction. A longer one would prevent resets of the write-ahead log."""
 DONE_UPLOAD_KEPT_MS: Final = 7 * 24 * 3600 * 1000
-"""How long a finished Complete answers its retries."""
+"""Time during which a retry of a successful CompleteMultipartUpload gets the same response."""
 
 check(
     INLINE_BYTES_REPLICATED <= INLINE_BYTES_ALONE <= INLINE_BYTES_MAX,

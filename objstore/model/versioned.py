@@ -72,7 +72,7 @@ class RecordCodec(Generic[T]):
         """Return the record; raise `CorruptRecord` for damage, `UnknownFormat` for a newer version."""
         payload = verified_payload(data)
         if data[0] not in self._versions:
-            raise UnknownFormat("record has another format version", version=data[0])
+            raise UnknownFormat("record has an unsupported format version", version=data[0])
         try:
             return self._decoder.decode(payload)
         except msgspec.DecodeError as error:

@@ -71,11 +71,11 @@ def _problems(
     if not is_power or partitions_count > PARTITIONS_MAX:
         problems.append(f"{partitions_count} partitions: not a power of two up to {PARTITIONS_MAX}")
     if width < 1:
-        problems.append(f"width {width}: a partition needs a home")
+        problems.append(f"width {width}: a partition needs at least one drive")
     if previous is not None and previous.partitions_count != partitions_count:
-        problems.append(f"a ring of {previous.partitions_count} partitions keeps that number")
+        problems.append(f"the ring's partition count, {previous.partitions_count}, cannot change")
     if previous is not None and version <= previous.version:
-        problems.append(f"version {version} does not follow on {previous.version}")
+        problems.append(f"version {version} is not the successor of {previous.version}")
     return problems
 
 

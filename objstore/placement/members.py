@@ -75,6 +75,6 @@ def member_problems(members: tuple[Member, ...]) -> list[str]:
                 f"drive {member.drive} has weight {member.weight}, not 1 to {WEIGHT_MAX}"
             )
         if zone_of_node.setdefault(member.node, member.zone) != member.zone:
-            problems.append(f"node {member.node} stands in two zones: drive {member.drive}")
+            problems.append(f"node {member.node} is in two zones: drive {member.drive}")
         previous = member.drive
     return problems

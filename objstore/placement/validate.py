@@ -27,14 +27,14 @@ T = TypeVar("T")
 class Rule(Enum):
     """What a ring must fulfil."""
 
-    MEMBERS = "members are distinct, in order, weighted, and each node stands in one zone"
-    ENOUGH_DRIVES = "there are as many usable drives as a partition has homes"
-    DISTINCT_DRIVES = "the homes of a partition are distinct drives"
+    MEMBERS = "members are distinct, sorted and weighted, and each node is in one zone"
+    ENOUGH_DRIVES = "there are enough usable drives for the ring's width"
+    DISTINCT_DRIVES = "the primary drives of a partition are distinct"
     NOT_DRAINING = "a draining drive holds nothing"
     NODE_SPREAD = "no node holds more of a partition than it must"
     ZONE_SPREAD = "no zone holds more of a partition than it must"
     BALANCE = "every drive holds its weighted share, within one slot"
-    SUCCESSION = "a ring follows on the previous version with the same partitions"
+    SUCCESSION = "a ring succeeds the previous version and has the same partitions"
     SHARD_ORDER = "a drive that keeps a partition keeps its slot, unless the ring becomes wider"
 
 
@@ -70,7 +70,7 @@ def validate_change(previous: Ring, ring: Ring) -> list[Violation]:
     """Return every reason why the second ring may not follow on the first."""
     violations = []
     if ring.version <= previous.version:
-        text = f"version {ring.version} does not follow on {previous.version}"
+        text = f"version {ring.version} is not the successor of {previous.version}"
         violations.append(Violation(Rule.SUCCESSION, text))
     if ring.partitions_count != previous.partitions_count:
         text = f"{previous.partitions_count} partitions became {ring.partitions_count}"
@@ -101,7 +101,7 @@ def _check_rows(ring: Ring, domains: Domains | None) -> Iterator[Violation]:
 def _check_row(homes: Sequence[Member], domains: Domains | None) -> Iterator[tuple[Rule, str]]:
     for member, times in _count(homes).items():
         if times > 1:
-            yield Rule.DISTINCT_DRIVES, f"drive {member.drive} stands in {times} slots"
+            yield Rule.DISTINCT_DRIVES, f"drive {member.drive} occupies {times} slots"
         if member.is_draining:
             yield Rule.NOT_DRAINING, f"drive {member.drive} is draining"
     if domains is None:

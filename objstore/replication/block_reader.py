@@ -172,7 +172,7 @@ class BlockReader:
         try:
             if not self._is_far(block, shard):
                 return await read()
-            slow = DriveUnavailable("drive takes long")
+            slow = DriveUnavailable("drive is slow")
             other = partial(self._rebuild, block, shard, start, length, slow)
             return await self._read_either(read, other)
         except (Corrupt, DriveUnavailable) as error:
@@ -239,7 +239,7 @@ class BlockReader:
             async with asyncio.timeout(_READ_DEADLINE_S if is_last else _READ_SLOW_S):
                 return await drive.read(shard_id, start=start, length=length)
         except TimeoutError as error:
-            raise DriveUnavailable("drive did not answer in time", drive=str(drive_id)) from error
+            raise DriveUnavailable("drive did not respond in time", drive=str(drive_id)) from error
         except Corrupt as error:
             self._damaged[block, shard] = error
             self._on_damage(self._extent, block, shard, error)

@@ -87,7 +87,7 @@ class BlockWriter:
             async with asyncio.timeout(self._times.deadline_s):
                 await self._drives[drive_id].write(shards)
         except TimeoutError as error:
-            raise DriveUnavailable("drive did not answer in time", drive=drive_id) from error
+            raise DriveUnavailable("drive did not respond in time", drive=drive_id) from error
 
     async def _wait(self, core: BlockWrite, flight: _Flight, *, has_other_way: bool) -> None:
         flight.follow(core.start())

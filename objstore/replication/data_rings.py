@@ -189,7 +189,7 @@ def _scheme_for(newest: Ring | None, drives_count: int, *, has_several: bool) ->
         has_codes = newest is not None and scheme_for(newest.width).k > 1
         if has_codes or drives_count > _COPIES_DRIVES_MAX:
             raise PlacementError(
-                f"the store keeps erasure-coded shards on its {drives_count} directories, which takes a library: {error}",
+                f"the store uses erasure coding on its {drives_count} directories, which requires the ISA-L library: {error}",
                 next_step="install pyeclib, which has wheels for Linux",
             ) from error
         return _COPIES

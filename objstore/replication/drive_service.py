@@ -41,7 +41,7 @@ class DriveService:
         for drive in self._drives.values():
             if drive.drive_id == drive_id:
                 return drive
-        raise DriveUnavailable("its node has no such drive in service", drive=drive_id)
+        raise DriveUnavailable("the drive is not in service on its node", drive=drive_id)
 
     async def _ping(self, request: calls.OfDrive, _payload: memoryview) -> _WithPayload[None]:
         await self._drive(request.drive).ping()
@@ -54,7 +54,7 @@ class DriveService:
 
     async def _write(self, request: calls.Shards, payload: memoryview) -> _WithPayload[None]:
         if sum(header.payload_bytes for header in request.headers) != len(payload):
-            raise CorruptRecord("shards came with another number of bytes than they have")
+            raise CorruptRecord("the payload length does not match the shard lengths")
         shards, end = [], 0
         for header in request.headers:
             start, end = end, end + header.payload_bytes

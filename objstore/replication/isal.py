@@ -99,4 +99,4 @@ def _library() -> tuple[Any, Any]:
             return ffi, ffi.dlopen(name)
         except OSError as error:
             missing = error
-    raise ImportError(f"ISA-L is not there: {missing}") from missing
+    raise ImportError(f"ISA-L is not available: {missing}") from missing

@@ -48,7 +48,7 @@ class RemoteDrive:
         request = calls.OfRange(self.drive_id, shard_id, start, length)
         _, payload = await self._call(calls.READ, request)
         if len(payload) != length:
-            raise DriveUnavailable("a range came back with another length", drive=self.drive_id)
+            raise DriveUnavailable("a range read returned the wrong length", drive=self.drive_id)
         return payload
 
     def read_cached(self, shard_id: ShardId, *, start: int, length: int) -> Buffer | None:  # noqa: ARG002 - the shape of the port
@@ -90,5 +90,5 @@ class RemoteDrive:
             raise
         except (Unavailable, Unsupported) as error:
             raise DriveUnavailable(
-                f"its node does not serve it: {error}", drive=self.drive_id
+                f"the drive's node cannot serve it: {error}", drive=self.drive_id
             ) from error

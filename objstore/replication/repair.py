@@ -158,7 +158,9 @@ class BlockRepair:
         scheme = self._extent.scheme
         data = decode(scheme, payloads, header.block_bytes)
         if scheme.k > 1 and xxhash.xxh3_64_digest(data) != header.block_checksum:
-            raise UnreadableData("intact shards do not make the block that was written")
+            raise UnreadableData(
+                "the block reconstructed from intact shards differs from the original"
+            )
         return encode(scheme, data)
 
     async def _place(self, shard: int, new: NewShard, candidates: list[DriveId]) -> bool:

@@ -163,10 +163,10 @@ class BlockWrite:
         if len(self._errors) == 1 and self._scheme.width == 1:
             return self._errors[0]
         return QuorumNotReached(
-            "too few drives took their shard",
+            "write quorum not reached: too few drives stored their shard",
             shards=len(self._stored),
             shards_needed=self._scheme.durable_shards_min,
-            reason=str(self._errors[-1]) if self._errors else "no answer in time",
+            reason=str(self._errors[-1]) if self._errors else "the drives did not respond in time",
         )
 
     def _home(self, shard: int) -> DriveId | None:

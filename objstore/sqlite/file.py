@@ -62,7 +62,9 @@ def check_library(version: str | None = None) -> None:
     numbers = tuple(int(number) for number in text.split(".")[:3])
     is_back_port = any(numbers[:2] == fixed[:2] and numbers >= fixed for fixed in _BACK_PORTS)
     if numbers < _FIXED_IN and not is_back_port:
-        raise InvariantError("this SQLite can lose commits; install a newer apsw", version=text)
+        raise InvariantError(
+            "this SQLite version can lose commits; install a newer apsw", version=text
+        )
 
 
 def open_writer(
@@ -74,7 +76,7 @@ def open_writer(
     """
     check_library()
     if not _has_room(path):
-        raise apsw.FullError("no room to open a database")
+        raise apsw.FullError("not enough free space to open a database")
     flags = apsw.SQLITE_OPEN_READWRITE | apsw.SQLITE_OPEN_CREATE
     is_new = _make_private(path)
     forget_cached(path)
@@ -138,7 +140,7 @@ def _make_private(path: Path) -> bool:
         return False
     except OSError as error:
         if error.errno in NO_ROOM:
-            raise apsw.FullError("no room for a database") from error
+            raise apsw.FullError("not enough free space for a database") from error
         return False  # SQLite meets the same fault, and tells it
     return True
 
@@ -209,7 +211,7 @@ class FullAsSuch:
         _trace: TracebackType | None,
     ) -> None:
         if isinstance(error, apsw.IOError | apsw.CantOpenError) and self._is_for_room(error):
-            raise apsw.FullError(f"no room: {error}") from error
+            raise apsw.FullError(f"not enough free space: {error}") from error
 
     def _is_for_room(self, error: apsw.Error) -> bool:
         kind = getattr(error, "extendedresult", 0)
@@ -258,7 +260,7 @@ def _allocate(descriptor: int) -> None:
         machine.reserve(descriptor, INDEX_BYTES)
     except OSError as error:
         if error.errno in NO_ROOM:
-            raise apsw.FullError("no room for the index of a WAL") from error
+            raise apsw.FullError("not enough free space for the WAL index") from error
 
 
 def _keep_plans(connection: apsw.Connection) -> None:

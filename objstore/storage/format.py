@@ -189,13 +189,13 @@ def decode_prefix(data: Buffer) -> ShardPrefix:
         raise CorruptShard("shard file is shorter than its prefix", size=len(view))
     head, table = view[:_CHECKSUM_OFFSET], view[_HEADER_BYTES:PREFIX_BYTES]
     if bytes(view[: len(_MAGIC)]) != _MAGIC:
-        raise CorruptShard("shard file does not start with the magic of shards")
+        raise CorruptShard("shard file has an invalid magic number")
     if _digest(head) != view[_CHECKSUM_OFFSET:_HEADER_BYTES]:
         raise CorruptShard("shard header does not match its checksum")
     fields = _FIELDS.unpack_from(head)
     version, flags, chunk_bytes = fields[1:4]
     if version != _VERSION or flags or chunk_bytes != CHUNK_BYTES:
-        raise UnknownFormat("shard has another format version", version=version)
+        raise UnknownFormat("shard has an unsupported format version", version=version)
     if _digest(table) != fields[14]:
         raise CorruptShard("checksum table of a shard does not match its checksum")
     header = ShardHeader(
@@ -212,13 +212,13 @@ def check_identity(prefix: ShardPrefix, expected: ShardId, file_bytes: int) -> N
     """
     if prefix.header.shard_id != expected:
         raise CorruptShard(
-            "shard file holds another shard",
+            "shard file contains a different shard",
             shard=expected.name,
             found=prefix.header.shard_id.name,
         )
     if prefix.file_bytes != file_bytes:
         raise CorruptShard(
-            "shard file has a wrong length",
+            "shard file has the wrong length",
             shard=expected.name,
             size=file_bytes,
             expected_size=prefix.file_bytes,

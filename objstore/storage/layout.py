@@ -104,7 +104,7 @@ def read_identity(directory: Path) -> DriveIdentity | None:
         _check_blank(directory)
         return None
     except OSError as error:
-        raise _unavailable("identity of a drive cannot be read", directory, error) from error
+        raise _unavailable("drive identity file cannot be read", directory, error) from error
     return _decode_identity(data, directory)
 
 
@@ -159,7 +159,7 @@ def set_aside(directory: Path, names: Iterable[str], *, mark: str, system: Syste
         sync_directory(quarantine, system)
         sync_directory(directory, system)
     except OSError as error:
-        raise _unavailable("files cannot be set aside", directory, error) from error
+        raise _unavailable("files cannot be quarantined", directory, error) from error
 
 
 def remove_files(directory: Path, names: Iterable[str], system: System = SYSTEM) -> None:
@@ -179,7 +179,7 @@ def renew_identity(directory: Path, identity: DriveIdentity, system: System = SY
     try:
         replace_file(directory / IDENTITY_NAME, _encode_identity(identity), system)
     except OSError as error:
-        raise _unavailable("drive cannot be renewed", directory, error) from error
+        raise _unavailable("drive identity file cannot be replaced", directory, error) from error
 
 
 def _create_directories(directory: Path, system: System) -> None:
@@ -207,9 +207,15 @@ def _check_blank(directory: Path) -> None:
         return
     except OSError as error:
         raise _unavailable("drive directory cannot be read", directory, error) from error
+    if ".minio.sys" in foreign:
+        raise DriveUnavailable(
+            "this is a MinIO data directory, whose format objstore cannot read: use an empty directory, and copy the objects "
+            "over S3, for example with rclone or `mc mirror`",
+            drive=str(directory),
+        )
     if foreign:
         raise DriveUnavailable(
-            "directory has content but no identity of a drive; it is not formatted",
+            "directory is not empty and is not an objstore data directory",
             drive=str(directory),
             found=", ".join(foreign[:3]),
         )
@@ -241,16 +247,16 @@ def _decode_identity(data: bytes, directory: Path) -> DriveIdentity:
     try:
         record = msgspec.json.decode(data, type=_IdentityFile)
     except msgspec.DecodeError as error:
-        raise _unavailable("identity of a drive is damaged", directory, error) from error
+        raise _unavailable("drive identity file is damaged", directory, error) from error
     if record.format_version != _FORMAT_VERSION:
         raise DriveUnavailable(
-            "drive was formatted by another version",
+            "drive was formatted by an incompatible objstore version",
             drive=str(directory),
             version=record.format_version,
         )
     identity = DriveIdentity(record.cluster_id, DriveId(record.drive_id), Instant(record.created))
     if _checksum(record.format_version, identity) != record.checksum:
-        raise DriveUnavailable("identity of a drive is damaged", drive=str(directory))
+        raise DriveUnavailable("drive identity file is damaged", drive=str(directory))
     return identity
 
 

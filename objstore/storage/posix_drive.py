@@ -126,7 +126,7 @@ class PosixDrive:
         directory = directory.absolute()
         identity = _identity_within(directory, cluster_id)
         if not _is_locked(directory):
-            raise DriveUnavailable("drive is served by nobody", drive=str(directory))
+            raise DriveUnavailable("no server has the drive open", drive=str(directory))
         shards = _shards_of(directory, identity, settings, system)
         return cls(identity, shards, clock=clock, lock_fd=-1, threads=settings.threads)
 
@@ -331,7 +331,7 @@ def _shards_of(
 def _identity_within(directory: Path, cluster_id: str) -> DriveIdentity:
     identity = read_identity(directory)
     if identity is None:
-        raise DriveUnavailable("directory is not formatted as a drive", drive=str(directory))
+        raise DriveUnavailable("directory is not an objstore data directory", drive=str(directory))
     if identity.cluster_id != cluster_id:
         raise DriveUnavailable(
             "drive belongs to another cluster",
@@ -370,7 +370,7 @@ def _lock(directory: Path) -> int:
         except BlockingIOError as error:
             os.close(fd)
             raise DriveUnavailable(
-                "drive is served by another process", drive=str(directory)
+                "drive is in use by another process", drive=str(directory)
             ) from error
         except OSError as error:
             os.close(fd)
@@ -378,7 +378,7 @@ def _lock(directory: Path) -> int:
         else:
             return fd
     raise DriveUnavailable(
-        "filesystem of the drive has no locks, which keep two nodes apart",
+        "the drive's filesystem does not support file locks, which prevent two servers from using one directory",
         drive=str(directory),
         reason=refusal,
     )

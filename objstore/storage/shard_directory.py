@@ -139,10 +139,10 @@ class ShardDirectory:
             stamp = _stamp(self._identity_path)
         except OSError as error:
             raise DriveUnavailable(
-                "identity of the drive is gone", drive=self._drive_id, reason=str(error)
+                "drive identity file is missing", drive=self._drive_id, reason=str(error)
             ) from error
         if stamp != self._identity_stamp:
-            raise DriveUnavailable("identity of the drive has changed", drive=self._drive_id)
+            raise DriveUnavailable("drive identity file has changed", drive=self._drive_id)
 
     def usage(self) -> DriveUsage:
         """Return the room that is left."""
@@ -332,14 +332,14 @@ class ShardDirectory:
             return
         if usage.takes_bytes(size_bytes):
             raise StorageFull(
-                "the filesystem takes hardly any more files, though it has room (`df -i` shows it)",
+                "the filesystem has free space but is almost out of inodes (see `df -i`)",
                 drive=self._drive_id,
                 directory=str(self._root),
                 free_files=usage.free_files,
                 reserve_files=usage.reserve_files,
             )
         raise StorageFull(
-            "drive has reached its reserve",
+            "drive has reached its free-space reserve",
             drive=self._drive_id,
             directory=str(self._root),
             free_bytes=usage.free_bytes,
@@ -422,7 +422,9 @@ class ShardDirectory:
             return False
         if memoryview(held) != memoryview(shard.payload):
             raise CorruptShard(
-                "another shard has this name", drive=self._drive_id, shard=shard_id.name
+                "a different shard with this name already exists",
+                drive=self._drive_id,
+                shard=shard_id.name,
             )
         # Whoever wrote it may not have come to its directory sync.
         self._sync_directory(self._path(shard_id).parent)
@@ -445,7 +447,7 @@ class ShardDirectory:
             self._retire(error)
 
     def _retire(self, error: OSError) -> None:
-        self._failure = f"drive is out of service since a sync failed: {error.strerror}"
+        self._failure = f"drive is out of service because fsync failed: {error.strerror}"
         raise DriveUnavailable(self._failure, drive=self._drive_id) from error
 
     def _take_back(self, linked: Sequence[Path]) -> None:
@@ -477,7 +479,9 @@ class ShardDirectory:
         count = opened.fill(shard_id, room, first_chunk)
         prefix = opened.prefix
         if stop > prefix.header.payload_bytes or aligned_start + count < stop:
-            raise CorruptShard("shard has fewer bytes than wanted", shard=shard_id.name, stop=stop)
+            raise CorruptShard(
+                "shard is shorter than the requested range", shard=shard_id.name, stop=stop
+            )
         data = room[:count]
         check_chunks(prefix, first_chunk=first_chunk, data=data)
         return data[start - aligned_start : stop - aligned_start].toreadonly()
@@ -499,7 +503,9 @@ class ShardDirectory:
             except OSError:
                 pass
         self.check_in_service()
-        raise ShardMissing("shard is not on its drive", drive=self._drive_id, shard=shard_id.name)
+        raise ShardMissing(
+            "shard is missing from its drive", drive=self._drive_id, shard=shard_id.name
+        )
 
     def _open_file(self, path: Path, flags: int) -> int:
         """Open a file, if need be instead of those that are open for the next read."""
@@ -541,7 +547,7 @@ class ShardDirectory:
             return unavailable
         self._errors_count += 1
         return DriveUnavailable(
-            "drive does not work", drive=self._drive_id, reason=error.strerror or str(error)
+            "drive I/O failed", drive=self._drive_id, reason=error.strerror or str(error)
         )
 
 
@@ -569,7 +575,7 @@ def _aligned_pieces(
 def _read_exactly(fd: int, size: int, offset: int) -> bytes:
     data = os.pread(fd, size, offset)
     if len(data) < size:
-        raise CorruptShard("shard file is shorter than it should be", size=offset + len(data))
+        raise CorruptShard("shard file is truncated", size=offset + len(data))
     return data
 
 

@@ -100,7 +100,7 @@ class System:
             os.link(source, path)
         except OSError as error:
             if error.errno in _NO_LINKS:
-                text = "this filesystem has no hard links; ext4, XFS and btrfs have"
+                text = "this filesystem does not support hard links; use ext4, XFS or btrfs"
                 raise OSError(error.errno, text) from error
             raise
 

@@ -10,11 +10,11 @@ if TYPE_CHECKING:
 __all__ = ["S3Server", "ServerFailed", "TlsFiles"]
 
 pytest_plugins = ("objstore.testing.pytest_plugin",)
-"""This package is what pytest finds by itself, so that the plugin has its own name, and a suite that names it has it once."""
+"""The pytest entry point is this package, so a suite that also lists the plugin module does not register it twice."""
 
 
 def __getattr__(name: str) -> object:
-    """Load the server's side when it is asked for: pytest loads this package for everybody who has it installed."""
+    """Import the server lazily, because pytest loads this package in every project where it is installed."""
     if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     from objstore.testing import server  # noqa: PLC0415 - see above

@@ -10,7 +10,7 @@ __all__ = ["Arrangements", "SeenRequest"]
 
 
 class SeenRequest(NamedTuple):
-    """A request that the server answered; status 0 where the connection was cut instead."""
+    """A request that the server handled. The status is 0 if the connection was dropped without a response."""
 
     operation: str
     bucket: str | None
@@ -19,28 +19,28 @@ class SeenRequest(NamedTuple):
 
 
 class Arrangements(ABC):
-    """The abilities of a server of the test kit. None of them is there with `--workers`."""
+    """Test controls of `S3Server`: snapshots, fault injection and time. They are not available with `--workers`."""
 
     @abstractmethod
     def ask(self, what: str, **arguments: Any) -> Any:
-        """Ask the server process for something that S3 has no request for. Raises `ServerFailed`."""
+        """Send a control command to the server process. Raises `ServerFailed`."""
 
     def reset(self) -> None:
-        """Return to the content of the start: buckets that were named then, and what was sown."""
+        """Restore the initial content: the buckets in `buckets` and the objects in `seed`."""
         self.ask("reset")
 
     def snapshot(self) -> int:
-        """Keep all buckets and objects as they are now; return the number for `restore`."""
+        """Take a snapshot of all buckets and objects, and return its number for `restore`."""
         number: int = self.ask("snapshot")
         return number
 
     def restore(self, snapshot: int) -> None:
-        """Bring back what `snapshot` kept, as often as you like."""
+        """Restore a snapshot. A snapshot can be restored any number of times."""
         self.ask("restore", number=snapshot)
 
     @property
     def requests(self) -> list[SeenRequest]:
-        """The S3 requests since the start or `calm`, in the order of their answers; the last 10,000."""
+        """The last 10,000 S3 requests since the start or since `calm`, in the order of their responses."""
         return [SeenRequest(*seen) for seen in self.ask("requests")]
 
     def fail(
@@ -52,9 +52,10 @@ class Arrangements(ABC):
         bucket: str | None = None,
         key: str | None = None,
     ) -> None:
-        """Answer an operation with an error, so many times or until `calm`; SDKs try again by themselves after a 5xx.
+        """Make an operation fail `times` times, or until `calm`. Note that SDKs retry 5xx errors automatically.
 
-        `operation` is a name as `PutObject`, or `*`; `error` a code of S3, as `SlowDown`, or a class of `objstore.model.errors`.
+        `operation` is a name such as `PutObject`, or `*` for all. `error` is an S3 error code such as `SlowDown`, or a class
+        from `objstore.model.errors`.
         """
         code = error if isinstance(error, str) else error.__name__
         self._arrange(operation, times, bucket, key, error=code)
@@ -68,7 +69,7 @@ class Arrangements(ABC):
         bucket: str | None = None,
         key: str | None = None,
     ) -> None:
-        """Let an operation wait before anything is done for it."""
+        """Delay an operation before the server processes it."""
         self._arrange(operation, times, bucket, key, delay_s=float(seconds))
 
     def cut(
@@ -80,20 +81,20 @@ class Arrangements(ABC):
         bucket: str | None = None,
         key: str | None = None,
     ) -> None:
-        """Cut the connection after so many bytes of the answer's body; at 0 nothing is done and nothing answered."""
+        """Drop the connection after `after_bytes` of the response body. With 0, the request is not processed at all."""
         self._arrange(operation, times, bucket, key, cut_after_bytes=after_bytes)
 
     def calm(self) -> None:
-        """Take back everything that was arranged, forget the requests, and let time be real."""
+        """Remove all injected faults, clear the request list, and return to real time."""
         self.ask("calm")
 
     def set_time(self, now: datetime | None) -> None:
-        """Let the server's time stand still at a moment; None makes it real. Clients must sign within 15 minutes of it."""
+        """Freeze the server's clock, or return to real time with None. Request signatures must be within 15 minutes of it."""
         at = None if now is None else round(now.timestamp() * 1000)
         self.ask("time", at=at, follows=False)
 
     def follow_time(self) -> None:
-        """Let the date that a client signed be the server's time, until the next request: for tests that freeze time."""
+        """Set the server's clock from the signature date of each request. Use this in tests that freeze the client's time."""
         self.ask("time", at=None, follows=True)
 
     def _arrange(

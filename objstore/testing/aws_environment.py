@@ -17,7 +17,7 @@ _PROXIES: Final = ("no_proxy", "NO_PROXY")
 
 
 def aws_variables(server: Endpoint) -> dict[str, str]:
-    """Return what SDKs and tools of AWS read to find a server; files of the developer's are named as empty."""
+    """Return the variables that point AWS SDKs and tools at a server and disable the local AWS configuration files."""
     variables = {
         "AWS_ENDPOINT_URL": server.endpoint_url,
         "AWS_ACCESS_KEY_ID": server.access_key,
@@ -40,10 +40,10 @@ def aws_variables(server: Endpoint) -> dict[str, str]:
 
 @contextmanager
 def aws_environment(server: Endpoint) -> Iterator[dict[str, str]]:
-    """Let this process and its children find the server alone for the length of the block; give the variables that say so.
+    """Point this process and its children at the server during the block, and yield the variables.
 
-    `boto3.client` gets a new default session, since the one before remembers the keys that it found first; and s3fs, which
-    pandas and dask use, forgets its file systems with all that they have listed.
+    boto3 gets a new default session, because a session caches its credentials. The cached filesystems of s3fs, which pandas
+    and dask use, are cleared.
     """
     with only_variables(server) as variables, _new_file_systems():
         boto3: Any = sys.modules.get("boto3")
@@ -74,7 +74,7 @@ def _forget_file_systems() -> None:
 
 @contextmanager
 def only_variables(server: Endpoint) -> Iterator[dict[str, str]]:
-    """Have nothing of AWS in the environment but the server, for the length of the block."""
+    """Replace all `AWS_*` variables with those of the server during the block."""
     variables = aws_variables(server)
     foreign = [name for name in os.environ if name.startswith("AWS_")]
     before = {name: os.environ.get(name) for name in (*foreign, *variables)}

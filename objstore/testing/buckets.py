@@ -29,13 +29,13 @@ _IN_THE_WAY = ("BucketNotEmpty", "AccessDenied")
 
 @contextmanager
 def lasting_bucket(server: Endpoint, name: str = "") -> Iterator[str]:
-    """Make a bucket, with a new name unless told one, and take it away after the block, with all that is in it.
+    """Create a bucket, by default with a unique name, and delete it and its contents after the block.
 
-    Raises `ValueError` where a bucket has that name: it is neither empty nor this block's to remove.
+    Raises `ValueError` if the bucket already exists.
     """
     with OwnClient(server) as client:
         if name and client.ask(RawCall("HEAD", f"/{name}"), refusals=("",)).status == OK:
-            raise ValueError(f"there is a bucket {name!r} already")
+            raise ValueError(f"bucket {name!r} already exists")
         name = name or f"test-{uuid.uuid4().hex[:20]}"
         client.ask(RawCall("PUT", f"/{name}"))
     try:
@@ -47,13 +47,13 @@ def lasting_bucket(server: Endpoint, name: str = "") -> Iterator[str]:
 
 
 def remove_all_buckets(client: OwnClient) -> None:
-    """Leave nothing on a server."""
+    """Delete all buckets and their contents."""
     for name in _BUCKET.findall(client.ask(RawCall("GET", "/")).body.decode()):
         remove_bucket(client, name)
 
 
 def remove_bucket(client: OwnClient, name: str) -> None:
-    """Delete a bucket with all versions and uploads in it; one that is gone already is fine."""
+    """Delete a bucket with all versions and uploads in it; a missing bucket is not an error."""
     remove = RawCall("DELETE", f"/{name}")
     if client.ask(remove, refusals=(*_IN_THE_WAY, *_GONE)).code not in _IN_THE_WAY:
         return

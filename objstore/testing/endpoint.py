@@ -14,7 +14,7 @@ OWN_HEADER: Final = "x-objstore-kit"
 
 @dataclass(frozen=True, slots=True)
 class TlsFiles:
-    """Certificate, key and the authority that clients must trust, as paths of PEM files."""
+    """Paths of the PEM files with the server certificate, its key, and the CA certificate that clients must trust."""
 
     cert: Path
     key: Path
@@ -31,7 +31,7 @@ class Endpoint(Protocol):
 
     @property
     def endpoint_url(self) -> str:
-        """Where S3 is served."""
+        """The S3 endpoint URL."""
         ...
 
     @property
@@ -41,5 +41,5 @@ class Endpoint(Protocol):
 
     @property
     def has_ended(self) -> bool:
-        """Whether there is no process any more."""
+        """Whether the process has exited."""
         ...

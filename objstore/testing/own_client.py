@@ -39,5 +39,5 @@ class OwnClient(RawClient):
 
 def _accepted(call: RawCall, answer: RawAnswer, refusals: Iterable[str]) -> RawAnswer:
     if answer.status >= 300 and answer.code not in refusals:
-        raise ValueError(f"{call.method} {call.path} was refused: {answer.status} {answer.code}")
+        raise ValueError(f"{call.method} {call.path} failed: {answer.status} {answer.code}")
     return answer

@@ -35,21 +35,24 @@ __all__ = [
 ]
 
 _QUICKLY_FORGOTTEN = ("--trash-retention-s", "0")
-"""What tests have deleted is given back at once."""
+"""Frees the space of deleted objects immediately."""
 _FROM_THE_BEGINNING = "objstore_environment"
 _warmed = pytest.StashKey[bool]()
 _planned = pytest.StashKey["S3Server"]()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Offer the one setting."""
-    what = "let code find the server by itself from the beginning, also clients that are made when a module is imported"
+    """Register the `objstore_environment` ini option."""
+    what = (
+        "set the AWS_* environment variables before test modules are imported, so "
+        "that clients created at import time use the server"
+    )
     parser.addini(_FROM_THE_BEGINNING, what, type="bool", default=False)
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
-    """Say where the server will be before anything of the suite is imported; it starts when a test asks for it."""
+    """Set the AWS environment before the suite is imported. The server starts when the first test requests it."""
     if early_config.getini(_FROM_THE_BEGINNING):
         plan = ExitStack()
         early_config.add_cleanup(plan.close)
@@ -59,7 +62,7 @@ def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    """Begin with what takes long about a server when the first test that wants one is found."""
+    """Start warming up a server process when the first test that needs one is collected."""
     if "objstore_server" not in getattr(item, "fixturenames", ()) or _warmed in item.config.stash:
         return
     item.config.stash[_warmed] = True
@@ -77,7 +80,7 @@ def _new_server() -> S3Server:
 
 @pytest.fixture(scope="session")
 def objstore_server(pytestconfig: pytest.Config) -> Iterator[S3Server]:
-    """Give one running server to all tests of the session. It syncs nothing; what it logs is shown with tests that fail."""
+    """Provide one running server for the whole session. It skips fsync, and failed tests show its log."""
     from objstore.testing.pytest_reports import ServerReports  # noqa: PLC0415 - see above
 
     with pytestconfig.stash.get(_planned, None) or _new_server() as server:
@@ -89,48 +92,48 @@ def objstore_server(pytestconfig: pytest.Config) -> Iterator[S3Server]:
 
 @pytest.fixture(scope="session")
 def s3_server(objstore_server: S3Server) -> S3Server:
-    """Give the running server."""
+    """Provide the running server. Override this fixture to use your own `S3Server`."""
     return objstore_server
 
 
 @pytest.fixture
 def objstore_bucket(objstore_server: S3Server) -> Iterator[str]:
-    """Give the name of a new, empty bucket, which goes with the test."""
+    """Provide the name of a new, empty bucket that is deleted after the test."""
     with objstore_server.bucket() as name:
         yield name
 
 
 @pytest.fixture
 def s3_bucket(s3_server: S3Server) -> Iterator[str]:
-    """Give the name of a new, empty bucket, which goes with the test."""
+    """Provide the name of a new, empty bucket that is deleted after the test."""
     with s3_server.bucket() as name:
         yield name
 
 
 @pytest.fixture(scope="module")
 def s3_module_bucket(s3_server: S3Server) -> Iterator[str]:
-    """Give the name of a bucket that the tests of a module share."""
+    """Provide the name of a bucket that the tests of a module share."""
     with s3_server.bucket() as name:
         yield name
 
 
 @pytest.fixture(scope="session")
 def s3_session_bucket(s3_server: S3Server) -> Iterator[str]:
-    """Give the name of a bucket that all tests share."""
+    """Provide the name of a bucket that all tests share."""
     with s3_server.bucket() as name:
         yield name
 
 
 @pytest.fixture
 def s3_make_bucket(s3_server: S3Server) -> Iterator[Callable[..., str]]:
-    """Give a function that makes a bucket, under a new name or the one that it is told; all go with the test."""
+    """Provide a function that creates a bucket, by default with a unique name. The buckets are deleted after the test."""
     with ExitStack() as stack:
         yield lambda name="": stack.enter_context(s3_server.bucket(name))
 
 
 @pytest.fixture
 def s3_client(s3_server: S3Server) -> Iterator[Any]:
-    """Give a boto3 client that nothing of the developer's own settings reaches."""
+    """Provide a boto3 client for the server that ignores local AWS profiles and proxies."""
     client = s3_server.client()
     yield client
     client.close()
@@ -138,6 +141,6 @@ def s3_client(s3_server: S3Server) -> Iterator[Any]:
 
 @pytest.fixture
 def s3_environment(s3_server: S3Server) -> Iterator[dict[str, str]]:
-    """Let code under test find the server by itself: `boto3.client("s3")` is enough. Gives the variables that are set."""
+    """Point the `AWS_*` environment variables at the server, so that a plain `boto3.client("s3")` uses it. Provides them."""
     with s3_server.environment() as variables:
         yield variables

@@ -40,7 +40,7 @@ class RawAnswer:
 
     @property
     def code(self) -> str:
-        """The S3 error code of an error document, or an empty text."""
+        """The S3 error code of an error document, or an empty string."""
         text = self.body.decode("utf-8", "replace")
         return text.partition("<Code>")[2].partition("</Code>")[0]
 
@@ -56,7 +56,7 @@ class RawCall:
     body: bytes = b""
 
     def with_headers(self, *more: tuple[str, str]) -> Self:
-        """Return the call with further headers."""
+        """Return the call with additional headers."""
         return replace(self, headers=(*self.headers, *more))
 
     @property
@@ -67,7 +67,7 @@ class RawCall:
 
 @dataclass
 class RawClient:
-    """Sends calls to one server over one kept connection at a time."""
+    """Sends calls to one server over a keep-alive connection."""
 
     host: str
     port: int
@@ -77,7 +77,7 @@ class RawClient:
     authority: str | None = None
     """Path of the certificate authority; None = plain http."""
     timeout_s: float = 300.0
-    """How long it waits for anything; `TimeoutError` then."""
+    """Socket timeout, after which `TimeoutError` is raised."""
     _connection: HTTPConnection | None = field(default=None, repr=False)
 
     @classmethod
@@ -104,7 +104,7 @@ class RawClient:
         is_folded: bool = True,
         dated_by: str = "x-amz-date",
     ) -> RawCall:
-        """Sign in the Authorization header; `unsigned` headers are added afterwards.
+        """Sign with the Authorization header; `unsigned` headers are added afterwards.
 
         Unless it `is_folded`, white space in values is signed as it is sent, line ends included: what no honest client does.
         """
@@ -124,7 +124,7 @@ class RawClient:
     def presigned(
         self, call: RawCall, *, expires_s: int = 300, at: datetime | None = None
     ) -> RawCall:
-        """Sign in the query."""
+        """Sign with query parameters, as in a presigned URL."""
         moment = (at or _now()).strftime("%Y%m%dT%H%M%SZ")
         base = call.with_headers(("host", self.netloc))
         names = ";".join(sorted({name.lower() for name, _ in base.headers}))
@@ -140,11 +140,11 @@ class RawClient:
         return replace(base, query=(*query, ("X-Amz-Signature", signature)))
 
     def send_stream(self, call: RawCall, body: SupportsRead[bytes]) -> RawAnswer:
-        """Send a call whose body is read piece by piece; its headers must say how long it is."""
+        """Send a call with a streamed body. Its headers must include Content-Length."""
         return self._send(call, body)
 
     def send(self, call: RawCall) -> RawAnswer:
-        """Send a call exactly as it is and return the answer; reconnects when the server closed."""
+        """Send a call exactly as it is and return the response. Reconnects if the server closed the connection."""
         return self._send(call, call.body or None)
 
     def _send(self, call: RawCall, body: bytes | SupportsRead[bytes] | None) -> RawAnswer:
@@ -242,5 +242,5 @@ def _now() -> datetime:
 
 
 def shifted(seconds: float) -> datetime:
-    """Return a moment away from now, for requests that are too late or too early."""
+    """Return a time relative to now, for testing clock skew and expiry."""
     return _now() + timedelta(seconds=seconds)

@@ -39,7 +39,7 @@ def _files(bucket: Path) -> list[Path]:
 def put_object(
     server: Endpoint, bucket: str, key: str, body: bytes, *, last_modified: datetime | None
 ) -> None:
-    """Store an object that was last modified then, or now; a later version of a key is never older than the one before."""
+    """Store an object with this modification time, by default now. A new version is never older than the previous one."""
     if not key:
         raise ValueError("an object needs a key")
     at = None if last_modified is None else last_modified.astimezone(UTC)
@@ -52,4 +52,6 @@ def _path(*names: str) -> str:
     try:
         return "".join(f"/{quote(name, safe='/-._~')}" for name in names)
     except UnicodeEncodeError as error:
-        raise ValueError(f"{'/'.join(names)!r} is not UTF-8, as names in S3 are") from error
+        raise ValueError(
+            f"{'/'.join(names)!r} is not valid UTF-8, which S3 requires for names"
+        ) from error

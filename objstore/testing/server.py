@@ -47,20 +47,20 @@ __all__ = ["S3Server", "ServerFailed", "TlsFiles"]
 _START_DEADLINE_S = 300.0
 _STOP_DEADLINE_S = 300.0
 _END_S = 10.0
-"""What a process that has closed its socket may take to be gone."""
+"""Time that a process may take to exit after closing its socket."""
 _LOG_TAIL_CHARS = 4_000
 _making_clients = threading.Lock()
-"""The environment belongs to all threads."""
+"""Creating a client changes `os.environ`, which all threads share."""
 _unclosed: set[S3Server] = set()
-"""Servers of this process, for its end: nobody else may remember them."""
+"""Servers to close when this process exits."""
 
 
 class ServerFailed(RuntimeError):
-    """The server did not start, or died; the text ends with the last lines of its log."""
+    """The server did not start, or exited. The message ends with the last lines of its log."""
 
 
 class S3Server(Arrangements):
-    """One server process and how to reach it."""
+    """An objstore server process for tests. Use it as a context manager, or call `start` and `close`."""
 
     def __init__(  # noqa: PLR0913 - every argument has a default and a name
         self,
@@ -106,7 +106,7 @@ class S3Server(Arrangements):
 
     @property
     def endpoint_url(self) -> str:
-        """Where S3 is served."""
+        """The S3 endpoint URL."""
         scheme = "http" if self.tls is None else "https"
         return f"{scheme}://127.0.0.1:{self._port}"
 
@@ -117,7 +117,7 @@ class S3Server(Arrangements):
 
     @property
     def pid(self) -> int:
-        """Process id of the running server."""
+        """Process ID of the running server."""
         if self._process is None:
             raise ServerFailed("server is not running")
         return self._process.pid
@@ -135,7 +135,7 @@ class S3Server(Arrangements):
         return arguments
 
     def client(self, service: str = "s3", **more: Any) -> Any:
-        """Return a boto3 client that nothing of the developer's own settings reaches: no profile, no proxy. Needs boto3."""
+        """Return a boto3 client for this server that ignores local AWS profiles and proxies. Requires boto3."""
         with _making_clients, only_variables(self):
             return self._session.client(service, **self.client_arguments() | more)
 
@@ -144,16 +144,16 @@ class S3Server(Arrangements):
         return new_session()
 
     def environment(self) -> AbstractContextManager[dict[str, str]]:
-        """Let code find this server by itself for the length of a block, as it would find AWS; gives its variables."""
+        """Return a context manager that points the `AWS_*` environment variables at this server, and yields them."""
         return aws_environment(self)
 
     def bucket(self, name: str = "") -> AbstractContextManager[str]:
-        """Make a bucket, with a new name unless told one; it goes after the block, with all that is in it."""
+        """Return a context manager that creates a bucket, by default with a unique name, and deletes it and its contents."""
         return lasting_bucket(self, name)
 
     @property
     def has_ended(self) -> bool:
-        """Whether the process is gone, by itself or by `stop` and `kill`."""
+        """Whether the process has exited, for any reason."""
         if self._process is None:
             return True
         if self._is_owner:
@@ -165,11 +165,13 @@ class S3Server(Arrangements):
         return False
 
     def start(self) -> Self:
-        """Start the process and wait until it is ready; one that runs already is left as it is. Raises `ServerFailed`."""
+        """Start the server unless it is running, and wait until it is ready. Raises `ServerFailed`."""
         if not self.has_ended:
             return self
         if not self._scratch.exists():
-            raise ServerFailed("this server was closed, and its data is gone: make a new one")
+            raise ServerFailed(
+                "this server was closed and its data was deleted: create a new S3Server"
+            )
         self._forget()
         directories = [str(directory) for directory in self.directories]
         address = ["--address", f"127.0.0.1:{self._port}"]
@@ -195,7 +197,7 @@ class S3Server(Arrangements):
         return self
 
     def _launched(self, command: list[str], files: tuple[int, int]) -> ServerProcess:
-        """Return a new process with a link and a log; one with an environment of its own is always started for itself."""
+        """Start the process with its control link and log. Without a custom environment, fork it from a warm process."""
         launch = command_line(knows_path="PYTHONPATH" not in self._environment)
         environment = self._full_environment()
         if not self._environment and (process := forked(launch, command, environment, files)):
@@ -236,7 +238,7 @@ class S3Server(Arrangements):
     def put_object(
         self, bucket: str, key: str, body: bytes = b"", *, last_modified: datetime | None = None
     ) -> None:
-        """Store an object, with the date that it shall have. Needs no SDK."""
+        """Store an object, optionally with a chosen modification time. Requires no SDK."""
         put_object(self, bucket, key, body, last_modified=last_modified)
 
     def ask(self, what: str, **arguments: Any) -> Any:
@@ -246,13 +248,13 @@ class S3Server(Arrangements):
         try:
             answer = self._link.ask(what, timeout_s=_START_DEADLINE_S, **arguments)
         except ServerSilent as error:
-            raise ServerFailed(f"server did not answer: {error}\n{self.log_tail()}") from error
+            raise ServerFailed(f"server did not respond: {error}\n{self.log_tail()}") from error
         if "error" in answer:
             raise ValueError(answer["error"])
         return answer["result"]
 
     def stop(self) -> int:
-        """End the process in order (SIGTERM, then SIGKILL after a deadline); return its exit code."""
+        """Stop the server gracefully (SIGTERM, then SIGKILL after a timeout), and return its exit code."""
         process = self._process
         if process is None or not self._is_owner:
             return 0
@@ -261,12 +263,12 @@ class S3Server(Arrangements):
             code = process.wait(_STOP_DEADLINE_S)
         except subprocess.TimeoutExpired as error:
             self.kill()
-            raise ServerFailed(f"server did not end in time\n{self.log_tail()}") from error
+            raise ServerFailed(f"server did not stop in time\n{self.log_tail()}") from error
         self._forget()
         return code
 
     def kill(self) -> None:
-        """End every process of the server at once, without giving it a chance to do anything."""
+        """Kill all server processes with SIGKILL, which simulates a crash."""
         process = self._process
         if process is None or not self._is_owner:
             return
@@ -279,7 +281,7 @@ class S3Server(Arrangements):
 
     @property
     def _is_owner(self) -> bool:
-        """Whether this process started the server: a forked child has the object, and not the right to end it."""
+        """Whether this process started the server: a forked child inherits the object, but must not stop the server."""
         return os.getpid() == self._owner_pid
 
     def _forget(self) -> None:
@@ -288,7 +290,7 @@ class S3Server(Arrangements):
         self._process = self._link = None
 
     def restart(self) -> None:
-        """Stop in order and start again on the same data and port."""
+        """Stop the server gracefully, and start it again with the same data and port."""
         self.stop()
         self.start()
 
@@ -299,7 +301,7 @@ class S3Server(Arrangements):
         return self.log_path.read_text(encoding="utf-8", errors="replace")[-_LOG_TAIL_CHARS:]
 
     def get(self, path: str, *, timeout_s: float = 300.0) -> tuple[int, bytes]:
-        """Fetch one of the server's own pages (`/_/...`); return status and body."""
+        """Request a health or metrics endpoint (`/_/...`), and return the status and body."""
         if self.tls is None:
             connection = HTTPConnection("127.0.0.1", self._port, timeout=timeout_s)
         else:
@@ -340,7 +342,7 @@ class S3Server(Arrangements):
         self.close()
 
     def close(self) -> None:
-        """End the process and remove the temporary directory. In a forked child it does nothing."""
+        """Kill the server and delete its temporary directory. Does nothing in a forked child."""
         if not self._is_owner:
             return
         try:
@@ -370,7 +372,7 @@ class S3Server(Arrangements):
         return inherited_environment() | keys | self._environment
 
     def _wait_ready(self, link: ServerLink, process: ServerProcess) -> None:
-        """Wait until this very process says so: anybody may answer at its port."""
+        """Wait until the process reports readiness on its control link. Another program could be responding on its port."""
         try:
             link.receive(_START_DEADLINE_S)
         except ServerSilent as error:
@@ -379,7 +381,7 @@ class S3Server(Arrangements):
             except subprocess.TimeoutExpired:
                 why = f"server was not ready after {_START_DEADLINE_S} s"
             else:
-                why = f"server ended with {code}"
+                why = f"server exited with code {code}"
             raise ServerFailed(f"{why}\n{self.log_tail()}") from error
 
     def __repr__(self) -> str:
@@ -389,7 +391,7 @@ class S3Server(Arrangements):
 
 @atexit.register
 def _end_all() -> None:
-    """End what this process started and did not close, as a script or a notebook does."""
+    """Close the servers that a script or notebook left running."""
     for server in list(_unclosed):
         with contextlib.suppress(OSError):  # the others want to be closed, too
             server.close()

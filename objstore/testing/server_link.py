@@ -45,7 +45,7 @@ class ServerLink:
             except OSError as error:
                 raise ServerSilent(str(error)) from error
             if not piece:
-                raise ServerSilent("the server is gone")
+                raise ServerSilent("the server has exited")
             self._received += piece
         line, _, self._received = self._received.partition(b"\n")
         message: dict[str, Any] = json.loads(line)

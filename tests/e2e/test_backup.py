@@ -133,10 +133,10 @@ def test_a_full_disk_is_not_taken_for_objects_that_are_lost(tmp_path):
         drives.fill(0, leaving_bytes=6 * MIB)
         (full,) = drives.directories
         before = set(full.iterdir())
-        with pytest.raises(StartupError, match="no room left for the backup"):
+        with pytest.raises(StartupError, match="not enough free space for the backup"):
             create_backup([store], full)
         assert set(full.iterdir()) == before
-        with pytest.raises(StartupError, match="no room for what the backup holds"):
+        with pytest.raises(StartupError, match="not enough free space to restore"):
             restore_backup(folder, [full / "b"])
 
 
@@ -148,11 +148,11 @@ def test_refusals_change_nothing_and_say_what_to_do(tmp_path):
     folder = create_backup([store], to).folder
     before = sorted(tmp_path.rglob("*"))
     for program, cause in {
-        ("backup", store, "--to", store / "x"): "lies within",
+        ("backup", store, "--to", store / "x"): "is inside",
         ("backup", tmp_path / "none", "--to", to): "there is no such directory",
         ("restore", to, "--to", tmp_path / "b"): f"the newest is {folder}",
-        ("restore", folder, "--to", store): "holds a drive",
-        ("restore", folder, "--to", to): "no identity",
+        ("restore", folder, "--to", store): "already contains a store's data",
+        ("restore", folder, "--to", to): "is not an objstore data directory",
         (
             "restore",
             folder,
@@ -160,7 +160,7 @@ def test_refusals_change_nothing_and_say_what_to_do(tmp_path):
             tmp_path / "b",
             "--to",
             tmp_path / "c",
-        ): "a store of 1 directory",
+        ): "a store with 1 directory",
     }.items():
         code, _, complaint = command(*program)
         assert (code, cause in complaint) == (2, True), complaint
@@ -187,7 +187,7 @@ def test_a_copy_by_hand_is_mended_and_says_what_it_lacks(tmp_path):
         client = boto3.client("s3", **server.client_arguments())
         assert client.get_object(Bucket=BUCKET, Key="deleted")["Body"].read() == b"deleted" * 50_000
         assert deleted.exists()
-        assert "1 objects cannot be read" in server.log_tail()
+        assert "1 object cannot be read" in server.log_tail()
         assert "data/missed" in server.log_tail()
 
 

@@ -95,7 +95,7 @@ def wipe_table(path, table):
     [
         (b"small-object", "data/small"),
         (b"large-record", "data/large"),
-        (b"open-part", "data/open (an open upload)"),
+        (b"open-part", "data/open (incomplete multipart upload)"),
         (b"completed-part", "data/completed"),
     ],
 )
@@ -227,7 +227,7 @@ def test_a_store_with_a_dead_disk_is_saved_and_restored(tmp_path):
     complete = create_backup(directories, to).folder
     shutil.rmtree(directories[1])
     without = [directories[0], *directories[2:]]
-    for named, why in ((without, "was not named"), (directories, "cannot be read")):
+    for named, why in ((without, "was not listed"), (directories, "cannot be read")):
         code, errors = run(backup, *named, "--to", to, "--keep", 1)
         assert (code, f"{directories[1]} belongs to the store and {why}" in errors) == (1, True)
         assert (len(folders(to)), folders(to)[0]) == (2, complete)

@@ -52,7 +52,7 @@ def write_each_kind(client):
     return {
         "plain/overwritten",
         rf"versioned/a\x1b[2J\nb (version {version})",
-        "plain/open (an open upload)",
+        "plain/open (incomplete multipart upload)",
         "plain/completed",
     }
 

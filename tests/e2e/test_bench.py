@@ -94,10 +94,10 @@ def test_a_given_bucket_keeps_what_is_not_ours(http_server) -> None:
     [
         ((), {"AWS_SECRET_ACCESS_KEY": "wrong"}, ("SignatureDoesNotMatch", "check --secret-key")),
         ((), {"AWS_ACCESS_KEY_ID": "nobody"}, ("InvalidAccessKeyId", "check --access-key")),
-        (("--endpoint", "http://{closed}"), {}, ("does not answer", "start the server")),
-        (("--endpoint", "localhost:9000"), {}, ("not an endpoint", "write scheme and host")),
-        (("--access-key", ""), {}, ("asks for a key pair", "AWS_ACCESS_KEY_ID")),
-        (("--case", "fly"), {}, ("'fly' is no case", "multipart")),
+        (("--endpoint", "http://{closed}"), {}, ("does not respond", "start the server")),
+        (("--endpoint", "localhost:9000"), {}, ("not a valid endpoint", "scheme, host and port")),
+        (("--access-key", ""), {}, ("requires credentials", "AWS_ACCESS_KEY_ID")),
+        (("--case", "fly"), {}, ("'fly' is not a benchmark case", "multipart")),
         (("--case", "multipart", "--size", "1KiB"), {}, ("nothing to measure", "5MiB")),
     ],
 )
@@ -118,7 +118,7 @@ def test_a_private_authority_is_asked_for(tls_files) -> None:
     with S3Server(tls=tls_files) as server:
         done = bench(server)
     assert done.returncode == 2
-    assert "does not trust" in done.stderr
+    assert "is not trusted" in done.stderr
     assert "--ca-file" in done.stderr
 
 

@@ -23,7 +23,7 @@ import pytest
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
-from objstore.cli.admin.client import Ask, _over_http
+from objstore.cli.admin.client import AdminClient, _over_http
 from objstore.cli.cluster.changes import ask_for_change
 from objstore.cli.cluster.check import check_cluster
 from objstore.cli.cluster.connection import call_node
@@ -265,7 +265,7 @@ def test_a_session_is_good_at_every_node_and_ends_at_every_node(pair):
 def test_nodes_keep_the_quota_of_an_account_together(nodes, gateway):
     """Each of them would find room for what clients send to the others at the same moment."""
     keys = RootKeys(gateway.access_key, Secret(gateway.secret_key), KeyOrigin.GIVEN)
-    ask = Ask(keys, _over_http(gateway.endpoint_url, is_verified=False))
+    ask = AdminClient(keys, _over_http(gateway.endpoint_url, is_verified=False))
 
     def as_root(action, **more):
         return anyio.run(partial(ask, "iam", action, AccountName="tenant", **more))

@@ -233,9 +233,9 @@ def test_a_cut_link_is_noticed_either_way_and_heals(stage) -> None:
 @pytest.mark.parametrize(
     ("change", "about", "why"),
     [
-        ({"--cluster-secret-file": "other.key"}, {}, "has another cluster secret"),
+        ({"--cluster-secret-file": "other.key"}, {}, "have different cluster secrets"),
         ({}, {"protocol_min": 2, "protocol_max": 3}, "upgrade 127.0.0.2"),
-        ({"--join": "typo"}, {}, "give all nodes the same list"),
+        ({"--join": "typo"}, {}, "use the same --join on all nodes"),
         ({"--peer-address": "taken"}, {}, "address already in use"),
     ],
 )

@@ -25,7 +25,7 @@ import pytest
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 
-from objstore.cli.admin.client import Ask, _over_http
+from objstore.cli.admin.client import AdminClient, _over_http
 from objstore.config.root_keys import KeyOrigin, RootKeys
 from objstore.config.settings import Secret
 from objstore.testing import S3Server
@@ -179,7 +179,7 @@ def test_changes_of_a_bucket_hold_for_the_next_request(scattered, bucket):
 def refusals_on(server, bucket):
     """Return how often all processes together refused by a statement of a bucket's policy, as root is told."""
     keys = RootKeys(server.access_key, Secret(server.secret_key), KeyOrigin.GIVEN)
-    ask = Ask(keys, _over_http(server.endpoint_url, is_verified=False))
+    ask = AdminClient(keys, _over_http(server.endpoint_url, is_verified=False))
     listed = anyio.run(ask, "iam", "ListRefusedRequests")
     found = [one for one in listed.iter("member") if f"{bucket}: " in one.findtext("Reason")]
     return sum(int(one.findtext("Times")) for one in found)
@@ -228,7 +228,7 @@ def test_a_right_comes_and_goes_in_every_process(crew, scattered, bucket):
 def test_processes_keep_the_quota_of_an_account_together(crew):
     """Each of them would find room for what the others write at the same moment, to other buckets and by copies."""
     keys = RootKeys(crew.access_key, Secret(crew.secret_key), KeyOrigin.GIVEN)
-    ask = Ask(keys, _over_http(crew.endpoint_url, is_verified=False))
+    ask = AdminClient(keys, _over_http(crew.endpoint_url, is_verified=False))
 
     def as_root(action, **parameters):
         return anyio.run(partial(ask, "iam", action, AccountName="tenant", **parameters))

@@ -1,7 +1,7 @@
-"""Renders docs/limits.md from the constants of `objstore.model.limits`; `make docs` writes it, a test compares it.
+"""Renders docs/limits.md from the constants of `objstore.model.limits`; `make docs` writes the page, and a test checks it.
 
-What a constant means is its docstring in the source, its unit is in its name. What follows the constants on the page is
-measured and kept by hand: it is taken over as it stands.
+Each constant's docstring is its description, and its name gives the unit. The sections after the table are maintained by hand
+and copied unchanged.
 """
 
 from __future__ import annotations
@@ -17,16 +17,18 @@ from objstore.model.errors import check
 
 __all__ = ["limits_page"]
 
-MEASURED: Final = "## Listing at size"
-"""The heading at which the part begins that is kept by hand."""
+MEASURED: Final = "## Listing large buckets"
+"""The first heading of the part that is maintained by hand."""
 
 _OPENING: Final = """\
 # Limits
 
-Made from the constants in `objstore/model/limits.py` by `make docs`; do not edit the tables by hand. Limits that an
-operator may set are in [settings.md](settings.md), rules of S3 in [s3-rules.md](s3-rules.md).
+This page lists the fixed limits, and shows how the store behaves with large buckets, failed drives and full drives.
+Configurable limits are in [settings.md](settings.md). Rule numbers refer to [s3-rules.md](s3-rules.md).
 
-| Limit | Value | Of what |
+`make docs` generates the following table from `objstore/model/limits.py`; do not edit it by hand.
+
+| Limit | Value | Meaning |
 |---|---|---|
 """
 _STEPS: Final = {
@@ -40,22 +42,25 @@ _STEPS: Final = {
     ),
     "_S": ((86_400, "days"), (3600, "hours"), (60, "minutes"), (1, "s")),
 }
-"""Units by the part of a name that says them, the largest first."""
+"""Units for each name suffix, largest first."""
 
 
 def limits_page(measured: str) -> str:
-    """Return the whole page; `measured` is the part of it that is kept by hand."""
+    """Return the whole page; `measured` is the part that is maintained by hand."""
     return _OPENING + "".join(_rows()) + "\n" + measured
 
 
 def kept_part(page: str) -> str:
-    """Return the part of a page that is kept by hand, from its heading on."""
+    """Return the part of a page that is maintained by hand, from its heading on."""
     return page[page.index(MEASURED) :] if MEASURED in page else f"{MEASURED}\n"
 
 
 def _rows() -> Iterator[str]:
     documented = dict(_documented(ast.parse(inspect.getsource(limits))))
-    check(documented.keys() == set(limits.__all__), "a limit without its text, or out of __all__")
+    check(
+        documented.keys() == set(limits.__all__),
+        "a limit lacks its docstring, or is not in __all__",
+    )
     for name, text in documented.items():
         yield f"| `{name}` | {_amount(name, getattr(limits, name))} | {text} |\n"
 

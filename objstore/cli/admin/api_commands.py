@@ -1,4 +1,4 @@
-"""Commands built on the admin API: `explain` (object placement), `status`, `search` and `share` (share links)."""
+"""Commands built on the admin API: `locate` (object placement), `status`, `search` and `share` (share links)."""
 
 from __future__ import annotations
 
@@ -10,94 +10,104 @@ from urllib.parse import quote
 
 import click
 
-from objstore.cli.admin.commands import asking_command
+from objstore.cli.admin.commands import admin_command
+from objstore.cli.aliases import hidden_alias
 from objstore.cli.output import echo, echo_json, format_size
+from objstore.model.plural import counted
 
 if TYPE_CHECKING:
-    from objstore.cli.admin.client import Ask
+    from objstore.cli.admin.client import AdminClient
 
-__all__ = ["explain", "search", "share", "status"]
+__all__ = ["explain", "locate", "search", "share", "status"]
 
 _top: Final = click.Group()
-"""What `objstore-node` takes its commands from."""
-_as_json: Final = click.option("--json", "is_json", is_flag=True, help="For programs.")
+"""Holds the top-level commands, which `cli/main.py` imports by name."""
+_as_json: Final = click.option("--json", "is_json", is_flag=True, help="Output JSON.")
 
 
-def _tell(answer: Any, lines: Iterator[str], *, is_json: bool) -> None:
+def _print(response: Any, lines: Iterator[str], *, is_json: bool) -> None:
     if is_json:
-        echo_json(json.dumps(answer, indent=2, ensure_ascii=False))
+        echo_json(json.dumps(response, indent=2, ensure_ascii=False))
         return
     for line in lines:
         echo(line)
 
 
-@asking_command(
+@admin_command(
     _top,
-    "explain",
-    "Show where an object lies: its partition, its drives, and the state of its shards.",
-    "  objstore-node explain photos 2026/cat.jpg",
+    "locate",
+    "Show where an object is stored: partition, drives and shard states.",
+    "  objstore-node locate photos 2026/cat.jpg",
 )
 @click.argument("bucket")
 @click.argument("key")
-@click.option("--version-id", help="A version other than the current one.")
+@click.option("--version-id", metavar="ID", help="Object version.  [default: the current version]")
 @_as_json
-async def explain(
-    ask: Ask, bucket: str, key: str, version_id: str | None, *, is_json: bool
+async def locate(
+    client: AdminClient, bucket: str, key: str, version_id: str | None, *, is_json: bool
 ) -> None:
-    """Show where an object lies."""
-    asked = {"bucket": bucket, "key": key}
+    parameters = {"bucket": bucket, "key": key}
     if version_id is not None:
-        asked["version_id"] = version_id
-    found = await ask.api("GET", "explain", query=asked)
-    cluster = await ask.api("GET", "cluster")
+        parameters["version_id"] = version_id
+    found = await client.api("GET", "explain", query=parameters)
+    cluster = await client.api("GET", "cluster")
     places = {drive["slot"]: drive["directory"] for drive in cluster["drives"]}
-    _tell(found, _explained(found, places), is_json=is_json)
+    _print(found, _placement_lines(found, places), is_json=is_json)
 
 
-def _explained(found: Mapping[str, Any], places: Mapping[str, str]) -> Iterator[str]:
-    where = f"hash {found['hash']}, partition {found['partition']} of the catalogue"
+explain: Final = hidden_alias(locate, "explain")
+
+
+def _redundancy(scheme: str) -> str:
+    """Describe a scheme that the admin API gives as `DATA+PARITY`."""
+    data, parity = map(int, scheme.split("+"))
+    return f"{scheme} erasure coding" if data > 1 else counted(1 + parity, "copy", "copies")
+
+
+def _placement_lines(found: Mapping[str, Any], places: Mapping[str, str]) -> Iterator[str]:
+    where = f"hash {found['hash']}, catalog partition {found['partition']}"
     yield f"{format_size(found['size'])}, {where}"
     if found["is_inline"]:
-        yield "The bytes are in the catalogue."
+        yield "The data is stored inline in the catalog."
         return
-    yield f"{found['blocks_count']} blocks, each {found['scheme']}"
+    yield f"{counted(found['blocks_count'], 'block')}, stored as {_redundancy(found['scheme'])}"
     for block in found["blocks"]:
         ring = f"partition {block['partition']} of ring {block['ring_version']}"
         yield f"part {block['part']}, block {block['number']}: {ring}"
         for shard in block["shards"]:
             slot = shard["slot"]
-            yield f"  {shard['number']:>2}  {shard['state']:<8} {places.get(slot, slot or 'nowhere')}"
+            yield f"  {shard['number']:>2}  {shard['state']:<8} {places.get(slot, slot or 'no drive')}"
     if found["blocks_count"] > len(found["blocks"]):
-        yield f"... and {found['blocks_count'] - len(found['blocks'])} more"
+        yield f"... and {counted(found['blocks_count'] - len(found['blocks']), 'more block')}"
 
 
-@asking_command(
+@admin_command(
     _top,
     "status",
-    "Show the drives, problems, background jobs and policy warnings of the store.",
+    "Show drive health, problems, background jobs and policy warnings.\n\nExit code: 0 no problems; 1 problems are listed.",
     "  objstore-node status",
 )
 @_as_json
-async def status(ask: Ask, *, is_json: bool) -> int:
-    """Show how the store is; exit code 1 where something fails."""
-    cluster = await ask.api("GET", "cluster")
-    activity = await ask.api("GET", "activity")
-    warnings = await _policy_warnings(ask)
+async def status(client: AdminClient, *, is_json: bool) -> int:
+    cluster = await client.api("GET", "cluster")
+    activity = await client.api("GET", "activity")
+    warnings = await _policy_warnings(client)
     lines = chain(
-        _told(cluster, activity["jobs"] + activity.get("other_jobs", [])), _warning_lines(warnings)
+        _status_lines(cluster, activity["jobs"] + activity.get("other_jobs", [])),
+        _warning_lines(warnings),
     )
-    _tell(cluster | activity | {"policy_warnings": warnings}, lines, is_json=is_json)
+    _print(cluster | activity | {"policy_warnings": warnings}, lines, is_json=is_json)
     return int(bool(cluster["problems"]))
 
 
-async def _policy_warnings(ask: Ask) -> Any:
-    from objstore.cli.admin.client import Refused  # noqa: PLC0415 - `--help` does not need it
+async def _policy_warnings(client: AdminClient) -> Any:
+    from objstore.cli.admin.client import RequestError  # noqa: PLC0415 - `--help` does not need it
 
     try:
-        return (await ask.api("GET", "policy-warnings"))["policy_warnings"]
-    except Refused as refusal:
-        if refusal.code != "NoSuchPath":  # an older server
-            echo(f"Stored policies were not checked: {refusal}", err=True)
+        return (await client.api("GET", "policy-warnings"))["policy_warnings"]
+    except RequestError as error:
+        if error.code != "NoSuchPath":  # an older server
+            echo(f"Stored policies were not checked: {error}", err=True)
         return []
 
 
@@ -108,49 +118,68 @@ def _warning_lines(warnings: list[dict[str, Any]]) -> Iterator[str]:
         yield from PolicyWarning(**warning).lines()
 
 
-def _told(cluster: Mapping[str, Any], jobs: list[dict[str, Any]]) -> Iterator[str]:
-    yield f"{cluster['state']}, {len(cluster['drives'])} drives, {cluster['scheme']}"
+def _status_lines(cluster: Mapping[str, Any], jobs: list[dict[str, Any]]) -> Iterator[str]:
+    online = sum(drive["is_up"] for drive in cluster["drives"])
+    drives = f"{online} of {counted(len(cluster['drives']), 'drive')} online"
+    yield f"{cluster['state']}, {drives}, objects stored as {_redundancy(cluster['scheme'])}"
     for drive in cluster["drives"]:
-        room = f"{format_size(drive['free_bytes'])} of {format_size(drive['size_bytes'])} free"
-        yield f"  {drive['directory']}  {room if drive['is_up'] else 'AWAY: ' + drive['cause']}"
+        free = f"{format_size(drive['free_bytes'])} of {format_size(drive['size_bytes'])} free"
+        yield f"  {drive['directory']}  {free if drive['is_up'] else 'OFFLINE: ' + drive['cause']}"
     for name, problem in cluster["problems"].items():
         yield f"{name}: {problem}"
     for job in jobs:
         if job["is_running"]:
-            left = "" if job["left"] is None else f", {job['left']} left"
-            yield f"{job['name']} is under way{left}"
+            left = "" if job["left"] is None else f", {job['left']} remaining"
+            yield f"Job {job['name']} is running{left}"
         if job.get("error"):
-            yield f"{job['name']} failed and is being retried: {job['error']}"
+            yield f"Job {job['name']} failed and is being retried: {job['error']}"
 
 
-@asking_command(
+@admin_command(
     _top,
     "search",
-    "Find the newest or largest objects of a bucket or folder, or those with a word in their name.",
+    "Search a bucket or prefix by name, or list its newest or largest objects.",
     "  objstore-node search photos --order largest\n  objstore-node search photos 2026/ --contains cat",
 )
 @click.argument("bucket")
 @click.argument("prefix", default="")
-@click.option("--contains", default="", metavar="TEXT", help="In the name, upper or lower case.")
-@click.option("--order", type=click.Choice(["name", "newest", "largest"]), default="name")
-@click.option("--limit", type=click.IntRange(1, 1000), default=20, show_default=True)
+@click.option(
+    "--contains",
+    default="",
+    metavar="TEXT",
+    help="Match only keys that contain this text (case-insensitive).",
+)
+@click.option(
+    "--order",
+    type=click.Choice(["name", "newest", "largest"]),
+    default="name",
+    show_default=True,
+    help="Sort order.",
+)
+@click.option(
+    "--limit",
+    type=click.IntRange(1, 1000),
+    default=20,
+    show_default=True,
+    metavar="COUNT",
+    help="Maximum number of objects to list.",
+)
 @_as_json
-async def search(ask: Ask, /, *, is_json: bool, limit: int, **asked: str) -> None:
-    """Look through a folder."""
-    found = await ask.api("GET", "search", query={**asked, "limit": str(limit)})
+async def search(client: AdminClient, /, *, is_json: bool, limit: int, **parameters: str) -> None:
+    found = await client.api("GET", "search", query={**parameters, "limit": str(limit)})
     lines = [
         f"{one['modified']}  {format_size(one['size']):>10}  {one['key']}"
         for one in found["objects"]
     ]
-    total = f"{found['found']} objects, {format_size(found['bytes'])}"
+    total = f"{counted(found['found'], 'object')}, {format_size(found['bytes'])}"
     if found["found"] > len(lines):
-        total += f"; the first {len(lines)} are shown (see --limit)"
-    _tell(found, iter([*lines, total]), is_json=is_json)
+        total += f"; showing the first {len(lines)} (see --limit)"
+    _print(found, iter([*lines, total]), is_json=is_json)
 
 
-@click.group(short_help="Links to single objects, which can be revoked.")
+@click.group(short_help="Manage share links (revocable presigned URLs).")
 def share() -> None:
-    """Manage links to objects. Each works for a week at most, for everybody who has it.
+    """Manage share links (revocable presigned URLs). Anyone who has a link can download its object, for up to 7 days.
 
     \b
     Examples:
@@ -159,32 +188,41 @@ def share() -> None:
     """  # noqa: D301 - what click reads
 
 
-@asking_command(
-    share, "add", "Make a link to an object.", "  objstore-node share add photos 2026/cat.jpg"
+@admin_command(
+    share,
+    "add",
+    "Create a share link for an object.",
+    "  objstore-node share add photos 2026/cat.jpg",
 )
 @click.argument("bucket")
 @click.argument("key")
-@click.option("--hours", type=click.FloatRange(0.01, 168), default=24, show_default=True)
-async def share_add(ask: Ask, bucket: str, key: str, hours: float) -> None:
-    """Make a link."""
-    asked = {"bucket": bucket, "key": key, "expires_s": round(hours * 3600)}
-    echo((await ask.api("POST", "shares", asked))["url"])
+@click.option(
+    "--hours",
+    type=click.FloatRange(0.01, 168),
+    default=24,
+    show_default=True,
+    metavar="HOURS",
+    help="Time until the link expires.",
+)
+async def share_add(client: AdminClient, bucket: str, key: str, hours: float) -> None:
+    parameters = {"bucket": bucket, "key": key, "expires_s": round(hours * 3600)}
+    echo((await client.api("POST", "shares", parameters))["url"])
 
 
-@asking_command(share, "list", "List the links that work.", "  objstore-node share list")
+@admin_command(share, "list", "List active share links.", "  objstore-node share list")
 @_as_json
-async def share_list(ask: Ask, *, is_json: bool) -> None:
-    """List them."""
-    found = await ask.api("GET", "shares")
+async def share_list(client: AdminClient, *, is_json: bool) -> None:
+    found = await client.api("GET", "shares")
     lines = [
         f"{one['id']}  until {one['expires']}  {one['by']}  {one['bucket']}/{one['key']}"
         for one in found["shares"]
     ]
-    _tell(found, iter(lines), is_json=is_json)
+    _print(found, iter(lines), is_json=is_json)
 
 
-@asking_command(share, "remove", "Revoke a link.", "  objstore-node share remove SHAREABCDEFGHIJKL")
-@click.argument("name")
-async def share_remove(ask: Ask, name: str) -> None:
-    """Revoke a link."""
-    await ask.api("DELETE", f"shares/{quote(name, safe='')}")
+@admin_command(
+    share, "remove", "Revoke a share link.", "  objstore-node share remove SHAREABCDEFGHIJKL"
+)
+@click.argument("name", metavar="ID")
+async def share_remove(client: AdminClient, name: str) -> None:
+    await client.api("DELETE", f"shares/{quote(name, safe='')}")

@@ -35,10 +35,10 @@ from objstore.server.node import open_node
 from objstore.storage.layout import IDENTITY_NAME
 from objstore.storage.posix_drive import is_served
 
-__all__ = ["Ask", "Refused", "administration", "signed_headers"]
+__all__ = ["AdminClient", "RequestError", "administration", "signed_headers"]
 
 _Send = Callable[["Message"], Awaitable[tuple[int, bytes]]]
-"""Takes a signed request to the store; returns status and body of the answer."""
+"""Sends a signed request to the store, and returns the status and body of the response."""
 
 
 class Message(NamedTuple):
@@ -60,11 +60,12 @@ _UNKNOWN_KEY: Final = "InvalidClientTokenId"
 _BUCKET_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 _CONTROL_REFERENCE: Final = re.compile(rb"&#([12]?\d|3[01]|6553[45]);")
 """The server writes control characters as references, most of which XML 1.0 parsers reject."""
+_NOT_OBJSTORE: Final = "the response is not from an objstore S3 endpoint"
 _KEYS_IN_ENVIRONMENT: Final = "OBJSTORE_ROOT_ACCESS_KEY and OBJSTORE_ROOT_SECRET_KEY"
 
 
-class Refused(Exception):
-    """The store said no; `code` is the one of IAM."""
+class RequestError(Exception):
+    """An error response. `code` is its S3, IAM or admin API error code."""
 
     def __init__(self, code: str, text: str) -> None:
         super().__init__(text)
@@ -74,28 +75,40 @@ class Refused(Exception):
 @asynccontextmanager
 async def administration(
     dirs: Sequence[Path], *, url: str | None, config: Path | None
-) -> AsyncIterator[Ask]:
-    """Give a function that asks the store. Raises `StartupError` where there is none, or it cannot be reached."""
+) -> AsyncIterator[AdminClient]:
+    """Yield a client for the store. Raises `StartupError` if the store does not exist or cannot be reached."""
     flags = {"dirs": tuple(dirs)} if dirs else {}
     settings = load_settings(flags=flags, environ=os.environ, config_file=config)
     keys = _root_keys(settings)
     served_at = url or own_url(os.environ, config)
     send = _over_http(served_at, is_verified=url is not None)
-    ask = Ask(keys, send, host=urlsplit(served_at).netloc)
+    client = AdminClient(keys, send, host=urlsplit(served_at).netloc)
     try:
-        await ask("sts", "GetCallerIdentity")
-    except (OSError, http.client.HTTPException, Refused) as error:
-        if url is not None or (isinstance(error, Refused) and error.code != _UNKNOWN_KEY):
-            raise StartupError(f"{served_at} does not take the root keys: {error}") from error
+        await client("sts", "GetCallerIdentity")
+    except (OSError, http.client.HTTPException, RequestError) as error:
+        if url is not None or (isinstance(error, RequestError) and error.code != _UNKNOWN_KEY):
+            raise _connection_error(served_at, error) from error
     else:
-        yield ask
+        yield client
         return
     _require_store(settings)
     _require_free(settings, served_at)
     configure_logs(replace(settings.log, log_level="error"))
     alone = replace(settings, workers=1, cluster=ClusterSettings())
     async with open_node(alone, clock=SystemClock()) as node:
-        yield Ask(keys, _in_process(node.app))
+        yield AdminClient(keys, _in_process(node.app))
+
+
+def _connection_error(url: str, error: Exception) -> StartupError:
+    if isinstance(error, RequestError):
+        return StartupError(
+            f"{url} did not accept the root credentials: {error}",
+            next_step=f"check that this is the server's S3 endpoint, and that --data, --config or {_KEYS_IN_ENVIRONMENT} "
+            "belong to that server",
+        )
+    return StartupError(
+        f"cannot connect to {url}: {error}", next_step="start the server, or correct --url"
+    )
 
 
 def _root_keys(settings: Settings) -> RootKeys:
@@ -103,13 +116,11 @@ def _root_keys(settings: Settings) -> RootKeys:
     if keys is not None:
         return keys
     if _is_store(settings):
-        where = "this store does not keep its root keys, since its server was given them"
-        step = f"give them here, too: in {_KEYS_IN_ENVIRONMENT}, or the server's settings with --config"
+        where = "root credentials not found: the server gets them from its settings, so they are not in the data directory"
+        step = f"set {_KEYS_IN_ENVIRONMENT}, or pass the server's settings file with --config"
     else:
-        where = "there are no root keys to ask with"
-        step = (
-            "name the directories of the store with --data, or the server's settings with --config"
-        )
+        where = "root credentials not found"
+        step = f"pass the data directories with --data or the server's settings file with --config, or set {_KEYS_IN_ENVIRONMENT}"
     raise StartupError(where, next_step=step)
 
 
@@ -118,27 +129,27 @@ def _is_store(settings: Settings) -> bool:
 
 
 def _require_store(settings: Settings) -> None:
-    """Refuse to make a store where somebody mistyped a directory."""
+    """Fail instead of creating a store in a mistyped directory."""
     if not _is_store(settings):
         shown = ", ".join(map(str, settings.storage.dirs))
         raise StartupError(
-            f"no server answers, and there is no store in {shown}",
-            next_step="name its directories with --data, or its server with --url",
+            f"no server responds, and there is no store in {shown}",
+            next_step="pass the data directories with --data, or the server's endpoint with --url",
         )
 
 
-def _require_free(settings: Settings, asked_at: str) -> None:
-    """Refuse directories that a server has open which was not found: it listens elsewhere."""
+def _require_free(settings: Settings, url: str) -> None:
+    """Fail if a server that listens on another address is using the directories."""
     for directory in settings.storage.dirs:
         if is_served(directory):
             raise StartupError(
-                f"a server has {directory} open, but does not answer at {asked_at}",
-                next_step="name its address, as in --url http://127.0.0.1:9090",
+                f"a server is using {directory}, but does not respond at {url}",
+                next_step="pass its endpoint, for example --url http://127.0.0.1:9090",
             )
 
 
-class Ask:
-    """Asks a store as its root; every refusal is `Refused`."""
+class AdminClient:
+    """Sends requests to a store as root. An error response raises `RequestError`."""
 
     def __init__(self, keys: RootKeys, send: _Send, *, host: str = _HOST) -> None:
         """Share links are created for `host`, the host that admin API requests name."""
@@ -147,7 +158,7 @@ class Ask:
         self._host = host
 
     async def __call__(self, service: str, action: str, **parameters: str) -> ET.Element:
-        """Do an action of IAM or STS; return its document."""
+        """Call an IAM or STS action and return the response document."""
         body = urlencode({"Action": action, **parameters}).encode()
         return _document(await self._signed(service, "POST", "/", "", body))
 
@@ -176,11 +187,11 @@ class Ask:
     async def bucket(self, method: str, name: str, query: str = "", body: bytes = b"") -> bytes:
         """Send an S3 request for a bucket. A name such as `photos/cat.jpg` must not become a request for an object."""
         if _BUCKET_NAME.fullmatch(name) is None:
-            raise Refused("InvalidBucketName", f"'{name}' is not a valid bucket name.")
-        status, answer = await self._signed("s3", method, f"/{name}", query, body)
+            raise RequestError("InvalidBucketName", f"'{name}' is not a valid bucket name.")
+        status, response = await self._signed("s3", method, f"/{name}", query, body)
         if status >= http.client.BAD_REQUEST:
-            _document((status, answer))
-        return answer
+            _document((status, response))
+        return response
 
     async def api(
         self,
@@ -190,7 +201,7 @@ class Ask:
         *,
         query: Mapping[str, str] | None = None,
     ) -> Any:
-        """Do an operation of the admin API; return its answer."""
+        """Call an admin API operation and return the decoded response."""
         pairs = [
             (name.encode(), encode_component(value.encode()))
             for name, value in (query or {}).items()
@@ -201,12 +212,12 @@ class Ask:
             "s3", method, f"/_/api/v1/{path}", query_string, body, host=self._host
         )
         try:
-            answer = json.loads(text)
+            response = json.loads(text)
         except ValueError as error:
-            raise Refused(str(status), "no answer of an objstore server") from error
+            raise RequestError(str(status), _NOT_OBJSTORE) from error
         if status >= http.client.BAD_REQUEST:
-            raise Refused(answer["code"], answer["message"])
-        return answer
+            raise RequestError(response["code"], response["message"])
+        return response
 
     async def _signed(
         self, service: str, method: str, path: str, query: str, body: bytes, *, host: str = _HOST
@@ -216,20 +227,22 @@ class Ask:
         return await self._send(message._replace(headers=headers))
 
 
-def _document(answer: tuple[int, bytes]) -> ET.Element:
-    """Read a document without its namespaces. Raises `Refused` for the one of a refusal."""
-    status, text = answer
+def _document(response: tuple[int, bytes]) -> ET.Element:
+    """Parse an XML response and strip its namespaces. Raises `RequestError` for an error response."""
+    status, text = response
     text = _CONTROL_REFERENCE.sub(lambda found: printable(chr(int(found[1]))).encode(), text)
     try:
-        document = ET.fromstring(text)  # noqa: S314 - what the own server answers
+        document = ET.fromstring(text)  # noqa: S314 - a response of our own server
     except ET.ParseError as error:
-        raise Refused(str(status), "no answer of an objstore server") from error
+        raise RequestError(str(status), _NOT_OBJSTORE) from error
     for element in document.iter():
         element.tag = element.tag.rpartition("}")[2]
     if status < http.client.BAD_REQUEST:
         return document
     message, detail = document.findtext(".//Message", ""), document.findtext("Detail")
-    raise Refused(document.findtext(".//Code", ""), f"{message} ({detail})" if detail else message)
+    raise RequestError(
+        document.findtext(".//Code", ""), f"{message} ({detail})" if detail else message
+    )
 
 
 def signed_headers(
@@ -271,8 +284,8 @@ def _over_http(url: str, *, is_verified: bool) -> _Send:
         try:
             target = f"{message.path}?{message.query}" if message.query else message.path
             connection.request(message.method, target, message.body, dict(message.headers))
-            answer = connection.getresponse()
-            return answer.status, answer.read()
+            response = connection.getresponse()
+            return response.status, response.read()
         finally:
             connection.close()
 
@@ -280,7 +293,7 @@ def _over_http(url: str, *, is_verified: bool) -> _Send:
 
 
 def _connection(scheme: str, netloc: str, *, is_verified: bool) -> http.client.HTTPConnection:
-    """Open a connection. The server of this machine is not asked for its certificate, which names another host."""
+    """Open a connection. The local server's certificate is not verified, because it names another host."""
     if scheme != "https":
         return http.client.HTTPConnection(netloc, timeout=_TIMEOUT_S)
     context = ssl.create_default_context()

@@ -1,4 +1,4 @@
-"""The commands that manage users, keys, policies, buckets and accounts. Only what their help needs is imported here."""
+"""Commands for users, keys, policies, buckets and accounts. Slow imports are deferred, so that `--help` is fast."""
 
 from __future__ import annotations
 
@@ -10,76 +10,79 @@ from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec
 
 import click
 
+from objstore.cli.admin.access_keys import chosen_key, create_key, key_options, print_key
 from objstore.cli.admin.quota import update_quota
+from objstore.cli.aliases import hidden_alias
 from objstore.cli.errors import print_startup_error
 from objstore.cli.output import echo, echo_json
 from objstore.model.startup import StartupError
 
 if TYPE_CHECKING:
-    from xml.etree.ElementTree import Element
+    from objstore.cli.admin.client import AdminClient
 
-    from objstore.cli.admin.client import Ask
-
-__all__ = ["access", "account", "asking_command", "bucket", "key", "policy", "user"]
+__all__ = ["access", "account", "admin_command", "bucket", "key", "policy", "user"]
 
 P = ParamSpec("P")
 
 _SHARED: Final = """
 
-Works beside the running server and without it. The store is the one that the server's settings name; --data names another.
+Uses the running server, or opens the data directories itself if the server is stopped.
 """
 
 
-def asking_command(
-    group: click.Group, name: str, short_help: str, examples: str
-) -> Callable[[Callable[Concatenate[Ask, P], Awaitable[int | None]]], click.Command]:
-    """Make a command of a function that asks the store."""
+def admin_command(
+    group: click.Group, name: str, summary: str, examples: str
+) -> Callable[[Callable[Concatenate[AdminClient, P], Awaitable[int | None]]], click.Command]:
+    """Return a decorator that registers a function as a command and passes it a client for the store."""
 
-    def make(function: Callable[Concatenate[Ask, P], Awaitable[int | None]]) -> click.Command:
+    def make(
+        function: Callable[Concatenate[AdminClient, P], Awaitable[int | None]],
+    ) -> click.Command:
         @wraps(function)
         def run(
             *, data: tuple[Path, ...], url: str | None, config: Path | None, **given: Any
         ) -> int:
-            return _run(lambda ask: function(ask, **given), data, url, config)  # type: ignore[call-arg]  # click knows them
+            return _run(lambda client: function(client, **given), data, url, config)  # type: ignore[call-arg]  # click knows them
 
-        text = f"{short_help}{_SHARED}\n\b\nExamples:\n{examples}"
+        text = f"{summary}{_SHARED}\n\b\nExamples:\n{examples}"
         decorated = click.option(
             "--config",
             type=click.Path(path_type=Path, readable=False),
             metavar="FILE",
-            help="The settings file of the server.  [env OBJSTORE_CONFIG]",
+            help="The server's settings file.  [env OBJSTORE_CONFIG]",
         )(run)
         decorated = click.option(
-            "--url", metavar="URL", help="Where the server answers.  [default: from the settings]"
+            "--url", metavar="URL", help="S3 endpoint of the server.  [default: from the settings]"
         )(decorated)
         decorated = click.option(
             "--data",
             multiple=True,
             type=click.Path(path_type=Path, readable=False),
             metavar="DIR",
-            help="A directory of the store; repeat it for each.",
+            help="Data directory of the store (repeatable).  [default: from the settings]",
         )(decorated)
+        short_help = summary.partition("\n")[0]
         return group.command(name, help=text, short_help=short_help)(decorated)
 
     return make
 
 
 def _run(
-    work: Callable[[Ask], Awaitable[int | None]],
+    work: Callable[[AdminClient], Awaitable[int | None]],
     data: tuple[Path, ...],
     url: str | None,
     config: Path | None,
 ) -> int:
     import anyio  # noqa: PLC0415 - see the module docstring
 
-    from objstore.cli.admin.client import Refused, administration  # noqa: PLC0415
+    from objstore.cli.admin.client import RequestError, administration  # noqa: PLC0415
 
     async def main() -> int:
-        async with administration(data, url=url, config=config) as ask:
+        async with administration(data, url=url, config=config) as client:
             try:
-                return await work(ask) or 0
-            except Refused as refusal:
-                echo(f"{refusal.code}: {refusal}", err=True)
+                return await work(client) or 0
+            except RequestError as error:
+                echo(f"{error.code}: {error}", err=True)
                 return 1
             except UnicodeEncodeError:
                 echo("InvalidArgument: An argument is not valid UTF-8.", err=True)
@@ -87,13 +90,13 @@ def _run(
 
     try:
         return anyio.run(main)
-    except StartupError as refusal:
-        return print_startup_error(refusal, "objstore-node cannot reach the store:")
+    except StartupError as error:
+        return print_startup_error(error, "objstore-node cannot reach the store:")
 
 
-@click.group(short_help="Users with keys and policies of their own.")
+@click.group(short_help="Manage IAM users.")
 def user() -> None:
-    """Manage users: each has keys, and may what his policies say.
+    """Manage IAM users. A user signs requests with an access key and gets permissions from policies.
 
     \b
     Examples:
@@ -102,9 +105,9 @@ def user() -> None:
     """  # noqa: D301 - what click reads
 
 
-@click.group(short_help="Access keys of users.")
+@click.group(short_help="Manage the access keys of users.")
 def key() -> None:
-    """Manage access keys. To change one make a second, use it, then remove the first.
+    """Manage the access keys of users. To rotate a key, add a second one, switch clients to it, then remove the first.
 
     \b
     Examples:
@@ -113,11 +116,11 @@ def key() -> None:
     """  # noqa: D301 - what click reads
 
 
-@click.group(short_help="Policies, and who has them.")
+@click.group(short_help="Manage IAM policies.")
 def policy() -> None:
-    """Manage policies, in the language of IAM. Built in: readonly, readwrite, writeonly, consoleAdmin, and those of AWS.
+    """Manage IAM policies. The built-in ones are readonly, readwrite, writeonly, consoleAdmin and several AWS managed policies.
 
-    Commands take a policy's name or its ARN. A name that both a built-in policy and one of yours have needs the ARN.
+    Commands accept a policy's name or ARN. Use the ARN if one of your policies has the same name as a built-in one.
 
     \b
     Examples:
@@ -126,9 +129,9 @@ def policy() -> None:
     """  # noqa: D301 - what click reads
 
 
-@click.group(short_help="Buckets, and who else may use them.")
+@click.group(short_help="Manage buckets, bucket policies and quotas.")
 def bucket() -> None:
-    """Manage buckets and their policies.
+    """Manage buckets, bucket policies and quotas.
 
     \b
     Examples:
@@ -137,22 +140,23 @@ def bucket() -> None:
     """  # noqa: D301 - what click reads
 
 
-@click.group(short_help="Why something is allowed or refused.")
+@click.group(short_help="Find out why requests are allowed or denied.")
 def access() -> None:
-    """Explain decisions.
+    """Find out why requests are allowed or denied.
 
     \b
     Examples:
-      objstore-node access refused
-      objstore-node access explain --user ann --action s3:GetObject box/k
+      objstore-node access denied
+      objstore-node access explain --user ann --action s3:GetObject photos/a.jpg
     """  # noqa: D301 - what click reads
 
 
-@asking_command(
+@admin_command(
     user,
     "add",
-    "Make a user with a key pair; shows the secret this once.",
-    "  objstore-node user add backup --policy readwrite\n  objstore-node user add ann --data ./data",
+    "Create a user with an access key.\n\nA generated secret key is shown only once.",
+    "  objstore-node user add backup --policy readwrite\n"
+    "  objstore-node user add app --access-key app --secret-key-file secret.txt",
 )
 @click.argument("name")
 @click.option(
@@ -160,263 +164,254 @@ def access() -> None:
     "policies",
     multiple=True,
     metavar="NAME",
-    help="Name or ARN of a policy; repeatable.",
+    help="Name or ARN of a policy to attach (repeatable).",
 )
-async def add_user(ask: Ask, name: str, policies: tuple[str, ...]) -> None:
-    """See the help."""
+@key_options
+async def add_user(
+    client: AdminClient, name: str, policies: tuple[str, ...], **credentials: Any
+) -> None:
     from objstore.cli.admin.policy_names import all_policies, resolve  # noqa: PLC0415
 
-    known = await all_policies(ask) if policies else []
+    chosen = chosen_key(**credentials)
+    known = await all_policies(client) if policies else []
     arns = [resolve(one, known) for one in policies]
-    await ask("iam", "CreateUser", UserName=name)
+    await client("iam", "CreateUser", UserName=name)
     try:
         for arn in arns:
-            await ask("iam", "AttachUserPolicy", UserName=name, PolicyArn=arn)
-        made = await ask("iam", "CreateAccessKey", UserName=name)
+            await client("iam", "AttachUserPolicy", UserName=name, PolicyArn=arn)
+        await create_key(client, name, chosen)
     except Exception:
-        await _delete_user(ask, name)  # all or nothing, so that the corrected command works
+        await _delete_user(client, name)  # all or nothing, so that the corrected command works
         raise
-    _show_key(made)
 
 
-@asking_command(user, "list", "List users and what they may.", "  objstore-node user list")
-async def list_users(ask: Ask) -> None:
-    """See the help."""
+@admin_command(user, "list", "List users and their policies.", "  objstore-node user list")
+async def list_users(client: AdminClient) -> None:
     from objstore.cli.admin import policy_names  # noqa: PLC0415
 
-    for found in await ask.members("ListUsers", "Users"):
+    for found in await client.members("ListUsers", "Users"):
         name = found.findtext("UserName", "")
-        policies = list(map(policy_names.label, await policy_names.attached_policies(ask, name)))
-        for member in await ask.members("ListUserPolicies", "PolicyNames", UserName=name):
+        policies = list(map(policy_names.label, await policy_names.attached_policies(client, name)))
+        for member in await client.members("ListUserPolicies", "PolicyNames", UserName=name):
             inline = member.text or ""
             is_ambiguous = inline in policies or policy_names.built_in_named(inline)
             policies.append(f"{inline} (inline)" if is_ambiguous else inline)
         echo(f"{name:<20} {', '.join(policies) or 'no policy'}")
 
 
-@asking_command(
+@admin_command(
     user,
     "remove",
-    "Remove a user with his keys and his own policies.",
+    "Delete a user, including the user's access keys and inline policies.",
     "  objstore-node user remove backup",
 )
 @click.argument("name")
-async def remove_user(ask: Ask, name: str) -> None:
-    """See the help."""
-    await _delete_user(ask, name)
+async def remove_user(client: AdminClient, name: str) -> None:
+    await _delete_user(client, name)
 
 
-async def _delete_user(ask: Ask, name: str) -> None:
+async def _delete_user(client: AdminClient, name: str) -> None:
     for listing, element, action, parameter in (
         ("ListAccessKeys", "AccessKeyMetadata", "DeleteAccessKey", "AccessKeyId"),
         ("ListAttachedUserPolicies", "AttachedPolicies", "DetachUserPolicy", "PolicyArn"),
         ("ListUserPolicies", "PolicyNames", "DeleteUserPolicy", "PolicyName"),
         ("ListGroupsForUser", "Groups", "RemoveUserFromGroup", "GroupName"),
     ):
-        for member in await ask.members(listing, element, UserName=name):
+        for member in await client.members(listing, element, UserName=name):
             value = member.findtext(parameter) or member.text or ""
-            await ask("iam", action, UserName=name, **{parameter: value})
-    await ask("iam", "DeleteUser", UserName=name)
+            await client("iam", action, UserName=name, **{parameter: value})
+    await client("iam", "DeleteUser", UserName=name)
 
 
-@asking_command(
+@admin_command(
     key,
     "add",
-    "Make another key pair; shows the secret this once.",
-    "  objstore-node key add backup",
+    "Create an access key for a user.\n\nA user can have two keys. A generated secret key is shown only once.",
+    "  objstore-node key add backup\n  objstore-node key add app --access-key app2 --secret-key-file secret.txt",
 )
 @click.argument("user_name", metavar="USER")
-async def add_key(ask: Ask, user_name: str) -> None:
-    """See the help."""
-    _show_key(await ask("iam", "CreateAccessKey", UserName=user_name))
+@key_options
+async def add_key(client: AdminClient, user_name: str, **credentials: Any) -> None:
+    await create_key(client, user_name, chosen_key(**credentials))
 
 
-@asking_command(key, "list", "List the keys of a user.", "  objstore-node key list backup")
+@admin_command(key, "list", "List a user's access keys.", "  objstore-node key list backup")
 @click.argument("user_name", metavar="USER")
-async def list_keys(ask: Ask, user_name: str) -> None:
-    """See the help."""
-    for found in await ask.members("ListAccessKeys", "AccessKeyMetadata", UserName=user_name):
+async def list_keys(client: AdminClient, user_name: str) -> None:
+    for found in await client.members("ListAccessKeys", "AccessKeyMetadata", UserName=user_name):
         parts = [found.findtext(name, "") for name in ("AccessKeyId", "Status", "CreateDate")]
         echo("  ".join(parts))
 
 
-@asking_command(
+@admin_command(
     key,
     "remove",
-    "Take a key away; it is refused at once.",
+    "Delete an access key. It stops working immediately.",
     "  objstore-node key remove backup AKIA...",
 )
 @click.argument("user_name", metavar="USER")
 @click.argument("access_key", metavar="KEY")
-async def remove_key(ask: Ask, user_name: str, access_key: str) -> None:
-    """See the help."""
-    await ask("iam", "DeleteAccessKey", UserName=user_name, AccessKeyId=access_key)
+async def remove_key(client: AdminClient, user_name: str, access_key: str) -> None:
+    await client("iam", "DeleteAccessKey", UserName=user_name, AccessKeyId=access_key)
 
 
-@asking_command(policy, "list", "List all policies.", "  objstore-node policy list")
-async def list_policies(ask: Ask) -> None:
-    """See the help."""
-    for found in await ask.members("ListPolicies", "Policies"):
+@admin_command(policy, "list", "List all policies.", "  objstore-node policy list")
+async def list_policies(client: AdminClient) -> None:
+    for found in await client.members("ListPolicies", "Policies"):
         echo(f"{found.findtext('PolicyName', ''):<24} {found.findtext('Arn')}")
 
 
-@asking_command(
+@admin_command(
     policy,
     "add",
-    "Make a policy from a file with its JSON.",
+    "Create a policy from a JSON file.",
     "  objstore-node policy add photos policy.json",
 )
 @click.argument("name")
 @click.argument("file", type=click.File("rb"))
-async def add_policy(ask: Ask, name: str, file: Any) -> None:
-    """See the help."""
+async def add_policy(client: AdminClient, name: str, file: Any) -> None:
     from objstore.cli.admin.policy_file import send_policy  # noqa: PLC0415
     from objstore.cli.admin.policy_names import built_in_named  # noqa: PLC0415
 
     await send_policy(
-        file, lambda text: ask("iam", "CreatePolicy", PolicyName=name, PolicyDocument=text)
+        file, lambda text: client("iam", "CreatePolicy", PolicyName=name, PolicyDocument=text)
     )
     if built_in := built_in_named(name):
         echo(f"Note: {built_in} has the same name. Attach either one by its ARN.", err=True)
 
 
-@asking_command(
-    policy, "attach", "Give a policy to a user.", "  objstore-node policy attach backup readonly"
+@admin_command(
+    policy, "attach", "Attach a policy to a user.", "  objstore-node policy attach backup readonly"
 )
 @click.argument("user_name", metavar="USER")
 @click.argument("name", metavar="POLICY")
-async def attach_policy(ask: Ask, user_name: str, name: str) -> None:
-    """See the help."""
+async def attach_policy(client: AdminClient, user_name: str, name: str) -> None:
     from objstore.cli.admin.policy_names import all_policies, resolve  # noqa: PLC0415
 
-    arn = resolve(name, await all_policies(ask))
-    await ask("iam", "AttachUserPolicy", UserName=user_name, PolicyArn=arn)
+    arn = resolve(name, await all_policies(client))
+    await client("iam", "AttachUserPolicy", UserName=user_name, PolicyArn=arn)
 
 
-@asking_command(
+@admin_command(
     policy,
     "detach",
-    "Take a policy away from a user.",
+    "Detach a policy from a user.",
     "  objstore-node policy detach backup readonly",
 )
 @click.argument("user_name", metavar="USER")
 @click.argument("name", metavar="POLICY")
-async def detach_policy(ask: Ask, user_name: str, name: str) -> None:
-    """See the help."""
+async def detach_policy(client: AdminClient, user_name: str, name: str) -> None:
     from objstore.cli.admin.policy_names import attached_policies, resolve  # noqa: PLC0415
 
-    attached = await attached_policies(ask, user_name)
+    attached = await attached_policies(client, user_name)
     arn = resolve(name, attached, missing=f"is not attached to user {user_name}")
-    await ask("iam", "DetachUserPolicy", UserName=user_name, PolicyArn=arn)
+    await client("iam", "DetachUserPolicy", UserName=user_name, PolicyArn=arn)
 
 
-@asking_command(bucket, "list", "List buckets.", "  objstore-node bucket list")
-async def list_buckets(ask: Ask) -> None:
-    """See the help."""
-    for name in await ask.bucket_names():
+@admin_command(bucket, "list", "List buckets.", "  objstore-node bucket list")
+async def list_buckets(client: AdminClient) -> None:
+    for name in await client.bucket_names():
         echo(name)
 
 
-@asking_command(bucket, "add", "Make a bucket.", "  objstore-node bucket add photos")
+@admin_command(bucket, "add", "Create a bucket.", "  objstore-node bucket add photos")
 @click.argument("name")
-async def add_bucket(ask: Ask, name: str) -> None:
-    """See the help."""
-    await ask.bucket("PUT", name)
+async def add_bucket(client: AdminClient, name: str) -> None:
+    await client.bucket("PUT", name)
 
 
-@asking_command(bucket, "remove", "Remove an empty bucket.", "  objstore-node bucket remove photos")
+@admin_command(bucket, "remove", "Delete an empty bucket.", "  objstore-node bucket remove photos")
 @click.argument("name")
-async def remove_bucket(ask: Ask, name: str) -> None:
-    """See the help."""
-    await ask.bucket("DELETE", name)
+async def remove_bucket(client: AdminClient, name: str) -> None:
+    await client.bucket("DELETE", name)
 
 
-@asking_command(
+@admin_command(
     bucket,
     "policy",
-    "Show the policy of a bucket, replace it from a file, or remove it.",
+    "Show, set or delete a bucket policy.\n\nWith FILE, replace the policy with the JSON document in that file.",
     "  objstore-node bucket policy photos\n  objstore-node bucket policy photos policy.json\n"
     "  objstore-node bucket policy photos --remove",
 )
 @click.argument("name")
 @click.argument("file", required=False, type=click.File("rb"))
-@click.option("--remove", "removes", is_flag=True, help="Let nobody in but the owner.")
-async def bucket_policy(ask: Ask, name: str, file: Any, *, removes: bool) -> None:
-    """See the help."""
+@click.option("--remove", "removes", is_flag=True, help="Delete the bucket policy.")
+async def bucket_policy(client: AdminClient, name: str, file: Any, *, removes: bool) -> None:
     from objstore.cli.admin.policy_file import send_policy  # noqa: PLC0415
 
     if file is not None and removes:
-        raise click.UsageError("Give either FILE or --remove, not both.")
+        raise click.UsageError("Use either FILE or --remove, not both.")
     if file is not None:
-        await send_policy(file, lambda text: ask.bucket("PUT", name, "policy", text.encode()))
+        await send_policy(file, lambda text: client.bucket("PUT", name, "policy", text.encode()))
     elif removes:
-        await ask.bucket("DELETE", name, "policy")
+        await client.bucket("DELETE", name, "policy")
     else:
-        echo_json((await ask.bucket("GET", name, "policy")).decode())
+        echo_json((await client.bucket("GET", name, "policy")).decode())
 
 
 def _quota_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the options of a quota, which buckets and accounts have alike."""
+    """Add the options that bucket quotas and account quotas share."""
     for option in (
         click.option("--remove", "removes", is_flag=True, help="Remove both limits."),
         click.option(
             "--objects",
             "objects_max",
             metavar="COUNT",
-            help="Limit on all object versions, or 'none'. The size limit is kept.",
+            help="Maximum number of objects, counting all versions, or 'none'. Does not change the size limit.",
         ),
         click.option(
             "--bytes",
             "bytes_max",
             metavar="SIZE",
-            help="Limit on all versions and incomplete uploads, or 'none'. The object limit is kept.",
+            help="Maximum total size, counting all versions and incomplete multipart uploads, or 'none'. "
+            "Does not change the object limit.",
         ),
     ):
         command = option(command)
     return command
 
 
-@asking_command(
+@admin_command(
     bucket,
     "quota",
-    "Show how much a bucket holds and may hold, or change that.",
+    "Show a bucket's usage and quota, or set the quota.",
     "  objstore-node bucket quota photos\n  objstore-node bucket quota photos --bytes 10GiB --objects 100000\n"
     "  objstore-node bucket quota photos --objects none\n  objstore-node bucket quota photos --remove",
 )
 @click.argument("name")
 @_quota_options
 async def bucket_quota(
-    ask: Ask, name: str, bytes_max: str | None, objects_max: str | None, *, removes: bool
+    client: AdminClient, name: str, bytes_max: str | None, objects_max: str | None, *, removes: bool
 ) -> None:
-    """See the help."""
 
     async def read() -> dict[str, str]:
-        return dict(re.findall(r"<(\w+)>(\d+)<", (await ask.bucket("GET", name, "quota")).decode()))
+        return dict(
+            re.findall(r"<(\w+)>(\d+)<", (await client.bucket("GET", name, "quota")).decode())
+        )
 
     async def write(limits: dict[str, str]) -> None:
         elements = "".join(f"<{one}>{limit}</{one}>" for one, limit in limits.items())
         document = f"<QuotaConfiguration>{elements}</QuotaConfiguration>"
-        await ask.bucket("PUT", name, "quota", document.encode())
+        await client.bucket("PUT", name, "quota", document.encode())
 
     await update_quota(read, write, bytes_max, objects_max, removes=removes)
 
 
-@asking_command(
+@admin_command(
     access,
     "explain",
-    "Say whether a user may do something, and by which statement.",
+    "Show whether a user may perform an action, and which policy decides.\n\nExit code: 0 allowed; 1 denied.",
     "  objstore-node access explain --user backup --action s3:GetObject photos/2027/a.jpg",
 )
-@click.option("--user", "user_name", required=True, metavar="NAME", help="Whose right it is.")
 @click.option(
-    "--action", required=True, metavar="ACTION", help="As policies name it: s3:GetObject."
+    "--user", "user_name", required=True, metavar="NAME", help="User whose permissions to evaluate."
 )
+@click.option("--action", required=True, metavar="ACTION", help="IAM action, such as s3:GetObject.")
 @click.argument("resource", metavar="BUCKET[/KEY]")
-async def explain(ask: Ask, user_name: str, action: str, resource: str) -> int:
-    """See the help."""
-    identity = await ask("sts", "GetCallerIdentity")
+async def explain(client: AdminClient, user_name: str, action: str, resource: str) -> int:
+    identity = await client("sts", "GetCallerIdentity")
     account = identity.findtext(".//Account", "")
-    answer = await ask(
+    response = await client(
         "iam",
         "SimulatePrincipalPolicy",
         **{
@@ -425,34 +420,36 @@ async def explain(ask: Ask, user_name: str, action: str, resource: str) -> int:
             "ResourceArns.member.1": f"arn:aws:s3:::{resource}",
         },
     )
-    is_allowed = answer.findtext(".//EvalDecision") == "allowed"
-    kind = answer.findtext(".//SourcePolicyType")
+    is_allowed = response.findtext(".//EvalDecision") == "allowed"
+    kind = response.findtext(".//SourcePolicyType")
     reason = (
-        f"{kind}, {answer.findtext('.//SourcePolicyId')}" if kind else answer.findtext(".//value")
+        f"{kind}, {response.findtext('.//SourcePolicyId')}"
+        if kind
+        else response.findtext(".//value")
     )
     if not (is_allowed or kind):
-        reason = f"nothing allows it ({reason})"
+        reason = f"no policy allows it ({reason})"
     echo(f"{'yes' if is_allowed else 'no'}: {reason}")
     return 0 if is_allowed else 1
 
 
-@asking_command(
+@admin_command(
     access,
-    "refused",
-    "List who was refused what since the server started, and by which statement.",
-    "  objstore-node access refused",
+    "denied",
+    "List the requests denied since the server started, with the reasons.",
+    "  objstore-node access denied",
 )
-async def refused(ask: Ask) -> None:
-    """See the help."""
-    found = await ask.members("ListRefusedRequests", "RefusedRequests")
+async def denied(client: AdminClient) -> None:
+    found = await client.members("ListRefusedRequests", "RefusedRequests")
     for one in found:
-        said = (one.findtext(name, "") for name in _OF_REFUSAL)
-        echo("  ".join(said))
+        echo("  ".join(one.findtext(name, "") for name in _DENIAL_FIELDS))
     if not found:
-        echo("nobody was refused anything since the server started", err=True)
+        echo("No requests have been denied since the server started.", err=True)
 
 
-_OF_REFUSAL: Final = (
+access.add_command(hidden_alias(denied, "refused"))
+
+_DENIAL_FIELDS: Final = (
     *("LastRefused", "RequestId", "PrincipalArn", "ActionName", "ResourceArn"),
     "Reason",
 )
@@ -461,9 +458,11 @@ _OF_REFUSAL: Final = (
 # --- accounts -----------------------------------------------------------------------------------------------------
 
 
-@click.group(short_help="Tenants: each has buckets, users and policies of its own.")
+@click.group(short_help="Manage accounts (tenants).")
 def account() -> None:
-    """Manage accounts. Most stores need none: users of one account share its buckets by policies.
+    """Manage accounts (tenants). Each account has its own buckets, users and policies.
+
+    Most deployments need only the root account, with policies that give its users access to buckets.
 
     \b
     Examples:
@@ -472,84 +471,74 @@ def account() -> None:
     """  # noqa: D301 - what click reads
 
 
-@asking_command(
+@admin_command(
     account,
     "add",
-    "Make an account with a key pair that may do everything in it; shows the secret this once.",
+    "Create an account with a root access key.\n\nThe key has full access to the account. Its secret key is shown only once.",
     "  objstore-node account add newspaper",
 )
 @click.argument("name")
-async def add_account(ask: Ask, name: str) -> None:
-    """See the help."""
-    _show_key(await ask("iam", "CreateAccount", AccountName=name))
+async def add_account(client: AdminClient, name: str) -> None:
+    print_key(await client("iam", "CreateAccount", AccountName=name))
 
 
-@asking_command(account, "list", "List accounts and their keys.", "  objstore-node account list")
-async def list_accounts(ask: Ask) -> None:
-    """See the help."""
-    for found in await ask.members("ListAccounts", "Accounts"):
+@admin_command(
+    account, "list", "List accounts and their access keys.", "  objstore-node account list"
+)
+async def list_accounts(client: AdminClient) -> None:
+    for found in await client.members("ListAccounts", "Accounts"):
         keys = " ".join(item.text or "" for item in found.iterfind("AccessKeyIds/member"))
         echo(f"{found.findtext('Name', ''):<20} {found.findtext('Id')}  {keys}")
 
 
-@asking_command(
-    account, "remove", "Remove an empty account.", "  objstore-node account remove newspaper"
+@admin_command(
+    account, "remove", "Delete an empty account.", "  objstore-node account remove newspaper"
 )
 @click.argument("name")
-async def remove_account(ask: Ask, name: str) -> None:
-    """See the help."""
-    await ask("iam", "DeleteAccount", AccountName=name)
+async def remove_account(client: AdminClient, name: str) -> None:
+    await client("iam", "DeleteAccount", AccountName=name)
 
 
-@asking_command(
+@admin_command(
     account,
     "add-key",
-    "Make another key pair for an account, to change the first.",
+    "Create a second root access key for an account, for key rotation.",
     "  objstore-node account add-key newspaper",
 )
 @click.argument("name")
-async def add_account_key(ask: Ask, name: str) -> None:
-    """See the help."""
-    _show_key(await ask("iam", "CreateAccountKey", AccountName=name))
+async def add_account_key(client: AdminClient, name: str) -> None:
+    print_key(await client("iam", "CreateAccountKey", AccountName=name))
 
 
-@asking_command(
+@admin_command(
     account,
     "remove-key",
-    "Take a key of an account away; it is refused at once.",
+    "Delete a root access key of an account. It stops working immediately.",
     "  objstore-node account remove-key newspaper AKIA...",
 )
 @click.argument("name")
 @click.argument("access_key", metavar="KEY")
-async def remove_account_key(ask: Ask, name: str, access_key: str) -> None:
-    """See the help."""
-    await ask("iam", "DeleteAccountKey", AccountName=name, AccessKeyId=access_key)
+async def remove_account_key(client: AdminClient, name: str, access_key: str) -> None:
+    await client("iam", "DeleteAccountKey", AccountName=name, AccessKeyId=access_key)
 
 
-@asking_command(
+@admin_command(
     account,
     "quota",
-    "Show how much the buckets of an account hold and may hold together, or change that.",
+    "Show an account's usage and quota, or set the quota.\n\nThe quota applies to the total of all its buckets.",
     "  objstore-node account quota newspaper --bytes 1TiB\n  objstore-node account quota newspaper --remove",
 )
 @click.argument("name")
 @_quota_options
 async def account_quota(
-    ask: Ask, name: str, bytes_max: str | None, objects_max: str | None, *, removes: bool
+    client: AdminClient, name: str, bytes_max: str | None, objects_max: str | None, *, removes: bool
 ) -> None:
-    """See the help."""
 
     async def read() -> dict[str, str]:
-        answer = await ask("iam", "GetAccountQuota", AccountName=name)
-        return {one.tag: one.text or "" for one in answer.iterfind("GetAccountQuotaResult/*")}
+        response = await client("iam", "GetAccountQuota", AccountName=name)
+        return {one.tag: one.text or "" for one in response.iterfind("GetAccountQuotaResult/*")}
 
     async def write(limits: dict[str, str]) -> None:
-        await ask("iam", "PutAccountQuota", AccountName=name, **limits)
+        await client("iam", "PutAccountQuota", AccountName=name, **limits)
 
     await update_quota(read, write, bytes_max, objects_max, removes=removes)
-
-
-def _show_key(made: Element) -> None:
-    echo(f"Access key    {made.findtext('.//AccessKeyId')}")
-    echo(f"Secret key    {made.findtext('.//SecretAccessKey')}")
-    echo("The secret is not shown again.", err=True)

@@ -6,7 +6,7 @@ import re
 from collections.abc import Awaitable, Callable
 from typing import BinaryIO, Final
 
-from objstore.cli.admin.client import Refused
+from objstore.cli.admin.client import RequestError
 from objstore.config.text import decode, name_odd_character, plain
 
 __all__ = ["send_policy"]
@@ -16,26 +16,26 @@ _POSITION: Final = re.compile(r"line (\d+), column (\d+)")
 
 
 async def send_policy(file: BinaryIO, send: Callable[[str], Awaitable[object]]) -> None:
-    """Send the text of a policy file. Raises `Refused` with the file's name and with positions in the file."""
+    """Send the text of a policy file. Raises `RequestError` with the file's name and with positions in the file."""
     name = getattr(file, "name", "<stdin>")
     try:
         text = _read(file)
     except ValueError as error:
-        raise Refused("MalformedPolicy", f"{name}: {error}") from error
+        raise RequestError("MalformedPolicy", f"{name}: {error}") from error
     document = plain(text)  # S3 requires `{` as the first byte
     try:
         await send(document)
-    except Refused as refusal:
-        if not refusal.code.startswith("MalformedPolicy"):
+    except RequestError as error:
+        if not error.code.startswith("MalformedPolicy"):
             raise
-        message = _relocated(str(refusal), text, text.index(document))
-        raise Refused(refusal.code, f"{name}: {message}") from refusal
+        message = _relocated(str(error), text, text.index(document))
+        raise RequestError(error.code, f"{name}: {message}") from error
 
 
 def _read(file: BinaryIO) -> str:
     data = file.read(_FILE_BYTES_MAX + 1)
     if len(data) > _FILE_BYTES_MAX:
-        raise ValueError("larger than 1 MiB, which no policy is")
+        raise ValueError("larger than 1 MiB, which is too large for a policy")
     text = decode(data).replace("\r", "\n")
     if not plain(text):
         raise ValueError("the file is empty")

@@ -27,13 +27,13 @@ __all__ = ["Place", "Store"]
 _ANSWER_DEADLINE_S: Final = 60.0
 _PAGE: Final = 1_000
 _HINTS: Final = {
-    "InvalidAccessKeyId": "check --access-key; the server does not know this one",
-    "SignatureDoesNotMatch": "check --secret-key and --region; if a proxy is between, it must keep the Host header",
-    "AuthorizationHeaderMalformed": "check --region; the server expects another one",
-    "AccessDenied": "this key may not do that: give one that may create a bucket, or a --bucket that it may write to",
-    "RequestTimeTooSkewed": "set the clock of this machine: it differs from the server's by too much",
-    "BucketAlreadyExists": "the name belongs to somebody else: give another --bucket",
-    "NoSuchBucket": "give the name of a bucket that exists, or leave --bucket out to have one made",
+    "InvalidAccessKeyId": "check --access-key; the server does not know this key",
+    "SignatureDoesNotMatch": "check --secret-key and --region; a proxy must forward the Host header unchanged",
+    "AuthorizationHeaderMalformed": "check --region; the server expects a different region",
+    "AccessDenied": "use a key that may create buckets, or a --bucket that this key may write to",
+    "RequestTimeTooSkewed": "synchronize this machine's clock; it differs too much from the server's",
+    "BucketAlreadyExists": "another account owns this bucket; choose a different --bucket",
+    "NoSuchBucket": "pass an existing bucket, or omit --bucket to create a temporary one",
 }
 
 
@@ -100,7 +100,7 @@ class Store:
             )
         made = await self.ask(Request(b"PUT", path, body=body, payload_hash=hash_of_text(body)))
         if made.status != 200:
-            raise refused(made, f"make bucket {name}")
+            raise refused(made, f"create bucket {name}")
         return Place(name, prefix, is_made=True)
 
     async def remove_place(self, place: Place) -> None:
@@ -111,7 +111,7 @@ class Store:
         if place.is_made:
             removed = await self.ask(Request(b"DELETE", bucket))
             if removed.status != 204:
-                raise refused(removed, f"remove bucket {place.bucket}")
+                raise refused(removed, f"delete bucket {place.bucket}")
 
     async def clear(self, place: Place, group: str = "") -> None:
         """Delete the objects of a group, or all. Raises `BenchError`."""
@@ -125,7 +125,7 @@ class Store:
         )
         page = await self.ask(Request(b"GET", bucket, query))
         if page.status != 200:
-            raise refused(page, "list what the run has made")
+            raise refused(page, "list the benchmark's objects")
         return elements(page.body, "Key")
 
     async def _delete(self, bucket: bytes, keys: list[str]) -> None:
@@ -137,7 +137,7 @@ class Store:
             Request(b"POST", bucket, b"delete=", body, hash_of_text(body), headers=line)
         )
         if answer.status != 200 or b"<Error>" in answer.body:
-            raise refused(answer, "delete what the run has made")
+            raise refused(answer, "delete the benchmark's objects")
 
     async def _end_uploads(self, bucket: bytes, prefix: str) -> None:
         query = canonical_query([(b"prefix", encode_component(prefix.encode())), (b"uploads", b"")])
@@ -154,17 +154,17 @@ class Store:
     def _unreachable(self, error: OSError) -> BenchError:
         if isinstance(error, ssl.SSLCertVerificationError):
             return BenchError(
-                f"{self._target.url} shows a certificate that this machine does not trust: {error.verify_message}",
-                next_step="give the certificate of its authority with --ca-file FILE",
+                f"the TLS certificate of {self._target.url} is not trusted: {error.verify_message}",
+                next_step="pass its CA certificate with --ca-file FILE",
             )
         if isinstance(error, ssl.SSLError):
             return BenchError(
-                f"{self._target.url} does not speak TLS: {error.reason or error}",
-                next_step="is it http://?",
+                f"the TLS handshake with {self._target.url} failed: {error.reason or error}",
+                next_step="if the endpoint does not use TLS, use http://",
             )
         return BenchError(
-            f"{self._target.url} does not answer: {str(error) or type(error).__name__}",
-            next_step="start the server, or correct --endpoint; without --endpoint the bench starts a server of its own",
+            f"{self._target.url} does not respond: {str(error) or type(error).__name__}",
+            next_step="start the server or correct --endpoint; omit --endpoint to benchmark a temporary server",
         )
 
 
@@ -174,7 +174,7 @@ def refused(answer: Answer, doing: str) -> BenchError:
     message = answer.element(b"Message")
     hint = _HINTS.get(code, "")
     if answer.status in {400, 0} and not answer.body:
-        hint = "is the endpoint an S3 server, and is it https?"
+        hint = "check that the endpoint is an S3 server, and whether it requires https://"
     return BenchError(f"cannot {doing}: {code}{f' ({message})' if message else ''}", next_step=hint)
 
 

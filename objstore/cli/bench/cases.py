@@ -91,7 +91,7 @@ def get(load: Workload) -> Script:
     answer = yield Request(b"GET", load.path(number), expected=expected)
     answer.need(200)
     if not answer.is_intact:
-        raise OperationFailed("GET answered other bytes than were put")
+        raise OperationFailed("GET returned different data than was written")
     return answer.length
 
 
@@ -106,7 +106,7 @@ def read_range(load: Workload) -> Script:
     answer = yield Request(b"GET", load.path(number), headers=line, expected=expected)
     answer.need(206)
     if not answer.is_intact:
-        raise OperationFailed("GET of a range answered other bytes than were put")
+        raise OperationFailed("range GET returned different data than was written")
     return answer.length
 
 
@@ -115,7 +115,7 @@ def head(load: Workload) -> Script:
     answer = yield Request(b"HEAD", load.path(load.prepared()))
     answer.need(200)
     if answer.content_length != b"%d" % load.bodies.size_bytes:
-        raise OperationFailed("HEAD answered another length than was put")
+        raise OperationFailed("HEAD returned a different size than was written")
     return 0
 
 
@@ -138,7 +138,7 @@ def list_page(load: Workload) -> Script:
     answer.need(200)
     found = answer.body.count(b"<Key>")
     if found != min(LIST_PAGE, load.objects_count):
-        raise OperationFailed(f"LIST answered {found} keys")
+        raise OperationFailed(f"LIST returned {found} keys")
     return 0
 
 
@@ -178,7 +178,9 @@ def multipart(load: Workload) -> Script:
     completed = yield complete_request(path, upload, etags)
     completed.need(200)
     if b"<Error>" in completed.body:
-        raise OperationFailed(f"Complete failed late: {completed.element(b'Code')}")
+        raise OperationFailed(
+            f"CompleteMultipartUpload failed after status 200: {completed.element(b'Code')}"
+        )
     return bodies.size_bytes
 
 
@@ -200,11 +202,9 @@ CASES: Final[dict[str, Case]] = {
         Case("put", "write new objects", put, writes=True),
         Case("get", "read whole objects", get, needs=_OBJECTS),
         Case("range", "read 64 KiB from inside an object", read_range, needs=_OBJECTS),
-        Case("head", "ask for the metadata of an object", head, is_sized=False, needs=_OBJECTS),
+        Case("head", "read object metadata", head, is_sized=False, needs=_OBJECTS),
         Case("list", "list 1,000 keys", list_page, is_sized=False, needs=Need("list")),
-        Case(
-            "mixed", "of ten operations 5 GET, 3 HEAD, 1 PUT, 1 DELETE", mixed, needs=Need("mixed")
-        ),
+        Case("mixed", "GET, HEAD, PUT and DELETE in the ratio 5:3:1:1", mixed, needs=Need("mixed")),
         Case(
             "delete",
             "delete objects",
@@ -214,7 +214,7 @@ CASES: Final[dict[str, Case]] = {
         ),
         Case(
             "multipart",
-            "upload in parts of 8 MiB, one after the other",
+            "upload 8 MiB parts sequentially",
             multipart,
             size_bytes_min=5 * MIB,
             writes=True,

@@ -1,4 +1,4 @@
-"""The command `objstore-node bench`. Only what its help needs is imported here."""
+"""The command `objstore-node bench`. Slow imports are deferred, so that `--help` is fast."""
 
 from __future__ import annotations
 
@@ -26,22 +26,21 @@ _PROCESSES_MAX: Final = 256
 _DURATION_S_MAX: Final = 600.0
 _EXIT_ERRORS: Final = 1
 
-_HELP: Final = """Measure an S3 endpoint: ours, or any other.
+_HELP: Final = """Benchmark objstore or any other S3 endpoint.
 
-Without --endpoint a server is started on a temporary directory (below --data DIR, if given), measured with its
-defaults, and removed. With --endpoint the bench makes a bucket of its own, or works below a prefix of its own in
---bucket, and takes away what it made. Every byte that a GET answers is compared with what was put.
+Without --endpoint, the command starts a temporary server with default settings. With --endpoint, it uses a temporary
+bucket, or a unique prefix in --bucket. It deletes its data afterwards, and verifies the body of every GET response.
 
 \b
-Cases (a client does one operation after the other, over one kept connection):
+Cases (each client sends one request at a time on a keep-alive connection):
   put        write new objects                      each size
   get        read whole objects                     each size
   range      read 64 KiB from inside an object      each size
-  head       ask for metadata                       smallest size
+  head       read object metadata                   smallest size
   list       list 1,000 of 10,000 keys              (see --keys)
-  mixed      5 GET, 3 HEAD, 1 PUT, 1 DELETE of 10   each size
+  mixed      GET, HEAD, PUT, DELETE at 5:3:1:1      each size
   delete     delete objects                         smallest size
-  multipart  whole uploads, parts of 8 MiB          sizes of 5 MiB and more
+  multipart  complete uploads in 8 MiB parts        sizes of 5 MiB and more
 
 \b
 Examples:
@@ -50,12 +49,12 @@ Examples:
   objstore-node bench --endpoint http://127.0.0.1:9000
   objstore-node bench --endpoint https://s3.example.com --ca-file ca.pem
 
-Reading the table: with one client p50 is what an operation costs; with many clients requests/s is what the server
-can do. MB/s counts object data only, in 1,000,000 bytes. Compare only runs on the same machine, disk and load. The
-bench takes processor time of its own, about 20 microseconds a small request; where one core of it is the limit, use
+Reading the results: p50 with one client is the latency of an operation, and requests/s with many clients is the
+server's throughput. MB/s counts only object data, in units of 1,000,000 bytes. Compare only runs with the same machine,
+disk and load. The benchmark itself uses about 20 microseconds of CPU per small request; if it saturates a core, use
 --processes.
 
-Exit code: 0; 1 when operations failed; 2 when nothing could be measured.
+Exit code: 0 success; 1 some operations failed; 2 the benchmark could not run.
 """
 
 
@@ -67,7 +66,7 @@ class _Parsed(click.ParamType):  # type: ignore[type-arg]  # generic in newer ve
         self._parse = parse
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        """Parse a text; values that are none are defaults and stay."""
+        """Parse a string. Any other value is already converted."""
         if not isinstance(value, str):
             return value
         try:
@@ -78,7 +77,7 @@ class _Parsed(click.ParamType):  # type: ignore[type-arg]  # generic in newer ve
 
 def _case(text: str) -> str:
     if text not in _CASES:
-        raise ValueError(f"{text!r} is no case; there are {', '.join(_CASES)}")
+        raise ValueError(f"{text!r} is not a benchmark case; choose from {', '.join(_CASES)}")
     return text
 
 
@@ -87,7 +86,7 @@ def _size(text: str) -> int:
 
     size = parse_size(text)
     if size > BODY_BYTES_MAX:
-        raise ValueError("sizes go up to 1GiB: a body is held in memory")
+        raise ValueError("the maximum size is 1GiB, because bodies are held in memory")
     return size
 
 
@@ -100,7 +99,7 @@ def _clients(text: str) -> int:
 def _duration(text: str) -> float:
     seconds = parse_duration(text)
     if not 0 < seconds <= _DURATION_S_MAX:
-        raise ValueError("a measurement takes more than nothing and at most 10m")
+        raise ValueError("the duration must be greater than 0 and at most 10m")
     return seconds
 
 
@@ -108,21 +107,21 @@ _OPTIONS: Final = (
     click.Option(
         ["--endpoint"],
         metavar="URL",
-        help="What to measure, as http://127.0.0.1:9000.  [default: a server of the bench's own]",
+        help="S3 endpoint to benchmark, such as http://127.0.0.1:9000.  [default: a temporary server]",
     ),
     click.Option(
         ["--access-key"],
         envvar=["OBJSTORE_ROOT_ACCESS_KEY", "AWS_ACCESS_KEY_ID"],
         show_envvar=True,
         metavar="TEXT",
-        help="Key for --endpoint.",
+        help="Access key for --endpoint.",
     ),
     click.Option(
         ["--secret-key"],
         envvar=["OBJSTORE_ROOT_SECRET_KEY", "AWS_SECRET_ACCESS_KEY"],
         show_envvar=True,
         metavar="TEXT",
-        help="Its secret; better in the environment, where other users of the machine cannot read it.",
+        help="Secret key for --endpoint. Prefer the environment variable, which other local users cannot read.",
     ),
     click.Option(
         ["--region"],
@@ -131,58 +130,58 @@ _OPTIONS: Final = (
         show_default=True,
         show_envvar=True,
         metavar="TEXT",
-        help="Region to sign for.",
+        help="Region for request signatures.",
     ),
     click.Option(
         ["--bucket"],
         metavar="NAME",
-        help="Work below a prefix in this bucket; made, and removed, if it is not there.  [default: one of its own]",
+        help="Bucket to use. If it does not exist, it is created and deleted afterwards.  [default: a temporary bucket]",
     ),
     click.Option(
         ["--case", "cases"],
         type=_Parsed("NAME,...", lambda text: parse_list(text, _case)),
         default=_CASES_DEFAULT,
         show_default=True,
-        help="What to measure.",
+        help="Benchmark cases to run.",
     ),
     click.Option(
         ["--size", "sizes"],
         type=_Parsed("SIZE,...", lambda text: parse_list(text, _size)),
         default="4KiB,1MiB,64MiB",
         show_default=True,
-        help="Sizes of objects.",
+        help="Object sizes.",
     ),
     click.Option(
         ["--concurrency", "concurrencies"],
         type=_Parsed("COUNT,...", lambda text: parse_list(text, _clients)),
         default="1,16,64",
         show_default=True,
-        help="Numbers of clients at the same time.",
+        help="Numbers of concurrent clients.",
     ),
     click.Option(
         ["--duration", "duration_s"],
         type=_Parsed("TIME", _duration),
         default="5s",
         show_default=True,
-        help="How long each measurement lasts. One that writes ends after 4 GiB.",
+        help="Duration of each measurement. A write measurement also stops after 4 GiB.",
     ),
     click.Option(
         ["--requests", "requests_max"],
         type=click.IntRange(min=1),
         metavar="COUNT",
-        help="End a measurement after this many operations, if that is sooner.",
+        help="Stop each measurement early after this many operations.",
     ),
     click.Option(
         ["--keys", "keys_count"],
         type=click.IntRange(min=1),
         metavar="COUNT",
-        help="Objects to read from, or to list.  [default: 4 to 1,000 by size; 10,000 for list]",
+        help="Number of objects to read or list.  [default: 4 to 1,000 by size; 10,000 for list]",
     ),
     click.Option(
         ["--json", "json_file"],
         type=click.File("w", lazy=True),
         metavar="FILE",
-        help="Also write one JSON line a measurement, with the machine; - for standard output.",
+        help="Also write one JSON line per measurement, with machine details; - is standard output.",
     ),
     click.Option(
         ["--processes"],
@@ -190,13 +189,13 @@ _OPTIONS: Final = (
         default=1,
         show_default=True,
         metavar="COUNT",
-        help="Processes that share the clients.",
+        help="Number of load generator processes.",
     ),
     click.Option(
         ["--data"],
         type=click.Path(path_type=Path, exists=True, file_okay=False),
         metavar="DIR",
-        help="Where the bench's own server keeps its data meanwhile.  [default: the temporary directory]",
+        help="Parent directory for the temporary server's data.  [default: the system's temporary directory]",
     ),
     click.Option(
         ["--ca-file"],
@@ -204,14 +203,16 @@ _OPTIONS: Final = (
         envvar="AWS_CA_BUNDLE",
         show_envvar=True,
         metavar="FILE",
-        help="Certificate of the authority that an https endpoint is to be trusted by.",
+        help="CA certificate for verifying an HTTPS endpoint.",
     ),
     click.Option(
         ["--unsigned-payload"],
         is_flag=True,
-        help="Leave the hash of bodies out of signatures, as SDKs do over https.",
+        help="Do not sign request bodies (UNSIGNED-PAYLOAD), as SDKs do over HTTPS.",
     ),
-    click.Option(["--keep"], is_flag=True, help="Leave the objects, and the own server's data."),
+    click.Option(
+        ["--keep"], is_flag=True, help="Keep the objects and the temporary server's data."
+    ),
 )
 
 
@@ -220,8 +221,8 @@ def _bench(**options: Any) -> int:
 
     try:
         return _run(options)
-    except BenchError as refusal:
-        click.echo(f"objstore-node bench: {refusal}", err=True)
+    except BenchError as error:
+        click.echo(f"objstore-node bench: {error}", err=True)
         return 2
 
 
@@ -259,7 +260,8 @@ def _measure(options: dict[str, Any], own: dict[str, Path]) -> int:
         _show(recorder.rows, out)
     if plan.keeps:
         kept = (
-            own.get("data") or f"{plan.bucket or 'the bucket'} below objstore-bench/{plan.run_id}/"
+            own.get("data")
+            or f"{plan.bucket or 'the bucket'}, prefix objstore-bench/{plan.run_id}/"
         )
         click.echo(f"Kept: {kept}", file=out)
     return _EXIT_ERRORS if any(row.errors for row in recorder.rows) else 0
@@ -308,8 +310,8 @@ def _target(options: dict[str, Any]) -> Any:
     access_key, secret_key = options["access_key"], options["secret_key"]
     if not access_key or not secret_key:
         raise BenchError(
-            f"{options['endpoint']} asks for a key pair, and none is given",
-            next_step="set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give --access-key and --secret-key",
+            f"{options['endpoint']} requires credentials, but none were given",
+            next_step="set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or pass --access-key and --secret-key",
         )
     host, port, is_tls = parse_endpoint(options["endpoint"])
     is_from_aws = os.environ.get("AWS_ACCESS_KEY_ID") == access_key
@@ -327,5 +329,5 @@ bench: Final = click.Command(
     callback=_bench,
     params=list(_OPTIONS),
     help=_HELP,
-    short_help="Measure an S3 endpoint, or a server of its own.",
+    short_help="Benchmark objstore or any other S3 endpoint.",
 )

@@ -112,7 +112,7 @@ class Connection(asyncio.BufferedProtocol):
         try:
             is_done = self._parser.feed(self._buffer[:nbytes])
         except MalformedAnswer as error:
-            self.close(f"malformed answer: {error}")
+            self.close(f"malformed response: {error}")
             return
         if is_done:
             self._finish()

@@ -260,7 +260,7 @@ class _Client:
             if connection.is_usable:
                 connection.send(request)
             else:
-                self._lost("connection closed within an operation")
+                self._lost("connection closed during an operation")
 
     def _lost(self, reason: str) -> None:
         self._script = None

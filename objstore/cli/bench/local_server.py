@@ -51,8 +51,8 @@ def own_server(
         data = Path(tempfile.mkdtemp(prefix="objstore-bench-", dir=directory))
     except OSError as error:
         raise BenchError(
-            f"cannot make a directory below {directory}: {error.strerror}",
-            next_step="give a --data directory that you may write to",
+            f"cannot create a directory in {directory}: {error.strerror}",
+            next_step="pass a writable directory with --data",
         ) from error
     try:
         with serving(data, arguments) as server:
@@ -96,11 +96,11 @@ def _wait_ready(process: subprocess.Popen[bytes], endpoint: str, log_path: Path)
     while time.monotonic() < deadline_s:
         if process.poll() is not None:
             tail = log_path.read_text(errors="replace")[-_TAIL_CHARS:]
-            raise BenchError(f"the bench's own server ended with {process.returncode}:\n{tail}")
+            raise BenchError(f"the temporary server exited with code {process.returncode}:\n{tail}")
         if ask_readiness(endpoint, timeout_s=1.0)[0]:
             return
         time.sleep(_POLL_S)
-    raise BenchError(f"the bench's own server was not ready after {_READY_DEADLINE_S:.0f} s")
+    raise BenchError(f"the temporary server was not ready after {_READY_DEADLINE_S:.0f} s")
 
 
 def _stop(process: subprocess.Popen[bytes]) -> None:

@@ -9,6 +9,7 @@ from typing import Final
 from objstore.cli.bench.cases import CASES
 from objstore.cli.bench.results import Figures
 from objstore.cli.bench.units import render_size
+from objstore.model.plural import counted
 
 __all__ = ["error_lines", "progress_line", "table"]
 
@@ -48,7 +49,7 @@ def table(rows: Iterable[Figures]) -> str:
 
 
 def error_lines(rows: Iterable[Figures]) -> list[str]:
-    """Return the most frequent kinds of errors, one a line."""
+    """Return the most frequent kinds of errors, one per line."""
     kinds: Counter[str] = Counter()
     for row in rows:
         for kind, times in row.error_kinds.items():
@@ -64,7 +65,7 @@ def progress_line(
     filled = round(share * _BAR_WIDTH)
     bar = "█" * filled + "░" * (_BAR_WIDTH - filled)
     rate = "" if not done or elapsed_s <= 0 else f"  {done / elapsed_s:,.0f}/s"
-    faults = f"  {errors:,} errors" if errors else ""
+    faults = f"  {counted(errors, 'error')}" if errors else ""
     return f"{title:<28} {bar} {elapsed_s:4.1f}/{duration_s:g} s{rate}{faults}"
 
 
@@ -83,7 +84,7 @@ def _cells(row: Figures) -> tuple[str, ...]:
 
 
 def _number(value: float) -> str:
-    """Return about three digits that mean something: 12,345 / 123 / 12.3 / 1.23."""
+    """Format a number with at least three significant digits: 12,345 / 123 / 12.3 / 1.23."""
     if value >= 100:
         return f"{value:,.0f}"
     return f"{value:.1f}" if value >= 10 else f"{value:.2f}"

@@ -94,7 +94,7 @@ class ResponseParser:
                 self._on_body(data)
                 return False
             elif self._state is _State.DONE:
-                raise MalformedAnswer(f"{len(data)} bytes after the end of an answer")
+                raise MalformedAnswer(f"{len(data)} unexpected bytes after the response")
             elif self._state is _State.HEAD:
                 data = self._read_head(data)
             else:
@@ -115,7 +115,7 @@ class ResponseParser:
         if end < 0:
             if len(gathered) > HEAD_BYTES_MAX:
                 raise MalformedAnswer(
-                    f"the head of the answer is longer than {HEAD_BYTES_MAX} bytes"
+                    f"the response headers are longer than {HEAD_BYTES_MAX} bytes"
                 )
             self._pending = gathered
             return b""
@@ -131,7 +131,7 @@ class ResponseParser:
         head = self._head
         status = head[9:12]
         if not (head.startswith(b"HTTP/1.") and status.isdigit() and len(status) == 3):
-            raise MalformedAnswer(f"not an HTTP answer: {head[:40]!r}")
+            raise MalformedAnswer(f"not an HTTP response: {head[:40]!r}")
         self.status = int(status)
         connection = self.header(b"connection").lower()
         self.keeps_alive = connection != b"close" and (
@@ -145,7 +145,7 @@ class ResponseParser:
         length = self.header(b"content-length")
         if length:
             if not length.isdigit():
-                raise MalformedAnswer(f"content-length is {length!r}")
+                raise MalformedAnswer(f"invalid Content-Length: {length!r}")
             self._left = int(length)
             self._state = _State.COUNTED if self._left else _State.DONE
         elif self.header(b"transfer-encoding").lower() == b"chunked":
@@ -180,7 +180,7 @@ class ResponseParser:
         end = gathered.find(b"\r\n")
         if end < 0:
             if len(gathered) > _LINE_BYTES_MAX:
-                raise MalformedAnswer("a line between chunks does not end")
+                raise MalformedAnswer("unterminated line in a chunked body")
             self._pending = gathered
             return b""
         self._pending = b""
@@ -192,11 +192,11 @@ class ResponseParser:
             try:
                 self._left = int(line.partition(b";")[0], 16)
             except ValueError as error:
-                raise MalformedAnswer(f"the size of a chunk is {line[:20]!r}") from error
+                raise MalformedAnswer(f"invalid chunk size: {line[:20]!r}") from error
             self._state = _State.CHUNK if self._left else _State.TRAILER
         elif self._state is _State.CHUNK_END:
             if line:
-                raise MalformedAnswer(f"{line[:20]!r} where a chunk should end")
+                raise MalformedAnswer(f"expected the end of a chunk, found {line[:20]!r}")
             self._state = _State.CHUNK_SIZE
         elif not line:
             self._state = _State.DONE

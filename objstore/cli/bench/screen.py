@@ -13,6 +13,7 @@ from objstore.cli.bench.report import progress_line
 from objstore.cli.bench.results import Figures
 from objstore.cli.bench.session import Plan, Screen, measurements
 from objstore.clock import SystemClock
+from objstore.model.plural import counted
 
 __all__ = ["Recorder", "Terminal", "heading"]
 
@@ -20,7 +21,7 @@ _CLEAR_LINE: Final = "\r\x1b[2K"
 
 
 class Recorder:
-    """Keeps the figures, and writes each as a JSON line as soon as it is there."""
+    """Collects the results, and writes each as a JSON line immediately."""
 
     def __init__(self, file: IO[str] | None, plan: Plan, *, data: Path | None = None) -> None:
         self.rows: list[Figures] = []
@@ -43,7 +44,7 @@ class Recorder:
 
 
 class Terminal(Screen):
-    """Shows one updating line on a terminal; on anything else it keeps quiet."""
+    """Shows one updating line on a terminal; prints nothing to other streams."""
 
     def __init__(self, stream: TextIO, recorder: Recorder) -> None:
         self._stream = stream
@@ -51,7 +52,7 @@ class Terminal(Screen):
         self._is_terminal = stream.isatty()
 
     def progress(self, title: str, duration_s: float) -> Progress | None:
-        """Return what draws the line of a measurement."""
+        """Return the callback that draws a measurement's progress line."""
         if not self._is_terminal:
             return None
 
@@ -65,11 +66,11 @@ class Terminal(Screen):
         return draw
 
     def finished(self, figures: Figures) -> None:
-        """Keep the figures."""
+        """Record a result."""
         self._recorder.add(figures)
 
     def clear(self) -> None:
-        """Take the line away."""
+        """Erase the progress line."""
         if self._is_terminal:
             self._stream.write(_CLEAR_LINE)
             self._stream.flush()
@@ -83,14 +84,14 @@ def heading(plan: Plan, *, data: Path | None = None) -> str:
     where = plan.target.url
     if data is not None:
         kind = file_system(data)
-        where = f"a server of its own, data in {data} ({kind or 'unknown file system'})"
+        where = f"a temporary server with data in {data} ({kind or 'unknown file system'})"
         if kind == "tmpfs":
             where += (
-                "\nThat is memory: syncing costs nothing there. Give --data DIR to measure a drive."
+                "\ntmpfs is in memory, so fsync costs nothing. Use --data DIR to measure a drive."
             )
     facts = machine()
     return (
-        f"objstore bench {__version__} on {facts['cpu']}, {facts['cores']} cores, Python {facts['python']}\n"
+        f"objstore bench {__version__} on {facts['cpu']}, {counted(facts['cores'] or 1, 'core')}, Python {facts['python']}\n"
         f"Measuring {where}\n"
-        f"{count} measurement{'s' if count > 1 else ''}, at most {duration} and the preparation\n"
+        f"{counted(count, 'measurement')}, at most {duration} plus setup time\n"
     )

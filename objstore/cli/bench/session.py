@@ -149,7 +149,7 @@ async def _tidy(store: Store, place: Place) -> None:
         await store.remove_place(place)
     except BenchError as refusal:
         raise BenchError(
-            f"{refusal.cause}\nLeft behind: what lies below {place.prefix} in bucket {place.bucket}",
+            f"{refusal.cause}\nNot deleted: the objects with prefix {place.prefix} in bucket {place.bucket}",
             next_step=refusal.next_step,
         ) from refusal
 
@@ -253,7 +253,7 @@ class _Session:
         )
         done = len(result.latencies_s)
         if result.errors or done < (objects_count or 1):
-            kind = next(iter(result.errors), "it took too long")
+            kind = next(iter(result.errors), "timed out")
             raise BenchError(f"cannot prepare objects to read: {kind}")
         return done
 

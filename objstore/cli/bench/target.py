@@ -48,7 +48,7 @@ class Target(msgspec.Struct, frozen=True):
         except (OSError, ssl.SSLError) as error:
             raise BenchError(
                 f"cannot use the certificates in {self.ca_file}: {error}",
-                next_step="--ca-file takes a PEM file with the certificate of the authority",
+                next_step="--ca-file must be a PEM file with the CA certificate",
             ) from error
 
 
@@ -58,10 +58,11 @@ def parse_endpoint(url: str) -> tuple[str, int, bool]:
         parts = urlsplit(url)
         port = parts.port
     except ValueError as error:
-        raise BenchError(f"{url!r} is not an endpoint: {error}") from error
+        raise BenchError(f"{url!r} is not a valid endpoint: {error}") from error
     if parts.scheme not in _PORTS or not parts.hostname or parts.path.strip("/") or parts.query:
         raise BenchError(
-            f"{url!r} is not an endpoint",
-            next_step="write scheme and host, as in --endpoint http://127.0.0.1:9000; the bucket goes into --bucket",
+            f"{url!r} is not a valid endpoint",
+            next_step="pass only the scheme, host and port, such as --endpoint "
+            "http://127.0.0.1:9000; use --bucket for the bucket",
         )
     return parts.hostname, port or _PORTS[parts.scheme], parts.scheme == "https"

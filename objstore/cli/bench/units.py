@@ -36,7 +36,7 @@ def parse_size(text: str) -> int:
     """Return bytes for `4KiB`, `64K`, `1.5MB` or `512`. Raises ValueError that says what is expected."""
     number, unit = _split(text)
     if unit not in _BYTES_OF_UNIT:
-        raise ValueError(f"{text!r} is not a size; write 512, 4KiB, 1MiB or 64MB")
+        raise ValueError(f"{text!r} is not a size; use a value such as 512, 4KiB, 1MiB or 64MB")
     return int(number * _BYTES_OF_UNIT[unit])
 
 
@@ -44,7 +44,7 @@ def parse_duration(text: str) -> float:
     """Return seconds for `5s`, `500ms`, `2m` or `5`. Raises ValueError that says what is expected."""
     number, unit = _split(text)
     if unit not in _SECONDS_OF_UNIT:
-        raise ValueError(f"{text!r} is not a duration; write 5s, 500ms or 2m")
+        raise ValueError(f"{text!r} is not a duration; use a value such as 5s, 500ms or 2m")
     return number * _SECONDS_OF_UNIT[unit]
 
 

@@ -97,7 +97,7 @@ async def run_shares(
         await asyncio.sleep(_POLL_S)
         now_s = perf_counter()
         if now_s > give_up_s:
-            raise BenchError("a worker process of the bench does not answer")
+            raise BenchError("a load generator process does not respond")
         if progress is not None:
             progress(max(0.0, now_s - start_at_s), 0, 0)
     results = pending.get()

@@ -33,44 +33,44 @@ __all__ = [
 def save_control(
     given: Given, environ: Mapping[str, str], config: Path | None, file: Path
 ) -> tuple[SavedControl, bool]:
-    """Save what the cluster agrees on; return it, and whether it is only what one node knows. Raises `StartupError`."""
+    """Write the control store to a file. Return it, and whether it came from a node's mirror. Raises `StartupError`."""
     data, is_own = dial_node(given, environ, config, lambda node: fetch_saved(node, is_own=False))
     try:
         replace_file(file.absolute(), data)
     except OSError as error:
         raise StartupError(
             f"{file} cannot be written: {error.strerror}",
-            next_step="name a file in a folder that is there",
+            next_step="choose a file in an existing, writable directory",
         ) from error
     return decode_saved(data), is_own
 
 
 def restore_copy(file: Path, directory: Path) -> SavedControl:
-    """Make the copy of a node that does not run from a backup. Raises `StartupError`."""
+    """Restore the mirror of a stopped node from a backup. Raises `StartupError`."""
     try:
         saved = decode_saved(file.read_bytes())
     except OSError as error:
         raise StartupError(f"{file} cannot be read: {error.strerror}") from error
     except (CorruptRecord, UnknownFormat) as error:
         raise StartupError(
-            f"{file} is no backup of a cluster, or damaged: {error}",
-            next_step="name a file that `objstore-node cluster backup` has written",
+            f"{file} is not a control store backup, or is damaged: {error}",
+            next_step="use a file written by `objstore-node cluster backup`",
         ) from error
     if not directory.is_dir():
         raise StartupError(
-            f"{directory} is no directory", next_step="name the first directory of the node"
+            f"{directory} is not a directory", next_step="pass the node's first data directory"
         )
     path = directory / FOLDER / CONTROL_FILE_NAME
     path.parent.mkdir(mode=0o700, exist_ok=True)
-    _refuse_to_lose(path, saved)
+    _check_replaceable(path, saved)
     content = restored_content(saved) | {CLUSTER_KEY: saved.cluster.encode("ascii")}
     items = {key: Item(key, value, saved.revision) for key, value in content.items()}
     asyncio.run(_write(path, items, saved.revision))
     return saved
 
 
-def _refuse_to_lose(path: Path, saved: SavedControl) -> None:
-    """Refuse where a copy is there that is as good, or in use."""
+def _check_replaceable(path: Path, saved: SavedControl) -> None:
+    """Fail if the existing mirror is in use, belongs to another cluster, or is at least as recent as the backup."""
     if not path.exists():
         return
     try:
@@ -86,7 +86,7 @@ def _refuse_to_lose(path: Path, saved: SavedControl) -> None:
         finally:
             reader.close()
     except apsw.BusyError as error:
-        raise StartupError(f"{path} is in use", next_step="end the node first") from error
+        raise StartupError(f"{path} is in use", next_step="stop the node first") from error
     except (apsw.Error, CorruptRecord):
         for end in ("", "-wal", "-shm"):
             damaged = path.with_name(path.name + end)
@@ -95,13 +95,13 @@ def _refuse_to_lose(path: Path, saved: SavedControl) -> None:
         return
     if cluster is not None and cluster.value.decode() != saved.cluster:
         raise StartupError(
-            f"{path.parent} belongs to another cluster, {cluster.value.decode()}, and the backup to {saved.cluster}",
-            next_step="name the first directory of a node of that cluster",
+            f"{path.parent} belongs to cluster {cluster.value.decode()}, but the backup is from cluster {saved.cluster}",
+            next_step="pass the first data directory of a node of the backup's cluster",
         )
     if cluster is not None and revision >= saved.revision:
         raise StartupError(
-            f"this node knows what is in the backup, and {revision - saved.revision} changes more",
-            next_step="start it, and let `objstore-node cluster recover` begin with that",
+            f"this node's mirror is at least as recent as the backup (revision {revision}; the backup has {saved.revision})",
+            next_step="start the node and run `objstore-node cluster recover`, which uses that mirror",
         )
 
 
@@ -125,5 +125,5 @@ def json_of(saved: SavedControl, *, is_own: bool) -> str:
 
 
 def time_of(at: int) -> str:
-    """Return a time in ms for people."""
+    """Format a Unix time in milliseconds."""
     return datetime.fromtimestamp(at / 1000, UTC).strftime("%Y-%m-%d %H:%M:%S UTC")

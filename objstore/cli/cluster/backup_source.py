@@ -46,7 +46,7 @@ _ETCD_ATTEMPTS: Final = 5
 """Before mirrors are accepted that may be behind: etcd is also unavailable while it elects a leader."""
 _FIRST_CONTACT_S: Final = 3.0
 _SLICE: Final = msgspec.msgpack.Decoder(Slice)
-_UNAVAILABLE_STEP: Final = "run `objstore-node cluster status`, start or upgrade the nodes that it names, and back up again"
+_UNAVAILABLE_STEP: Final = "run `objstore-node cluster status`, start or upgrade the nodes that it lists, and back up again"
 
 
 def find_cluster(given: Given, environ: Mapping[str, str], config: Path | None) -> RemoteCluster:
@@ -56,8 +56,8 @@ def find_cluster(given: Given, environ: Mapping[str, str], config: Path | None) 
     settings = load_settings(flags=flags, environ=environ, config_file=config, only=wanted).cluster
     if not settings.peer_address or settings.cluster_secret_file is None:
         raise StartupError(
-            "neither directories nor a cluster node are named",
-            next_step="name all directories of a standalone store; for a cluster, pass --peer-address and "
+            "no data directories and no cluster node were specified",
+            next_step="list all directories of a standalone store; for a cluster, pass --peer-address and "
             "--cluster-secret-file, or a node's --config",
         )
     views = call_node(given, environ, config, VIEWS, None)

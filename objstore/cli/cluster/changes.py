@@ -12,6 +12,7 @@ from objstore.cli.cluster.connection import Given, call_node
 from objstore.cli.output import format_size
 from objstore.jobs.rebalance_progress import obstacle
 from objstore.membership.changes import CHANGE, ChangeRequest, Outlook
+from objstore.model.plural import counted
 
 __all__ = ["ask_for_change", "plan_lines"]
 
@@ -27,7 +28,7 @@ def ask_for_change(
 
 
 def plan_lines(outlook: Outlook) -> Iterator[str]:
-    """Yield what a person wants to know."""
+    """Yield the redundancy, each node's share of the data, and the state of the rebalance."""
     yield f"{outlook.scheme}"
     width = max((len(node.address) for node in outlook.nodes), default=0)
     for node in outlook.nodes:
@@ -36,19 +37,19 @@ def plan_lines(outlook: Outlook) -> Iterator[str]:
     if outlook.etcd:
         survives = (len(outlook.etcd) - 1) // 2
         what = (
-            f"it survives the loss of {survives}"
+            f"it tolerates the loss of {counted(survives, 'member')}"
             if survives
-            else "it needs all of them, until another one is there"
+            else "it cannot tolerate the loss of a member"
         )
-        yield f"etcd is on {', '.join(outlook.etcd)}: {what}"
+        yield f"etcd runs on {', '.join(outlook.etcd)}: {what}"
     if outlook.moves_bytes:
         hours = outlook.takes_s / _HOUR_S
         size = format_size(outlook.moves_bytes, is_decimal=True)
-        yield f"this moves {size}, about {hours:.1f} hours at {outlook.pace} % of the time"
+        yield f"this change moves {size}, which takes about {hours:.1f} hours with the throttle at {outlook.pace}%"
     for warning in outlook.warnings:
         yield f"WARNING: {warning}"
     if outlook.is_in_place:
-        yield "all data is where it belongs"
+        yield "the data is balanced"
         return
     move = outlook.move
     if move is not None and move.ring_version == outlook.ring_version:

@@ -1,4 +1,4 @@
-"""The commands `objstore-node cluster ...`. Only what their help needs is imported here."""
+"""The commands `objstore-node cluster ...`. Slow imports are deferred, so that `--help` is fast."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from pathlib import Path
 
 import click
 
+from objstore.cli.aliases import hidden_alias
 from objstore.cli.cluster.backup_commands import backup, restore
 from objstore.cli.cluster.failures import print_failure
 from objstore.cli.cluster.finalize_command import finalize
@@ -23,7 +24,7 @@ from objstore.model.startup import StartupError
 
 __all__ = ["cluster"]
 
-_HELP_OF_THE_KEY = """Generate the secret that authenticates the nodes of a cluster.
+_HELP_OF_GENERATION = """Generate the secret that authenticates the nodes of a cluster.
 
 Run it once, and copy the file to every node. The secret gives full access to the cluster, so only the user that runs the server
 may read the file.
@@ -38,7 +39,7 @@ Examples:
 """
 _HELP_OF_STATUS = """Show the nodes of the cluster and its problems.
 
-The command asks one node over its peer port. It takes the address from the options, the environment or the settings file.
+The command queries one node on its peer port. It takes the address from the options, the environment or the settings file.
 Below the table it lists nodes that are not ready, settings and versions that differ, problems of etcd, a blocked rebalance, and
 policies that are not fully enforced. The last line says whether the cluster survives the loss of any one node.
 
@@ -51,12 +52,12 @@ Examples:
       --cluster-secret-file cluster.key --json
 """
 
-_HELP_OF_WAIT = """Wait until all nodes are ready, the rebalance is finished, and any one node can be lost.
+_HELP_OF_WAIT = """Wait until all nodes are ready, the rebalance is finished, and the cluster can tolerate the loss of one node.
 
 Run it between the steps of an upgrade or a replacement. It prints what it is waiting for. A cluster of one or two nodes,
 without a witness, never reaches this state.
 
-Exit code: 0 the cluster is settled; 1 the timeout expired; 2 the settings are wrong.
+Exit code: 0 that state was reached; 1 the timeout expired; 2 the settings are invalid.
 
 \b
 Example:
@@ -86,7 +87,7 @@ Examples:
 _CHANGE_EXIT_CODES = (
     "Exit code: 0 done; 2 nothing was changed; 3 the outcome is unknown, so repeat the command."
 )
-_HELP_OF_ADD = f"""Let a node store data, and rebalance its share to it.
+_HELP_OF_ADD = f"""Add a node to data placement, and rebalance its share of the data to it.
 
 The first nodes of a cluster store data automatically. A node that joins later waits for this command. Without NODE, it adds all
 nodes that are waiting or drained.
@@ -110,8 +111,8 @@ Example:
 """
 _HELP_OF_REMOVE = f"""Remove a stopped or broken node, and rebuild its data on the others.
 
-The node no longer counts in any quorum. If it ran an etcd member, another node takes that role. The command refuses a node that
-responds, and needs a quorum of etcd. `cluster add` takes a removed node back.
+The node no longer counts in any quorum. If it ran an etcd member, another node takes that role. The command fails if the node
+still responds, or if etcd has no quorum. `cluster add` adds a removed node again.
 
 {_CHANGE_EXIT_CODES}
 
@@ -119,17 +120,19 @@ responds, and needs a quorum of etcd. `cluster add` takes a removed node back.
 Example:
   objstore-node cluster remove 10.0.0.3
 """
-_HELP_OF_PACE = """Limit the rebalance to PERCENT of the time. The default is 50.
+_HELP_OF_THROTTLE = """Throttle the rebalance, so that it moves data for at most PERCENT of the time.
+
+A new cluster uses 50. With 100 the rebalance runs at full speed, and 0 pauses it.
 
 \b
 Example:
-  objstore-node cluster pace 10
+  objstore-node cluster throttle 10
 """
-_HELP_OF_STOP = """Pause the rebalance after the current object. `cluster pace 50` resumes it.
+_HELP_OF_PAUSE = """Pause the rebalance after the current object. `cluster throttle 50` resumes it.
 
 \b
 Example:
-  objstore-node cluster stop
+  objstore-node cluster pause
 """
 
 
@@ -146,25 +149,23 @@ def cluster() -> None:
     """  # noqa: D301 - what click reads
 
 
-@cluster.command(help=_HELP_OF_THE_KEY, short_help="Generate the cluster secret.")
+@cluster.command(help=_HELP_OF_GENERATION, short_help="Generate the cluster secret.")
 def secret() -> None:
-    """See the help."""
     from objstore.cluster.peers.secret import new_secret  # noqa: PLC0415 - see the module docstring
 
-    _close_to_others()
+    _restrict_output_file()
     click.echo(new_secret(os.urandom(32)).text)
 
 
 @cluster.command(help=_HELP_OF_STATUS, short_help="Show the nodes and their problems.")
 @node_options
 def status(config: Path | None, *, is_json: bool, **given: str | None) -> int:
-    """See the help."""
     from objstore.cli.cluster.status import ask_for_status  # noqa: PLC0415
 
     try:
         found = ask_for_status(given, os.environ, config)
-    except StartupError as refusal:
-        return print_startup_error(refusal, "objstore-node cluster status cannot reach a node:")
+    except StartupError as error:
+        return print_startup_error(error, "objstore-node cluster status cannot reach a node:")
     if is_json:
         echo_json(found.json())
     for line in [] if is_json else found.lines():
@@ -172,7 +173,7 @@ def status(config: Path | None, *, is_json: bool, **given: str | None) -> int:
     return 0 if found.is_healthy() else 1
 
 
-@cluster.command(help=_HELP_OF_WAIT, short_help="Wait until any one node can be lost.")
+@cluster.command(help=_HELP_OF_WAIT, short_help="Wait until the cluster is healthy and balanced.")
 @click.option(
     "--timeout",
     type=click.FloatRange(min=0),
@@ -181,7 +182,6 @@ def status(config: Path | None, *, is_json: bool, **given: str | None) -> int:
 )
 @node_options
 def wait(config: Path | None, *, is_json: bool, timeout: float | None, **given: str | None) -> int:
-    """See the help."""
     from objstore.cli.cluster.wait import wait_until_settled  # noqa: PLC0415
 
     def report(reason: str) -> None:
@@ -189,8 +189,8 @@ def wait(config: Path | None, *, is_json: bool, timeout: float | None, **given: 
 
     try:
         reason = wait_until_settled(given, os.environ, config, timeout, report)
-    except StartupError as refusal:
-        return print_startup_error(refusal, "objstore-node cluster wait could not run:")
+    except StartupError as error:
+        return print_startup_error(error, "objstore-node cluster wait could not run:")
     if is_json:
         echo_json(json.dumps({"is_settled": not reason, "reason": reason}))
     else:
@@ -201,13 +201,12 @@ def wait(config: Path | None, *, is_json: bool, timeout: float | None, **given: 
 @cluster.command(help=_HELP_OF_CHECK, short_help="Verify all metadata and data.")
 @node_options
 def check(config: Path | None, *, is_json: bool, **given: str | None) -> int:
-    """See the help."""
     from objstore.cli.cluster.check import check_cluster, json_of  # noqa: PLC0415
 
     try:
         result = check_cluster(given, os.environ, config)
-    except StartupError as refusal:
-        return print_startup_error(refusal, "objstore-node cluster check could not run:")
+    except StartupError as error:
+        return print_startup_error(error, "objstore-node cluster check could not run:")
     if is_json:
         echo_json(json_of(result))
     for line in [] if is_json else result.lines():
@@ -216,36 +215,34 @@ def check(config: Path | None, *, is_json: bool, **given: str | None) -> int:
 
 
 def _change(
-    config: Path | None, given: Mapping[str, str | None], *, is_json: bool, **wish: str | int
+    config: Path | None, given: Mapping[str, str | None], *, is_json: bool, **request: str | int
 ) -> int:
-    """Ask for a change, or what it would be, and show the answer."""
+    """Request a change or a dry run, and print the resulting plan."""
     from objstore.cli.cluster.changes import ask_for_change, plan_lines  # noqa: PLC0415
 
     try:
-        text, outlook = ask_for_change(given, os.environ, config, wish)
-    except StartupError as refusal:
-        if wish.get("is_trial"):
-            return print_startup_error(refusal, "No plan was computed:")
-        return print_failure(refusal)
+        text, outlook = ask_for_change(given, os.environ, config, request)
+    except StartupError as error:
+        if request.get("is_trial"):
+            return print_startup_error(error, "No plan was computed:")
+        return print_failure(error)
     for line in [text] if is_json else plan_lines(outlook):
         click.echo(line)
     return 0
 
 
-@cluster.command(help=_HELP_OF_PLAN, short_help="Show the data shares, or preview a change.")
+@cluster.command(help=_HELP_OF_PLAN, short_help="Show data distribution, or preview a change.")
 @click.option("--add", default="", metavar="NODE", help="Preview adding this node.")
 @click.option("--drain", default="", metavar="NODE", help="Preview draining this node.")
 @node_options
 def plan(config: Path | None, *, is_json: bool, add: str, drain: str, **given: str | None) -> int:
-    """See the help."""
     return _change(config, given, is_json=is_json, add=add, drain=drain, is_trial=True)
 
 
-@cluster.command(help=_HELP_OF_ADD, short_help="Let a node store data.")
+@cluster.command(help=_HELP_OF_ADD, short_help="Add a node to data placement.")
 @click.argument("node", default="all")
 @node_options
 def add(config: Path | None, *, is_json: bool, node: str, **given: str | None) -> int:
-    """See the help."""
     return _change(config, given, is_json=is_json, add=node)
 
 
@@ -253,7 +250,6 @@ def add(config: Path | None, *, is_json: bool, node: str, **given: str | None) -
 @click.argument("node")
 @node_options
 def drain(config: Path | None, *, is_json: bool, node: str, **given: str | None) -> int:
-    """See the help."""
     return _change(config, given, is_json=is_json, drain=node)
 
 
@@ -261,34 +257,35 @@ def drain(config: Path | None, *, is_json: bool, node: str, **given: str | None)
 @click.argument("node")
 @node_options
 def remove(config: Path | None, *, is_json: bool, node: str, **given: str | None) -> int:
-    """See the help."""
     return _change(config, given, is_json=is_json, drain=node, is_gone=True)
 
 
-@cluster.command(help=_HELP_OF_PACE, short_help="Throttle the rebalance.")
-@click.argument("percent", type=click.IntRange(0, 100))
+@cluster.command(help=_HELP_OF_THROTTLE, short_help="Throttle the rebalance.")
+@click.argument("percent", metavar="PERCENT", type=click.IntRange(0, 100))
 @node_options
-def pace(config: Path | None, *, is_json: bool, percent: int, **given: str | None) -> int:
-    """See the help."""
+def throttle(config: Path | None, *, is_json: bool, percent: int, **given: str | None) -> int:
     return _change(config, given, is_json=is_json, pace=percent)
 
 
-@cluster.command(help=_HELP_OF_STOP, short_help="Pause the rebalance.")
+@cluster.command(help=_HELP_OF_PAUSE, short_help="Pause the rebalance.")
 @node_options
-def stop(config: Path | None, *, is_json: bool, **given: str | None) -> int:
-    """See the help."""
+def pause(config: Path | None, *, is_json: bool, **given: str | None) -> int:
     return _change(config, given, is_json=is_json, pace=0)
 
 
 for _command in (backup, restore, recover, resolve, finalize):
     cluster.add_command(_command)
+cluster.add_command(hidden_alias(throttle, "pace"))
+cluster.add_command(hidden_alias(pause, "stop"))
 
 
-def _close_to_others() -> None:
-    """Take the file that the shell made for this output away from other users."""
+def _restrict_output_file() -> None:
+    """If standard output is redirected to a file, make that file readable only by its owner."""
     try:
         output = sys.stdout.fileno()
         if stat.S_ISREG(os.fstat(output).st_mode):
             os.fchmod(output, 0o600)
-    except OSError:  # no descriptor, or a file of somebody else: the start says so
+    except (
+        OSError
+    ):  # no descriptor, or another user's file; the server checks the mode when it starts
         return

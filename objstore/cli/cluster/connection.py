@@ -29,7 +29,7 @@ __all__ = ["Given", "call_node", "dial_node"]
 T = TypeVar("T")
 Request = TypeVar("Request")
 
-_OTHER_NODE: Final = "ask another node with --peer-address"
+_OTHER_NODE: Final = "connect to another node with --peer-address"
 
 Given = Mapping[str, str | None]
 """Settings from the command line, by name."""
@@ -59,14 +59,14 @@ def dial_node(
     cluster = settings.cluster
     if not cluster.peer_address or cluster.cluster_secret_file is None:
         raise StartupError(
-            "the settings name no node: it needs peer_address and cluster_secret_file",
-            next_step="name the settings of the server with --config, or give both as options",
+            "no node is configured: both peer_address and cluster_secret_file are required",
+            next_step="pass the server's settings file with --config, or use --peer-address and --cluster-secret-file",
         )
     try:
         return asyncio.run(_run_session(cluster, cluster.cluster_secret_file, session))
     except (OSError, ValueError, ObjstoreError, NodeRefused) as error:
         raise NodeUnavailable(
-            f"{cluster.peer_address} does not answer: {str(error) or 'the connection timed out'}",
+            f"{cluster.peer_address} does not respond: {str(error) or 'the connection timed out'}",
             next_step=_OTHER_NODE + ", or start this one",
         ) from error
 

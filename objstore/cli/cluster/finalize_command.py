@@ -15,8 +15,8 @@ __all__ = ["finalize"]
 
 _HELP = """Finish a rolling upgrade: raise the cluster feature level to the highest one that this version supports.
 
-Buckets that are created afterwards are spread over all nodes. Older versions can no longer start, so this ends the possibility of
-a rollback. The command is refused while a node runs an older version, even if that node is offline. It is safe to repeat.
+Buckets that are created afterwards are spread over all nodes. Older versions can no longer start, so you cannot roll back
+afterwards. The command fails while a node runs an older version, even if that node is offline. It is safe to repeat.
 
 Exit code: 0 the cluster is at the highest level; 2 nothing was changed; 3 the outcome is unknown.
 
@@ -26,7 +26,7 @@ Example:
 """
 
 
-@click.command(help=_HELP, short_help="Finish a rolling upgrade. This ends rollback.")
+@click.command(help=_HELP, short_help="Finish a rolling upgrade (irreversible).")
 @node_options
 def finalize(config: Path | None, *, is_json: bool, **given: str | None) -> int:
     import msgspec  # noqa: PLC0415 - keeps --help fast

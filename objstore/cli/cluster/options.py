@@ -1,4 +1,4 @@
-"""The options of `cluster` commands that name the node to ask."""
+"""The options of `cluster` commands that select the node to connect to."""
 
 from __future__ import annotations
 
@@ -13,22 +13,24 @@ _Command = Callable[..., int]
 
 
 def node_options(command: _Command) -> _Command:
-    """Give a command the options that name the node to ask."""
+    """Add the options that select the node to connect to."""
     for option in (
-        click.option("--json", "is_json", is_flag=True, help="Print one JSON document."),
+        click.option("--json", "is_json", is_flag=True, help="Output JSON."),
         click.option(
             "--config",
             type=click.Path(path_type=Path, readable=False),
             metavar="FILE",
-            help="The settings file of the server.  [env OBJSTORE_CONFIG]",
+            help="The server's settings file.  [env OBJSTORE_CONFIG]",
         ),
         click.option(
             "--cluster-secret-file",
             type=click.Path(readable=False),
             metavar="PATH",
-            help="The file with the cluster secret.",
+            help="File that contains the cluster secret.",
         ),
-        click.option("--peer-address", metavar="HOST:PORT", help="The node to ask."),
+        click.option(
+            "--peer-address", metavar="HOST:PORT", help="Peer address of any running node."
+        ),
     ):
         command = option(command)
     return command

@@ -12,6 +12,7 @@ from objstore.cli.cluster.backup import time_of
 from objstore.membership.cluster_recovery import RECOVER_CLUSTER, RecoverCommand, RecoveryReport
 from objstore.membership.recovery import RECOVER
 from objstore.model.errors import Unavailable
+from objstore.model.plural import counted
 from objstore.rpc.client import Client
 from objstore.rpc.router import is_unknown_method
 
@@ -69,13 +70,13 @@ def plan_lines(plan: RecoveryReport) -> Iterator[str]:
     """Yield the steps of a recovery, and what may be missing afterwards."""
     yield "Recovery plan:"
     if plan.rebuilds_etcd:
-        yield f"  Rebuild etcd from the {plan.items} items in the copy on {plan.source}."
+        yield f"  Rebuild etcd from the {counted(plan.items, 'record')} in the mirror on {plan.source}."
     if plan.lost_nodes:
         yield f"  Remove {', '.join(plan.lost_nodes)}. A removed node can return only with empty directories."
     if plan.forced_partitions:
-        yield f"  Continue {plan.forced_partitions} metadata partitions from their most advanced surviving replica."
+        yield f"  Recover {counted(plan.forced_partitions, 'metadata partition')} from the most advanced surviving replica."
     if plan.empty_partitions:
-        yield f"  Restart {plan.empty_partitions} metadata partitions empty, because none of their replicas survives."
+        yield f"  Recreate {counted(plan.empty_partitions, 'metadata partition')} empty, because no replica survives."
     yield from _loss_lines(plan)
 
 
@@ -94,8 +95,8 @@ def _loss_lines(report: RecoveryReport) -> Iterator[str]:
         )
     if report.empty_partitions:
         yield (
-            f"LOST: all objects and uploads in {report.empty_partitions} metadata partitions. Their names are lost too, so "
-            "`cluster check` cannot list them. The buckets remain; set their versioning state again."
+            f"LOST: all objects and uploads in {counted(report.empty_partitions, 'metadata partition')}. Their names are "
+            "lost too, so `cluster check` cannot list them. The buckets remain; set their versioning state again."
         )
     if report.obstacle:
         yield f"NOT RECOVERED: {report.obstacle}."
@@ -114,4 +115,4 @@ def result_lines(report: RecoveryReport) -> Iterator[str]:
         yield "The catalog was recovered. The surviving data has reduced redundancy, or none, until you replace the lost nodes:"
         yield "  1. Start each replacement with empty directories."
         yield "  2. Run `objstore-node cluster check` to list the objects whose data is lost."
-        yield "  3. Wait until `objstore-node cluster status` reports that any one machine can be lost."
+        yield "  3. Run `objstore-node cluster wait`, which returns when the cluster can tolerate the loss of a node again."

@@ -16,13 +16,13 @@ __all__ = ["recover"]
 
 _HELP_OF_RECOVER = """Restore service after etcd or the catalog has permanently lost its majority.
 
-Start every surviving node first, even if it cannot finish its startup. Turn the lost nodes off, and name each with --without.
+Start every surviving node first, even if it cannot finish its startup. Turn the lost nodes off, and list each with --without.
 
 The command prints its plan and what may be missing, and then acts without asking. It rebuilds etcd from the newest copy on any
 node. Each metadata partition without a majority continues from its most advanced surviving replica; the lost nodes are then
 removed, and can return only with empty directories. An interrupted recovery can be repeated.
 
-Exit code: 0 nothing is missing; 1 something may be missing, as printed; 2 refused, and nothing was changed; 3 interrupted.
+Exit code: 0 nothing is missing; 1 something may be missing, as printed; 2 nothing was changed; 3 interrupted.
 
 \b
 Examples:
@@ -32,7 +32,9 @@ Examples:
 
 
 @click.command(help=_HELP_OF_RECOVER, short_help="Restore service after losing most nodes or etcd.")
-@click.option("--without", multiple=True, metavar="HOST:PORT", help="A permanently lost node.")
+@click.option(
+    "--without", multiple=True, metavar="HOST:PORT", help="A permanently lost node (repeatable)."
+)
 @click.option("--dry-run", is_flag=True, help="Print the plan and what may be missing, and stop.")
 @node_options
 def recover(

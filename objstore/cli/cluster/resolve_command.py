@@ -15,7 +15,7 @@ from objstore.model.startup import StartupError
 
 __all__ = ["resolve"]
 
-_HELP = """Decide conflicts after a rollback of etcd.
+_HELP = """Resolve conflicts after a rollback of etcd.
 
 If etcd is restored to an older state, the nodes write the lost changes back by themselves. They need a decision only for a
 bucket, IAM record or ring that was changed differently before and after the rollback. Without --keep, the command lists these
@@ -30,7 +30,7 @@ Examples:
 """
 
 
-@click.command(help=_HELP, short_help="Decide conflicts after a rollback of etcd.")
+@click.command(help=_HELP, short_help="Resolve conflicts after a rollback of etcd.")
 @click.option(
     "--keep",
     type=click.Choice(["mirror", "etcd"]),
@@ -44,7 +44,6 @@ def resolve(
     is_json: bool,
     **given: str | None,
 ) -> int:
-    """See the help."""
     import msgspec  # noqa: PLC0415 - keeps --help fast
 
     from objstore.cli.cluster.connection import call_node  # noqa: PLC0415 - the same
@@ -62,7 +61,7 @@ def resolve(
 
 def _lines(conflicts: Sequence[str], *, is_resolved: bool) -> Iterator[str]:
     if not conflicts:
-        yield "This node knows of no conflicts."
+        yield "This node reports no conflicts."
         return
     yield "These records were changed both before and after the rollback:"
     yield from (f"  {key}" for key in conflicts)

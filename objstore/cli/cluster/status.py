@@ -33,7 +33,9 @@ __all__ = [
 T = TypeVar("T")
 
 _HEAD: Final = ("STATE", "ADDRESS", "ZONE", "VERSION", "CLOCK", "NODE")
-_NO_VERDICT: Final = "This node cannot tell whether the cluster survives a loss: it is not ready, or did not respond in time."
+_NO_VERDICT: Final = (
+    "Fault tolerance is unknown: this node is not ready, or did not respond in time."
+)
 
 
 class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
@@ -106,7 +108,7 @@ def ask_for_nodes(given: Given, environ: Mapping[str, str], config: Path | None)
 
 
 def lines_of(views: Sequence[NodeView]) -> Iterator[str]:
-    """Yield a table, and below each node what somebody should do about it."""
+    """Yield the table of nodes, with each node's problem below its row."""
     rows = [_HEAD, *(_row(view) for view in views)]
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     for number, row in enumerate(rows):
@@ -125,7 +127,7 @@ def level_lines(status: LevelStatus | None, views: Sequence[NodeView]) -> Iterat
     if blocking:
         line += f"; level {status.supported} needs an upgrade of {', '.join(blocking)}"
     elif status.level < status.supported:
-        line += f"; `objstore-node cluster finalize` raises it to {status.supported}, which ends the option to roll back"
+        line += f"; `objstore-node cluster finalize` raises it to {status.supported}, after which you cannot roll back"
     yield line
     online = {view.node_id for view in views if view.state == "alive"}
     for node in status.outdated:

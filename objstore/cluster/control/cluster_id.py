@@ -25,12 +25,12 @@ async def join_cluster(control: ControlStore, *, held: str, fresh: str) -> str:
     """
     while (item := await control.get(CLUSTER_KEY)) is None:
         if await control.get(RECOVERIES_KEY) is not None:
-            raise Unavailable("the cluster is about to begin anew with what its nodes know")
+            raise Unavailable("the control store is being recovered from the nodes' mirrors")
         await control.put(CLUSTER_KEY, (held or fresh).encode("ascii"), expected_revision=0)
     found = item.value.decode("ascii")
     if held and held != found:
         raise OtherCluster(
-            "this node has data of another cluster: empty its directories, or point it to its own",
+            "this node has data from another cluster: empty its directories, or configure it to join its original cluster",
             own=held,
             found=found,
         )

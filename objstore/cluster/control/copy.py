@@ -137,7 +137,9 @@ class ControlCopy:
     async def append(self, *changes: Change) -> None:
         """Write further changes in one go; raises `DriveUnavailable`, and then for ever."""
         if self._pending >= PENDING_MAX and self.failure is None:
-            self.failure = DriveUnavailable("a copy of the control store hangs", drive=self.name)
+            self.failure = DriveUnavailable(
+                "a control store replica is not responding", drive=self.name
+            )
         await self._run(lambda: self._append(changes))
 
     async def replace(self, items: Mapping[str, Item], changes: Sequence[Change]) -> None:
@@ -187,14 +189,14 @@ class ControlCopy:
 
     def _transact(self, write: Callable[[], None]) -> None:
         if self.failure is not None:
-            raise DriveUnavailable("a copy of the control store is out of service", drive=self.name)
+            raise DriveUnavailable("a control store replica is out of service", drive=self.name)
         try:
             self._write_where_room_is(write)
             self._tend()
         except Exception as error:
             self.failure = error
             raise DriveUnavailable(
-                "a copy of the control store failed", drive=self.name, reason=str(error)
+                "a control store replica failed", drive=self.name, reason=str(error)
             ) from error
 
     def _write_where_room_is(self, write: Callable[[], None]) -> None:
@@ -293,4 +295,4 @@ class ControlCopy:
 
 def _verify(key: str, value: bytes | None, digest: bytes) -> None:
     if digest_of(key, value) != digest:
-        raise CorruptRecord("an item of the control store does not match its checksum", key=key)
+        raise CorruptRecord("a control store record does not match its checksum", key=key)

@@ -516,7 +516,7 @@ class EtcdMirror:
             )
         if known.cluster not in {"", found.cluster}:
             raise OtherCluster(
-                "this node belongs to another cluster than its etcd",
+                "this node and its etcd belong to different clusters",
                 own=known.cluster,
                 found=found.cluster,
             )

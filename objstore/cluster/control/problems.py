@@ -17,8 +17,9 @@ __all__ = [
 ]
 
 ETCD_UNREACHABLE: Final = (
-    "etcd is unreachable or has no quorum, so buckets, users and keys cannot be changed: start its members (the stopped nodes, "
-    "or the servers in --control) and check their ports; if its data is lost for good, run `objstore-node cluster recover`"
+    "etcd is unreachable or has no quorum, so buckets, users and keys cannot be changed: start "
+    "its members (the stopped nodes, or the servers in --control) and check their ports; if its "
+    "data is permanently lost, run `objstore-node cluster recover`"
 )
 ETCD_CUT_OFF: Final = (
     "this node cannot reach etcd, and uses it through other nodes: check the firewall and the route from this node to the "

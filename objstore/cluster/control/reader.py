@@ -91,4 +91,4 @@ def _change(revision: int, key: str, value: bytes | None, digest: bytes) -> Chan
 
 def _verify(key: str, value: bytes | None, digest: bytes) -> None:
     if digest_of(key, value) != digest:
-        raise CorruptRecord("an item of the control store does not match its checksum", key=key)
+        raise CorruptRecord("a control store record does not match its checksum", key=key)

@@ -173,7 +173,7 @@ class ReplicatedControlStore:
     def _let_go(self, name: str) -> None:
         copy = self._copies.pop(name, None)
         if copy is not None:
-            copy.failure = copy.failure or DriveUnavailable("its drive is gone", drive=name)
+            copy.failure = copy.failure or DriveUnavailable("its drive is offline", drive=name)
             copy.close()
 
     async def adopt(self, name: str, path: Path, *, instead_of: str) -> None:
@@ -225,13 +225,13 @@ class ReplicatedControlStore:
         whole = [name for name in members if name in found and found[name].changes]
         if members and len(whole) * 2 <= len(members):
             raise QuorumNotReached(
-                "too few of the drives that hold the control store can be used",
+                "too few of the control store's drives are available for a quorum",
                 found=len(whole),
                 members=len(members),
             )
         self._state = best
         if not self._copies:
-            raise QuorumNotReached("no copy of the control store can be opened")
+            raise QuorumNotReached("no control store replica can be opened")
         behind = [n for n, state in found.items() if state.rank != best.rank or n not in members]
         for name in behind:
             await self._bring_up(name)
@@ -308,7 +308,7 @@ class ReplicatedControlStore:
         if not self._counts(stored) and self._counts(stored | self._full()):
             self._give_up_change()
         if not self._counts(stored):
-            self._fail(QuorumNotReached("too few copies of the control store took a change"))
+            self._fail(QuorumNotReached("too few control store replicas accepted the change"))
         self._state.apply(change)
         self._publish(change.revision)
         changed, self._changed = self._changed, asyncio.Event()
@@ -330,13 +330,15 @@ class ReplicatedControlStore:
             return
         if self._counts({*filter(self._follows, self._copies), *self._full()}):
             raise StorageFull("the drives of the control store are full")
-        raise DriveUnavailable("too few copies of the control store can be written")
+        raise DriveUnavailable("too few control store replicas are writable")
 
     def _give_up_change(self) -> None:
         """Take every copy out that may have the change that a majority had no room for, until it is given everything."""
         self._is_term_spent = True
         for copy in self._copies.values():
-            copy.failure = copy.failure or apsw.FullError("others had no room for a change")
+            copy.failure = copy.failure or apsw.FullError(
+                "other replicas had no free space for a change"
+            )
         raise StorageFull("the drives of the control store are full")
 
     def _counts(self, stored: Collection[str]) -> bool:
@@ -363,7 +365,7 @@ def _open(name: str, path: Path) -> ControlCopy:
         return ControlCopy(name, path)
     except apsw.Error as error:
         raise DriveUnavailable(
-            "a copy of the control store cannot be opened", drive=name, reason=str(error)
+            "a control store replica cannot be opened", drive=name, reason=str(error)
         ) from error
 
 

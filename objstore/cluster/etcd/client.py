@@ -95,7 +95,7 @@ class EtcdClient:
             async with asyncio.timeout(self._settings.call_s), self._slots:
                 return await self._ask_in_turn(path, body, kind)
         except TimeoutError as error:
-            raise Unavailable("etcd did not answer in time") from error
+            raise Unavailable("etcd did not respond in time") from error
 
     async def read_at(
         self, endpoint: Endpoint, path: str, request: dict[str, Any], kind: type[T]
@@ -116,7 +116,7 @@ class EtcdClient:
                 connection = await self._reach()
                 return await self._send_once(connection, path, body, kind)
         except TimeoutError as error:
-            raise Unavailable("etcd did not answer in time: the outcome is unknown") from error
+            raise Unavailable("etcd did not respond in time: the outcome is unknown") from error
 
     async def open_watch(self, create: dict[str, Any]) -> WatchStream:
         """Open a watch and wait until the server made it; raise `Unavailable` or `HistoryForgotten`."""
@@ -124,7 +124,7 @@ class EtcdClient:
             async with asyncio.timeout(self._settings.call_s):
                 return await self._start_watch(await self._reach(), create)
         except TimeoutError as error:
-            raise Unavailable("etcd did not answer in time") from error
+            raise Unavailable("etcd did not respond in time") from error
 
     async def _send_once(
         self, connection: HttpConnection, path: str, body: bytes, kind: type[T]
@@ -219,7 +219,7 @@ class EtcdClient:
 
     def _silent(self, endpoint: Endpoint, error: OSError) -> Unavailable:
         self._drop(endpoint)
-        return Unavailable("etcd does not answer", endpoint=endpoint.url, reason=_words(error))
+        return Unavailable("etcd does not respond", endpoint=endpoint.url, reason=_words(error))
 
     def _drop(self, endpoint: Endpoint) -> None:
         self._members.forget(endpoint)
@@ -297,7 +297,7 @@ class WatchStream:
         return frame.result
 
     def _ended(self, reason: str) -> Unavailable:
-        return Unavailable("etcd ended a watch", endpoint=self.endpoint.url, reason=reason)
+        return Unavailable("etcd canceled a watch", endpoint=self.endpoint.url, reason=reason)
 
 
 def _result(answer: HttpAnswer, kind: type[T], endpoint: Endpoint) -> T:
@@ -306,7 +306,7 @@ def _result(answer: HttpAnswer, kind: type[T], endpoint: Endpoint) -> T:
     try:
         return decode_reply(answer.body, kind)
     except CorruptRecord as error:
-        raise Unavailable("etcd cannot be understood", endpoint=endpoint.url) from error
+        raise Unavailable("etcd sent an invalid response", endpoint=endpoint.url) from error
 
 
 def _refusal(answer: HttpAnswer, endpoint: Endpoint) -> Unavailable:
@@ -315,7 +315,7 @@ def _refusal(answer: HttpAnswer, endpoint: Endpoint) -> Unavailable:
         return HistoryForgotten(reason=reason)
     if _FULL in reason:
         return StorageFull("etcd is full", endpoint=endpoint.url)
-    return Unavailable("etcd refuses", endpoint=endpoint.url, reason=reason)
+    return Unavailable("etcd rejected the request", endpoint=endpoint.url, reason=reason)
 
 
 def _failure(answer: HttpAnswer) -> Failure:

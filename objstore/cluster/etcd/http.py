@@ -58,7 +58,7 @@ def parse_endpoint(url: str) -> Endpoint:
     """Parse `http://host:port` or `https://host:port`; raise `ValueError` for anything else."""
     parts = urlsplit(url)
     if parts.scheme not in {"http", "https"} or not parts.hostname or parts.path not in {"", "/"}:
-        raise ValueError(f"not the URL of an etcd server: {url}")
+        raise ValueError(f"not a valid etcd URL: {url}")
     port = DEFAULT_PORT if parts.port is None else parts.port
     return Endpoint(url, parts.hostname, port, is_tls=parts.scheme == "https")
 
@@ -132,11 +132,11 @@ class HttpConnection:
         while not self._arrival.pieces and not self._arrival.is_complete:
             data = await self._reader.read(_READ_BYTES)
             if not data:
-                raise ConnectionResetError("the server hung up")
+                raise ConnectionResetError("the server closed the connection")
             try:
                 self._parser.feed_data(data)
             except httptools.HttpParserError as error:
-                raise ConnectionAbortedError(f"the answer is not HTTP: {error}") from error
+                raise ConnectionAbortedError(f"the response is not HTTP: {error}") from error
         if self._arrival.is_complete:
             self._is_idle = bool(self._parser.should_keep_alive())
         pieces, self._arrival.pieces = self._arrival.pieces, []
@@ -161,7 +161,7 @@ class HttpConnection:
             pieces.append(piece)
             size_bytes += len(piece)
             if size_bytes > limit_bytes:
-                raise ConnectionAbortedError("the answer is too large")
+                raise ConnectionAbortedError("the response is too large")
             if self._arrival.is_complete:
                 break
         return HttpAnswer(self.status, b"".join(pieces))

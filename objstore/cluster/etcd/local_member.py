@@ -56,7 +56,9 @@ END_S: Final = 5.0
 
 _log = structlog.get_logger("objstore.etcd")
 
-_LOST: Final = "where it is lost on most machines for good: `objstore-node cluster recover`"
+_LOST: Final = (
+    "if a majority of the etcd members is permanently lost, run `objstore-node cluster recover`"
+)
 
 Ask = Callable[[NodeAddress], Awaitable[Part]]
 """Asks another node for its part in etcd; raises `Unavailable`."""
@@ -240,7 +242,10 @@ class LocalMember:
         if not seats:
             return None
         if seats == 1 or len(self._nodes) == 1:
-            self._tell("etcd_is_lost", "the cluster exists, and this node had its only etcd member")
+            self._tell(
+                "etcd_is_lost",
+                "this node ran the cluster's only etcd member, and its data is missing",
+            )
             return None
         client = self._others()
         try:
@@ -250,7 +255,8 @@ class LocalMember:
         if not members:
             self._tell(
                 "etcd_has_all_members",
-                "this node takes the seat of a dead member after `objstore-node cluster remove`",
+                "this node replaces a failed etcd member once you remove that "
+                "member's node with `objstore-node cluster remove`",
             )
             return None
         return self._files.begin_joining(members)

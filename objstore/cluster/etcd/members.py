@@ -157,7 +157,7 @@ class Members:
             told = await connection.exchange(_VERSION_PATH, b"", {}, "GET")
         except ConnectionError as error:
             raise ConnectionAbortedError(
-                f"{error}; a port for gRPC alone does that: name one of etcd's --listen-client-http-urls"
+                f"{error}; this may be a gRPC-only port: use one of etcd's --listen-client-http-urls"
             ) from error
         version = _decoded(told, VersionReply, url).etcdserver
         check_server_version(version, endpoint=url)
@@ -167,7 +167,7 @@ class Members:
         self._cluster_id = self._cluster_id or members.header.cluster_id
         if members.header.cluster_id != self._cluster_id:
             raise ControlStoreUnfit(
-                "this server belongs to another etcd cluster than the one in use", endpoint=url
+                "this server belongs to a different etcd cluster than the one in use", endpoint=url
             )
         self._checked.add(url)
         _warn_if_old(url, version)
@@ -184,7 +184,9 @@ def _decoded(answer: HttpAnswer, kind: type[T], url: str) -> T:
     """Return what a server says of itself; raise `OSError` where it refuses to, `ControlStoreUnfit` where it is no etcd."""
     if answer.status != _HTTP_OK:
         words = answer.body[:_REASON_BYTES].decode("utf-8", "replace").strip()
-        raise ConnectionAbortedError(f"asked who it is it answers {answer.status}: {words}")
+        raise ConnectionAbortedError(
+            f"the identity request failed with HTTP status {answer.status}: {words}"
+        )
     try:
         return decode_reply(answer.body, kind)
     except CorruptRecord as error:

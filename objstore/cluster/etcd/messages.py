@@ -197,7 +197,7 @@ def decode_reply(body: bytes, kind: type[T]) -> T:
     try:
         return msgspec.json.decode(body, type=kind, strict=False)
     except msgspec.MsgspecError as error:
-        raise CorruptRecord(f"etcd's answer cannot be decoded: {error}") from error
+        raise CorruptRecord(f"etcd's response cannot be decoded: {error}") from error
 
 
 def range_end(prefix: bytes) -> bytes:

@@ -19,8 +19,8 @@ __all__ = ["EtcdProgram", "child_environment", "find_program"]
 
 ANSWER_S: Final = 30.0
 _MISSING: Final = (
-    "there is no etcd on this machine: install it (apt install etcd-server on Debian and Ubuntu, the package etcd elsewhere), "
-    "or name one that runs with --control etcd://HOST:2379,HOST:2379,HOST:2379"
+    "etcd is not installed: install it (apt install etcd-server on Debian and Ubuntu, the package etcd "
+    "elsewhere), or use an existing etcd with --control etcd://HOST:2379,HOST:2379,HOST:2379"
 )
 _BOUND: Final = (
     "import ctypes, os, sys\n"
@@ -85,9 +85,9 @@ async def find_program(search_path: str | None = None) -> EtcdProgram:
         )  # fmt: skip
         told, _ = await asyncio.wait_for(process.communicate(), ANSWER_S)
     except (OSError, TimeoutError) as error:
-        raise ControlStoreUnfit("the etcd on PATH does not run", endpoint=found) from error
+        raise ControlStoreUnfit("the etcd on PATH cannot be executed", endpoint=found) from error
     version = re.search(rb"etcd Version: (\S+)", told)
     if version is None:
-        raise ControlStoreUnfit("the etcd on PATH does not say its version", endpoint=found)
+        raise ControlStoreUnfit("the etcd on PATH does not report its version", endpoint=found)
     check_server_version(version[1].decode("ascii", "replace"), endpoint=found)
     return EtcdProgram(Path(found), version[1].decode("ascii"))

@@ -31,16 +31,18 @@ def check_server_version(version: str, *, endpoint: str) -> None:
     found = _RELEASE.fullmatch(version)
     if found is None:
         raise ControlStoreUnfit(
-            "this etcd is not a release; install 3.5.6 or later", endpoint=endpoint, version=version
+            "this etcd is not a release version; install 3.5.6 or later",
+            endpoint=endpoint,
+            version=version,
         )
     major, minor, patch = (int(number) for number in found.groups())
     if major != _MAJOR:
         raise ControlStoreUnfit(
-            "only version 3 of etcd is known", endpoint=endpoint, version=version
+            "only etcd version 3 is supported", endpoint=endpoint, version=version
         )
     if (major, minor, patch) < _MINIMUM or patch < _FIRST_GOOD.get((major, minor), 0):
         raise ControlStoreUnfit(
-            "this etcd can lose consistency when it is killed; install 3.5.6 or later, or 3.4.22 or later",
+            "this etcd version can become inconsistent when it is killed; install 3.5.6 or later, or 3.4.22 or later",
             endpoint=endpoint,
             version=version,
         )
@@ -52,4 +54,4 @@ def known_fault(version: str) -> str:
     wanted = _FIRST_CURRENT.get((major, minor), 0)
     if patch >= wanted:
         return ""
-    return f"it can answer reads from the past after a pause; install {major}.{minor}.{wanted} or later"
+    return f"this etcd version can return stale reads after a process pause; install {major}.{minor}.{wanted} or later"

@@ -82,7 +82,7 @@ class BulkPool:
             raise SlowDown from None
         if self._is_closed:
             self._places.release()
-            raise Unavailable("no longer a peer, nothing was sent", peer=self._address)
+            raise Unavailable("the node is no longer a peer; nothing was sent", peer=self._address)
         loop = asyncio.get_running_loop()
         order = Order(method, body, sum(map(len, payload)))
         work = self._threads.submit(self._exchange, order, payload, monotonic() + deadline_s)
@@ -111,7 +111,7 @@ class BulkPool:
         except (OSError, CorruptRecord) as error:
             stream.close()
             raise Unavailable(
-                f"no answer, the outcome is unknown: {error}", peer=self._address
+                f"no response; the outcome is unknown: {error}", peer=self._address
             ) from error
         finally:
             self._busy.discard(stream)
@@ -132,7 +132,7 @@ class BulkPool:
         try:
             return self._call()
         except (OSError, CorruptRecord, NodeRefused) as error:
-            raise Unavailable(f"not reached: {error}", peer=self._address) from error
+            raise Unavailable(f"cannot connect: {error}", peer=self._address) from error
 
     def _call(self) -> BulkStream:
         for credentials in self._local.credentials:
@@ -158,4 +158,4 @@ class BulkPool:
         remote = stream.read_handshake()
         self._local.judge(remote, ClockReading(sent_at, self._local.clock.now(), remote.clock))
         if self._expected() not in {"", remote.node_id}:
-            raise ConnectionResetError("another node has taken its place")
+            raise ConnectionResetError("a different node now has this address")

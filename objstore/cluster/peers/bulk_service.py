@@ -66,7 +66,7 @@ class BulkService:
             thread.start()
         except RuntimeError as error:  # a limit of processes, as containers have one
             self._threads.discard(thread)
-            raise ConnectionAbortedError("no thread is left") from error
+            raise ConnectionAbortedError("no thread is available") from error
         await known.wait()
 
     async def close(self) -> None:

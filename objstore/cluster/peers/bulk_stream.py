@@ -114,7 +114,7 @@ class BulkStream:
         """Send a frame and its payload."""
         content = msgspec.msgpack.encode(frame)
         if len(content) > _FRAME_BYTES_MAX:
-            raise CorruptRecord("a frame is larger than allowed", size=len(content))
+            raise CorruptRecord("a frame exceeds the maximum size", size=len(content))
         self._socket.sendall(len(content).to_bytes(LENGTH_BYTES, "big") + content)
         for part in payload:
             self._socket.sendall(part)
@@ -125,14 +125,14 @@ class BulkStream:
         """Return the next frame and its payload, by a monotonic time where there is one."""
         length = int.from_bytes(self._read(LENGTH_BYTES), "big")
         if length > _FRAME_BYTES_MAX:
-            raise CorruptRecord("a frame has a length out of bounds", size=length)
+            raise CorruptRecord("a frame has an invalid length", size=length)
         try:
             frame = msgspec.msgpack.decode(self._read(length), type=kind)
         except msgspec.DecodeError as error:
             raise CorruptRecord(f"a frame cannot be decoded: {error}") from error
         size = frame.payload_bytes
         if not 0 <= size <= PAYLOAD_BYTES_MAX:
-            raise CorruptRecord("a payload has a length out of bounds", size=size)
+            raise CorruptRecord("a payload has an invalid length", size=size)
         payload = take(size) if size else memoryview(b"")
         self._fill(payload, until_s)
         return frame, payload
@@ -142,10 +142,10 @@ class BulkStream:
         while filled < len(target):
             size = self._socket.recv_into(target[filled:])
             if not size:
-                raise ConnectionResetError("the other node ended the connection")
+                raise ConnectionResetError("the peer closed the connection")
             filled += size
             if until_s is not None and monotonic() > until_s:
-                raise TimeoutError("the answer takes too long")
+                raise TimeoutError("the response timed out")
 
     def _read(self, size: int) -> bytes:
         data = bytearray(size)

@@ -104,4 +104,4 @@ async def _open(address: str, local: LocalNode) -> Streams:
 
 
 async def _refuse(method: str, _body: bytes) -> bytes:
-    raise InvariantError(f"{method}: a node asks over the connection that it opened itself")
+    raise InvariantError(f"{method}: unexpected request on an outgoing connection")

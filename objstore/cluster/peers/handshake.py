@@ -79,7 +79,7 @@ def read_opening(data: bytes) -> tuple[Kind, bytes]:
     except ValueError:
         kind = None
     if kind is None or not data.startswith(_WORD) or len(data) != OPENING_BYTES:
-        raise CorruptRecord("this is no node of a store")
+        raise CorruptRecord("the peer is not an objstore node")
     return kind, data[-_SECRET_ID_BYTES:]
 
 
@@ -131,7 +131,7 @@ def length_of(prefix: bytes) -> int:
     """Return how many bytes of a greeting follow. Raises `CorruptRecord`."""
     length = int.from_bytes(prefix, "big")
     if not 0 < length <= HANDSHAKE_BYTES_MAX:
-        raise CorruptRecord("a greeting has a length out of bounds", size=length)
+        raise CorruptRecord("the handshake has an invalid length", size=length)
     return length
 
 
@@ -140,7 +140,7 @@ def decode_handshake(content: bytes) -> Handshake:
     try:
         return msgspec.msgpack.decode(content, type=Handshake)
     except msgspec.DecodeError as error:
-        raise CorruptRecord(f"the greeting of a node cannot be read: {error}") from error
+        raise CorruptRecord(f"the peer's handshake cannot be decoded: {error}") from error
 
 
 def objection(own: Handshake, other: Handshake) -> str:
@@ -148,19 +148,20 @@ def objection(own: Handshake, other: Handshake) -> str:
     newest = min(own.protocol_max, other.protocol_max)
     if newest < max(own.protocol_min, other.protocol_min):
         older = min(own, other, key=lambda greeting: greeting.protocol_max)
-        return f"{_protocols(own)}, {_protocols(other)}: upgrade {older.name}, one release after the other"
+        return (
+            f"{_protocols(own)}, {_protocols(other)}: upgrade {older.name}, one release at a time"
+        )
     if other.node_id and own.node_id == other.node_id:
         if own.session == other.session:
-            return f"{other.name} is this node: the list of nodes names it twice"
+            return f"{other.name} is this node: --join lists it twice"
         return (
-            f"{own.name} and {other.name} are both node {own.node_id}: "
-            "one of them has a copy of the other's directories, which can serve only once. Empty those of the copy, "
-            "and it begins as a new machine"
+            f"{own.name} and {other.name} have the same node ID, {own.node_id}, because one has a copy of the "
+            "other's directories. Empty the copied directories, and that node joins as a new node"
         )
     if own.cluster and other.cluster and own.cluster != other.cluster:
         return (
-            f"{own.name} belongs to cluster {own.cluster} and {other.name} to cluster {other.cluster}: "
-            "correct --join and --peer-address, or empty the directories of the node that is to change clusters"
+            f"{own.name} belongs to cluster {own.cluster} and {other.name} to cluster {other.cluster}: correct "
+            "--join and --peer-address, or empty the directories of the node that should change clusters"
         )
     return ""
 
@@ -171,14 +172,14 @@ def lists_differ(own: Handshake, other: Handshake) -> str:
     if mine <= theirs or theirs <= mine:
         return ""
     return (
-        f"{own.name} has {', '.join(sorted(mine - theirs))} in its list of nodes where {other.name} has "
-        f"{', '.join(sorted(theirs - mine))}: give all nodes the same list (--join)"
+        f"{own.name} lists {', '.join(sorted(mine - theirs))} in --join, but {other.name} lists "
+        f"{', '.join(sorted(theirs - mine))}: use the same --join on all nodes"
     )
 
 
 def _protocols(greeting: Handshake) -> str:
     spoken = sorted({greeting.protocol_min, greeting.protocol_max})
-    return f"{greeting.name} (objstore {greeting.version}) speaks protocol {' to '.join(map(str, spoken))}"
+    return f"{greeting.name} (objstore {greeting.version}) supports protocol {' to '.join(map(str, spoken))}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -200,6 +201,6 @@ class ClockReading:
             return ""
         how = "ahead of" if self.ahead_ms > 0 else "behind"
         return (
-            f"the clock of {other.name} is {abs(self.ahead_ms) / 1000:.0f} s {how} the one of {own.name}: "
-            "set both by NTP (`timedatectl set-ntp true`)"
+            f"the clock of {other.name} is {abs(self.ahead_ms) / 1000:.0f} s {how} the clock of "
+            f"{own.name}: synchronize both with NTP (`timedatectl set-ntp true`)"
         )

@@ -150,7 +150,7 @@ class PeerListener:
         while len(data) < OPENING_BYTES:
             piece = await loop.sock_recv(connected, OPENING_BYTES - len(data))
             if not piece:
-                raise ConnectionResetError("said nothing")
+                raise ConnectionResetError("the peer closed the connection before the handshake")
             data += piece
         kind, wanted = read_opening(data)
         for credentials in self._local.credentials:

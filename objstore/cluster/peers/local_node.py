@@ -76,6 +76,6 @@ class LocalNode:
     def stranger(self, address: str) -> NodeRefused:
         """Return what to raise for a node that none of the own secrets opens."""
         return NodeRefused(
-            f"{address} has another cluster secret than {self.about.name}: "
-            "copy the file of cluster_secret_file from one to the other"
+            f"{address} and {self.about.name} have different cluster secrets: copy "
+            "the cluster_secret_file from one to the other"
         )

@@ -115,7 +115,7 @@ class Peer:
     def call(self, method: str, body: bytes = b"", *, deadline_s: float) -> Awaitable[bytes]:
         """See `Client`. Also raises `Unavailable` while there is no connection."""
         if self._connection is None:
-            raise Unavailable("not connected, nothing was sent", peer=self.address)
+            raise Unavailable("not connected; nothing was sent", peer=self.address)
         return self._connection.call(method, body, deadline_s=deadline_s)
 
     def exchange(
@@ -243,12 +243,12 @@ def explain(error: Exception) -> str:
     match error:
         case ConnectionRefusedError():
             return (
-                "nobody listens there: its server does not run, or runs with another --peer-address"
+                "connection refused: its server is not running, or uses a different --peer-address"
             )
         case socket.gaierror():
             return (
                 "its name does not resolve here: check DNS, /etc/hosts and the spelling in --join"
             )
         case TimeoutError():
-            return "no answer: the machine is off, the address has a typo, or the port is blocked on the way"
+            return "no response: the machine is off, the address is wrong, or a firewall blocks the port"
     return str(error) or repr(error)

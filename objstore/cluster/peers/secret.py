@@ -52,10 +52,10 @@ def read_secrets(text: str) -> tuple[ClusterSecret, ...]:
         if content and not content.startswith("#"):
             found.setdefault(_read(content, f"line {number}"), number)
     if not found:
-        msg = "holds no cluster secret: `objstore-node cluster secret` makes one"
+        msg = "contains no cluster secret: generate one with `objstore-node cluster secret`"
         raise ValueError(msg)
     if len(found) > SECRETS_MAX:
-        msg = f"holds {len(found)} secrets: leave the one in use, and a new one beside it"
+        msg = f"contains {len(found)} secrets: keep only the current one and, during a rotation, the new one"
         raise ValueError(msg)
     return tuple(found)
 
@@ -63,7 +63,7 @@ def read_secrets(text: str) -> tuple[ClusterSecret, ...]:
 def _read(content: str, where: str) -> ClusterSecret:
     digits = content.lower().removeprefix(_PREFIX)
     if len(digits) == len(content) or _DIGITS.fullmatch(digits) is None:
-        msg = f"{where} is no cluster secret: it begins with `{_PREFIX}`, and hex digits follow"
+        msg = f"{where} is not a cluster secret, which consists of `{_PREFIX}` and hex digits"
         raise ValueError(msg)
     wanted = 2 * (_SECRET_BYTES + _SUM_BYTES)
     if len(digits) != wanted:
@@ -72,7 +72,7 @@ def _read(content: str, where: str) -> ClusterSecret:
     data = bytes.fromhex(digits)
     value = data[:_SECRET_BYTES]
     if data[_SECRET_BYTES:] != _sum_of(value):
-        msg = f"{where} is a cluster secret with a wrong digit: copy the file again"
+        msg = f"{where} has a cluster secret with an invalid checksum: copy the file again"
         raise ValueError(msg)
     return ClusterSecret(value)
 

@@ -130,7 +130,9 @@ def _verify(target: Path, drive: DriveId) -> tuple[tuple[str, ...], list[str]]:
     """Check the files as `restore` will. Return the objects that lack data, and the faults of the databases."""
     layout = read_layout([target])
     if layout is None:
-        raise StartupError("the copy of the control store cannot be read", next_step="try again")
+        raise StartupError(
+            "the backup's copy of the control store cannot be read", next_step="try again"
+        )
     databases = check_databases(layout, {drive: target})
     missing = missing_objects(layout, {drive: target}, {drive: target}, databases.applied)
     damage = [f"{name} is damaged ({cause})" for (_, name), cause in databases.damaged.items()]

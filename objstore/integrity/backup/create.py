@@ -85,7 +85,7 @@ def _standalone_layout(directories: Sequence[Path], to: Path) -> StoreLayout:
     if layout is None:
         raise StartupError(
             *(f"{directory}: {why_no_layout(directory)}" for directory in directories),
-            next_step="name all directories of a standalone store; for a cluster, see `objstore-node backup --help`",
+            next_step="list all directories of a standalone store; for a cluster, see `objstore-node backup --help`",
         )
     return layout
 
@@ -95,8 +95,8 @@ def _refuse_within(to: Path, directories: Sequence[Path]) -> None:
     for directory in directories:
         if Path(os.path.realpath(directory)) in (real, *real.parents):
             raise StartupError(
-                f"{to} lies within {directory}, which is to be saved",
-                next_step="name a folder outside of the store, best on another disk",
+                f"{to} is inside {directory}, which is being backed up",
+                next_step="choose a folder outside the store, preferably on another disk",
             )
 
 
@@ -110,13 +110,13 @@ def _sources(layout: StoreLayout, directories: Sequence[Path]) -> _Sources:
             unusable[str(directory.absolute())] = str(error)
             continue
         if identity is None:
-            unusable[str(directory.absolute())] = "it is empty, absent or not mounted"
+            unusable[str(directory.absolute())] = "it is empty, missing or not mounted"
             continue
         record = layout.records.get(identity.drive_id)
         if record is None:
             raise StartupError(
                 f"{directory} holds a drive that does not belong to the store in {layout.control_file.parent}",
-                next_step="name the directories of one store only",
+                next_step="list the directories of only one store",
             )
         store = identity.cluster_id
         saved = SavedDrive(
@@ -130,7 +130,7 @@ def _sources(layout: StoreLayout, directories: Sequence[Path]) -> _Sources:
     if not drives:
         raise StartupError(
             *(f"{path}: {cause}" for path, cause in unusable.items()),
-            next_step="name the directories of a store, not those of a backup",
+            next_step="list the directories of a store, not those of a backup",
         )
     return _Sources(store, drives, unusable)
 
@@ -146,7 +146,9 @@ def _take(sources: _Sources, progress: Progress, part: Path, made: Instant) -> B
     # Read from the copies: buckets, rings and the run number may have changed since the backup began.
     layout = read_layout(list(targets.values()))
     if layout is None:
-        raise StartupError("the copy of the control store cannot be read", next_step="try again")
+        raise StartupError(
+            "the backup's copy of the control store cannot be read", next_step="try again"
+        )
     databases = check_databases(layout, {d.drive_id: target for d, target in targets.items()})
     paths = {drive.drive_id: path for drive, path in drives.items()}
     damaged = skipped + [
@@ -201,7 +203,7 @@ def _left_out(layout: StoreLayout, sources: _Sources) -> Iterator[str]:
     """Yield a warning for each directory that is not in the backup."""
     unusable = dict(sources.unusable)
     for path in layout.other_directories({drive.slot for drive in sources.drives}):
-        why = f"cannot be read ({unusable.pop(path)})" if path in unusable else "was not named"
+        why = f"cannot be read ({unusable.pop(path)})" if path in unusable else "was not listed"
         yield f"{path} belongs to the store and {why}: the backup lacks its copies of the data"
     for path, cause in unusable.items():
         yield f"{path} was left out: {cause}"

@@ -79,10 +79,10 @@ def backup_errors(to: Path) -> Iterator[None]:
     except (ObjstoreError, OSError, *READ_ERRORS) as error:
         if is_full(error):
             raise StartupError(
-                f"there is no room left for the backup in {to}",
-                next_step="make room there, or name a folder on another disk; what was begun is removed again",
+                f"not enough free space for the backup in {to}",
+                next_step="free some space there, or choose a folder on another disk; the partial backup is deleted",
             ) from error
-        raise StartupError(f"the backup cannot be made: {error}") from error
+        raise StartupError(f"the backup cannot be created: {error}") from error
 
 
 @contextmanager
@@ -99,7 +99,7 @@ def _locked(to: Path) -> Iterator[None]:
             for path in to.glob(_LEFTOVERS):
                 shutil.rmtree(path, ignore_errors=True)
     except BlockingIOError as error:
-        raise StartupError(f"another backup into {to} is being made") from error
+        raise StartupError(f"another backup to {to} is in progress") from error
     finally:
         os.close(descriptor)
 

@@ -82,10 +82,10 @@ def read_manifest(folder: Path) -> BackupManifest:
     except OSError as error:
         newest = max((path for path, _ in backups_in(folder)), default=None)
         raise StartupError(
-            f"{folder} is no backup: {error.strerror}",
-            next_step=f"name one of the backups in it, the newest is {newest}"
+            f"{folder} is not a backup: {error.strerror}",
+            next_step=f"choose one of the backups in it; the newest is {newest}"
             if newest
-            else "name a folder that `objstore-node backup` has made",
+            else "choose a folder created by `objstore-node backup`",
         ) from error
     try:
         version = msgspec.json.decode(data, type=_Formatted).format_version

@@ -26,6 +26,7 @@ from objstore.integrity.store_reader import StoreLayout, read_layout
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.metadata.sqlite.row_scan import READ_ERRORS
 from objstore.model.errors import Corrupt, DriveUnavailable, ObjstoreError
+from objstore.model.plural import counted
 from objstore.model.startup import StartupError
 from objstore.storage.format import parse_name
 from objstore.storage.layout import SHARDS_NAME, complete_drive, read_identity, renew_identity
@@ -76,8 +77,8 @@ def restore_backup(
     except (DriveUnavailable, OSError) as error:
         if is_full(error):
             raise StartupError(
-                "there is no room for what the backup holds",
-                next_step="empty the directories again, and name some with more room",
+                "not enough free space to restore the backup",
+                next_step="empty the target directories, and restore to drives with more free space",
             ) from error
         raise StartupError(
             f"the backup cannot be restored: {error}",
@@ -94,19 +95,20 @@ def _places(
     saved = len(manifest.drives)
     total = saved + (0 if layout is None else len(_absent(layout, manifest)))
     if len({os.path.realpath(directory) for directory in directories}) != len(directories):
-        raise StartupError("a directory is named twice", next_step="name each directory once")
+        raise StartupError("a directory is listed twice", next_step="list each directory once")
     if manifest.is_cluster and len(directories) > 1:
         raise StartupError(
-            f"the backup of a cluster is restored into one directory; --to names {len(directories)}",
-            next_step="name one empty directory; more can be added when the server starts",
+            f"a cluster backup is restored into one directory, but --to lists {len(directories)}",
+            next_step="pass one empty directory; you can add more when you start the server",
         )
     if not saved <= len(directories) <= total:
         held = "" if saved == total else f" and holds {saved} of them"
         needed = str(saved) if saved == total else f"at least {saved} and at most {total}"
         raise StartupError(
-            f"the backup is of a store of {total} {'directory' if total == 1 else 'directories'}{held}; "
-            f"--to names {len(directories)}",
-            next_step=f"name {needed}, each empty and with its own --to; more can be added when the server starts",
+            "the backup is of a store with "
+            f"{counted(total, 'directory', 'directories')}{held}, but --to lists "
+            f"{len(directories)}",
+            next_step=f"pass {needed}, each empty and with its own --to; you can add more when you start the server",
         )
     # Folders are numbered by their position in the backup command, so the same list puts each drive back in its place.
     by_number = {str(number): directory for number, directory in enumerate(directories, 1)}
@@ -123,7 +125,7 @@ def _require_catalog(folder: Path, manifest: BackupManifest) -> None:
     for name in (CATALOG_FILE_NAME, CONTROL_FILE_NAME):
         if not any(os.access(folder / drive.folder / name, os.R_OK) for drive in manifest.drives):
             raise StartupError(
-                f"{folder} has no {name} that can be read",
+                f"{folder} has no readable {name}",
                 next_step="check its permissions, copy the whole backup again, or restore another one",
             )
 
@@ -135,12 +137,12 @@ def _require_empty(directories: Sequence[Path]) -> None:
         except DriveUnavailable as error:
             raise StartupError(
                 f"the backup cannot be restored: {error}",
-                next_step="name an empty directory; what an interrupted restore left can be removed",
+                next_step="choose an empty directory; you can delete files left by an interrupted restore",
             ) from error
         if identity is not None:
             raise StartupError(
-                f"{directory} holds a drive of a store",
-                next_step="name a directory that is empty",
+                f"{directory} already contains a store's data",
+                next_step="choose an empty directory",
             )
 
 
@@ -154,7 +156,8 @@ def _verified(restored: Restored, folder: Path, places: Mapping[SavedDrive, Path
             next_step="empty the directories, and restore another backup",
         )
     warnings = [
-        f"the backup lacks the store's directory {path}: the server rebuilds its data from the others, where they have it"
+        f"the backup lacks the store's directory {path}: the server rebuilds "
+        "its data from the other directories where possible"
         for path in _absent(layout, manifest)
     ]
     if restored.shards < manifest.shards:

@@ -95,7 +95,7 @@ def copy_databases(drives: Mapping[DriveId, tuple[Path, Path]]) -> list[str]:
                 raise StartupError(
                     *skipped,
                     f"no directory has a readable {name}",
-                    next_step="name all directories of the store; if the file is lost, restore an earlier backup",
+                    next_step="list all directories of the store; if the file is lost, restore an earlier backup",
                 )
             return sources
 
@@ -133,7 +133,8 @@ def _hold_together(
         time.sleep(_AGAIN_S)
     raise StartupError(
         "no majority of the catalog's replicas is up to date: too many directories are missing, or one is being rebuilt",
-        next_step="mount and name all directories of the store; during a rebuild, try again when the server logs `rebuild_ended`",
+        next_step="mount and list all directories of the store; during a rebuild, "
+        "try again when the server logs `rebuild_ended`",
     )
 
 

@@ -396,7 +396,7 @@ class ClusterCatalog:
             caller = asyncio.current_task()
             if caller is not None and caller.cancelling():
                 raise
-            raise NotLeader("another leader was named, the outcome is unknown") from None
+            raise NotLeader("another leader was assigned; the outcome is unknown") from None
 
     async def _retrying(
         self, partitions: Sequence[PartitionId], call: Callable[[], Awaitable[T]]

@@ -65,7 +65,7 @@ class RemoteTarget:
             return call.result(method.timeout_s + 1)[0]
         except TimeoutError:
             call.cancel()
-            raise DriveUnavailable("the target of a snapshot does not answer") from None
+            raise DriveUnavailable("the snapshot's target replica does not respond") from None
 
 
 class CopyService:

@@ -78,7 +78,7 @@ class PartitionExport:
             await self._host.suspect(store, [partition], error)  # so that the replica is replaced
             raise CorruptRecord(f"the leader cannot read its replica: {error}") from error
         if self._host.at(partition) is not store:  # a former leader may have dropped its rows
-            raise NotLeader("another replica leads now", partition=partition)
+            raise NotLeader("another replica is now the leader", partition=partition)
         if not slices:
             return ExportPage([])
         token = os.urandom(8).hex()

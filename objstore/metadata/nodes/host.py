@@ -96,11 +96,11 @@ class NodeHost(ReplicaHost):
     async def _prove(self, partition: PartitionId) -> None:
         store, name = self._serving.get(partition), self._map.names[partition]
         if store is None or store.replica != name.leader:
-            raise NotLeader("another node leads, or nobody yet", partition=partition)
+            raise NotLeader("this node is not the partition's leader", partition=partition)
         claim = Claim(partition, name.epoch, name.leader)
         voters = self._voters[partition].voters
         if not await self.quorum_reads.prove(claim, voters, lambda: partition in self._serving):
-            raise NotLeader("too few replicas say that this one leads", partition=partition)
+            raise NotLeader("a quorum of replicas did not confirm this leader", partition=partition)
 
     # --- other nodes
 

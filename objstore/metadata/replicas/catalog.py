@@ -208,7 +208,7 @@ class ReplicatedCatalog:
         partition = partition_of(bucket.bucket_id, bucket.spread, key)
         state = self.versions.find(partition, bucket.bucket_id, key)
         if state is None:
-            raise DriveUnavailable("not remembered")
+            raise DriveUnavailable("not cached")
         return state
 
     async def list_current(
@@ -444,7 +444,7 @@ def turned_away(error: Unavailable, *, after: Exception | None) -> Unavailable:
 
 def _damage(cause: Exception) -> Exception:
     return (
-        cause if isinstance(cause, Corrupt) else CorruptRecord(f"the catalogue is damaged: {cause}")
+        cause if isinstance(cause, Corrupt) else CorruptRecord(f"the catalog is damaged: {cause}")
     )
 
 
@@ -452,6 +452,6 @@ def given_up(failure: Exception | None) -> Exception:
     """Return what to say after so much patience."""
     if isinstance(failure, Unavailable):
         return failure
-    unavailable = DriveUnavailable("too few replicas of the catalogue can be reached")
+    unavailable = DriveUnavailable("too few catalog replicas are reachable")
     unavailable.__cause__ = failure
     return unavailable

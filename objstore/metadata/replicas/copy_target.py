@@ -57,7 +57,7 @@ class LocalTarget:
         try:
             return settled.result(STAGE_S)
         except TimeoutError:
-            raise DriveUnavailable("the target of a snapshot does not answer") from None
+            raise DriveUnavailable("the snapshot's target replica does not respond") from None
 
     def digest(self, partition: PartitionId) -> bytes:
         """See `CopyTarget`."""

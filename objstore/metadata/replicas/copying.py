@@ -121,7 +121,7 @@ class SnapshotCopies:
     def _send(self, connection: apsw.Connection, partition: PartitionId, target: ReplicaId) -> None:
         store = self._transport.target(target)
         if store is None:
-            raise DriveUnavailable("the target of a snapshot is out of service", drive=target)
+            raise DriveUnavailable("the snapshot's target replica is out of service", drive=target)
         digest = SliceDigest()
         copy_id = (self._replica, next(_NUMBERS))
         _stage(store, partition, copy_id, None)
@@ -130,13 +130,15 @@ class SnapshotCopies:
             _stage(store, partition, copy_id, piece)
             self.copied_rows += len(piece.rows)
         if store.digest(partition) != digest.value():
-            raise InvariantError("a snapshot arrived changed", partition=partition)
+            raise InvariantError(
+                "a received snapshot does not match its checksum", partition=partition
+            )
 
 
 def _stage(store: CopyTarget, partition: PartitionId, copy: CopyId, piece: Slice | None) -> None:
     """Have a slice written, and wait: one slice is under way, so that memory stays bounded."""
     if not store.stage(partition, copy, piece):
-        raise DriveUnavailable("another copy has displaced this one")
+        raise DriveUnavailable("a newer snapshot transfer replaced this one")
 
 
 def _read(connection: apsw.Connection, partition: PartitionId) -> Iterator[Slice]:

@@ -241,7 +241,7 @@ class ReplicaHost:
         """See `Stores`."""
         store = self._serving.get(partition)
         if store is None:
-            raise DriveUnavailable("no replica leads at the moment", partition=partition)
+            raise DriveUnavailable("the partition currently has no leader", partition=partition)
         return store
 
     def is_serving(self, partition: PartitionId) -> bool:
@@ -251,7 +251,7 @@ class ReplicaHost:
     def refusal(self, partition: PartitionId) -> StorageFull | None:
         """See `Replicas`."""
         is_stuck = partition in self._stuck
-        return StorageFull("the drives of the catalogue are full") if is_stuck else None
+        return StorageFull("the catalog's drives are full") if is_stuck else None
 
     def scans(self) -> Iterable[tuple[CatalogReader, PartitionId]]:
         """See `Stores`: partitions that are served at the moment."""

@@ -78,6 +78,6 @@ class LeaderAssignments:
         )
         if revision is None:
             await self.load()
-            raise OperationAborted("leaders were named by somebody else")
+            raise OperationAborted("another coordinator changed the leader assignments")
         self._names, self._revision = names, revision
         return fresh

@@ -472,10 +472,10 @@ class ReplicaMachine:
 
     def _install(self, replica: PartitionReplica, snapshot: Snapshot) -> None:
         if not self._stage.has_staged(replica.partition, snapshot.index):
-            error = InvariantError("a snapshot is to be installed that is not there")
+            error = InvariantError("the snapshot to install is missing")
             raise DamagedError(replica.partition, error)
         if self._stage.cursor_of(replica.partition) >= snapshot.index:
-            error = InvariantError("a snapshot is to be installed that the rows have passed")
+            error = InvariantError("the snapshot to install is older than the replica")
             raise DamagedError(replica.partition, error)
         self._stage.install(replica.partition)
         self._leftovers.append(doomed(replica.partition))

@@ -103,7 +103,7 @@ class ReadLane(Generic[S]):
     def _begin(self) -> None:
         self._turn = _Turn()
         threading.Thread(
-            target=self._work, args=(self._turn,), name="catalogue reads", daemon=True
+            target=self._work, args=(self._turn,), name="catalog reads", daemon=True
         ).start()
 
     def _watch_later(self, loop: asyncio.AbstractEventLoop) -> None:
@@ -129,7 +129,7 @@ class ReadLane(Generic[S]):
         if file is not None:
             self._on_hang(file)
         if item is not None and not item[0].done():
-            item[0].set_exception(DriveUnavailable("a look-up hangs"))
+            item[0].set_exception(DriveUnavailable("a catalog lookup is not responding"))
 
     def _deliver(self, turn: _Turn[S], answers: list[_Answer]) -> None:
         if turn.is_over and turn.file is not None:

@@ -223,11 +223,11 @@ class ReplicaStore:
     def submit(self, partition: PartitionId, command: Command) -> _Future:
         """Queue a command; the future has its result, or its refusal, once that is durable and applied here."""
         if partition in self.stuck:
-            raise StorageFull("the drives of the catalogue are full")
+            raise StorageFull("the catalog's drives are full")
         if not self.is_usable or self._loop is None:
-            raise DriveUnavailable("the catalogue is out of service", drive=self.replica)
+            raise DriveUnavailable("the catalog is out of service", drive=self.replica)
         if partition in self.without_room and isinstance(command, GROWING):
-            raise StorageFull("the drives of the catalogue have reached their reserve")
+            raise StorageFull("the catalog's drives have reached their free-space reserve")
         weight = weight_of(command)
         if (
             len(self._waiting) >= QUEUE_COMMANDS_MAX

@@ -34,7 +34,7 @@ FORMAT_VERSION: Final = 1
 _SCHEMA: Final = Path(__file__).with_name(f"catalog-{FORMAT_VERSION}.sql")
 """What `objstore.metadata.sqlite.schema` says, as text."""
 FORMAT: Final = FileFormat(
-    "the catalogue", FORMAT_VERSION, create=partial(_SCHEMA.read_text, encoding="utf-8")
+    "the catalog", FORMAT_VERSION, create=partial(_SCHEMA.read_text, encoding="utf-8")
 )
 WRITER_CACHE_KIB: Final = 32 * 1024
 READER_CACHE_KIB: Final = 32 * 1024
@@ -60,7 +60,7 @@ def open_catalog_reader(path: Path) -> apsw.Connection:
     if found != FORMAT.version:
         connection.close()
         age = "a newer" if found > FORMAT.version else "an older"
-        raise UnknownFormat(f"the catalogue was written by {age} version", version=int(found))
+        raise UnknownFormat(f"the catalog was written by {age} version", version=int(found))
     return connection
 
 

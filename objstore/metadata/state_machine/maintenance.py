@@ -49,7 +49,9 @@ def move_shards(state: CatalogState, shard: BucketPartition, command: MoveShards
 
     def moved(extent: Extent) -> Extent:
         if command.placed_by not in {0, extent.ring_version}:
-            raise OperationAborted("another ring has placed it since", version=extent.ring_version)
+            raise OperationAborted(
+                "the data has since been placed by another ring", version=extent.ring_version
+            )
         version = command.ring_version or extent.ring_version
         return replace(extent, misplaced=command.misplaced, ring_version=version)
 

@@ -304,7 +304,7 @@ def _update(
 def check_fence(state: CatalogState, extent: Extent) -> None:
     """Refuse data that is older than the fence of the garbage collection (trap T9)."""
     if stamp_of(extent.data_id) < state.fence:
-        raise OperationAborted("the data is older than the fence of the garbage collection")
+        raise OperationAborted("the data is older than the garbage collection fence")
 
 
 def has_lost_shards(extent: Extent) -> bool:

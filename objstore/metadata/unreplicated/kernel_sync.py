@@ -43,9 +43,9 @@ class KernelSync:
         try:
             from caio import linux_aio  # noqa: PLC0415 - see above
         except ImportError as error:  # the package is for Linux alone
-            raise OSError("no asynchronous I/O here") from error
+            raise OSError("asynchronous I/O is not available") from error
         if linux_aio is None:
-            raise OSError("no asynchronous I/O here")
+            raise OSError("asynchronous I/O is not available")
         self._operation = linux_aio.Operation.fdsync
         try:
             self._context = linux_aio.Context(1)

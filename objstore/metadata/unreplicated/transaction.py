@@ -228,7 +228,7 @@ class Transactor:
             return self.run([item])[0]
         except apsw.FullError:
             self._roll_back()
-            return StorageFull("the catalogue's drive is full")
+            return StorageFull("the catalog's drive is full")
 
     def _attempt(
         self, batch: Sequence[tuple[PartitionId, Command]], answers: list[Answer | None]

@@ -177,14 +177,14 @@ class CatalogWriter:
     def submit(self, partition: PartitionId, command: Command) -> asyncio.Future[CommandResult]:
         """Queue a command; the future has its result, or the error that refuses it, once that is durable."""
         if self._failure is not None or self._is_closing or self._loop is None:
-            raise DriveUnavailable("the catalogue is out of service", drive=str(self._path.parent))
+            raise DriveUnavailable("the catalog is out of service", drive=str(self._path.parent))
         weight = weight_of(command)
         stats = self.stats
         if stats.queue_depth >= QUEUE_COMMANDS_MAX or self._queued_bytes + weight > QUEUE_BYTES_MAX:
             stats.slow_downs += 1
             raise SlowDown
         if isinstance(command, GROWING) and self._reserve.is_reached(weight):
-            raise StorageFull("the catalogue's drive has reached its reserve")
+            raise StorageFull("the catalog's drive has reached its free-space reserve")
         future: asyncio.Future[CommandResult] = self._loop.create_future()
         stats.queue_depth += 1
         self._queued_bytes += weight
@@ -395,7 +395,7 @@ class CatalogWriter:
         """Nothing of the batch is in the file. Try again with what makes room; the rest has to come back."""
         self._transactor.abandon()
         freed = self._free([item for item in batch if isinstance(item.command, FREEING)])
-        full = StorageFull("the catalogue's drive is full")
+        full = StorageFull("the catalog's drive is full")
         return [freed.get(item.command.op_id, full) for item in batch]
 
     def _free(self, batch: Sequence[_Waiting]) -> dict[bytes, Answer]:

@@ -79,7 +79,7 @@ class FollowedReplicas:
         """See `Stores`."""
         store = self._open.get(self._page[SERVING_WORD + partition])
         if store is None:
-            raise DriveUnavailable("no replica leads at the moment", partition=partition)
+            raise DriveUnavailable("the partition currently has no leader", partition=partition)
         return store
 
     def is_serving(self, partition: PartitionId) -> bool:
@@ -154,5 +154,5 @@ def _open(file: ServedFile) -> CatalogReader:
         if not is_same:
             reader.close()
     if not is_same:
-        raise DriveUnavailable("another file has taken this name", drive=file.path)
+        raise DriveUnavailable("the catalog file was replaced", drive=file.path)
     return reader

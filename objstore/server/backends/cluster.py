@@ -171,11 +171,11 @@ async def open_cluster(process: Process, settings: Settings) -> Backend:
     etcd.home.site = next(
         (site for site in directories.sites if site.directory == settings.storage.dirs[0]), None
     )
-    process.readiness.step = "opening the catalogue"
+    process.readiness.step = "opening the catalog"
     replicas = await open_catalog(
         process.stack, control, retrying, directories, peers, process.readiness
     )
-    process.readiness.step = "opening the data"
+    process.readiness.step = "opening the data store"
     drives = ClusterDrives(directories.cluster_id, peers.others, peers.watch, directories.drives)
     await drives.look()
     rings = await open_rings(retrying, ())

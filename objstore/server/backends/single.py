@@ -65,7 +65,7 @@ async def open_single(
     if home.drive is None:
         raise StartupError(
             f"{home.directory} cannot be used: {home.cause}",
-            next_step="it holds the catalogue: end the other server that uses it, or mount its drive",
+            next_step="it holds the catalog: stop the other server that uses it, or mount its drive",
         )
     with _opening(home.directory / CONTROL_FILE_NAME) as path:
         control = SqliteControlStore(path, on_fatal=end_process)
@@ -87,7 +87,7 @@ async def open_single(
     notices = await startup_notices(control, rings, directories)
     if len(rings.current.members) > 1:
         notices.append(
-            f"Catalogue     (names, metadata, small objects) in {home.directory} only: its loss is not covered by the others"
+            f"Catalog       object names, metadata and small objects are stored only in {home.directory}, without redundancy"
         )
     copies = [site.drive for site in others if site.drive is not None]
     monitor = CatalogDriveMonitor(home.drive, copies, on_fatal=end_process)
@@ -116,10 +116,10 @@ def _opening(path: Path) -> Iterator[Path]:
     except apsw.FullError as error:
         raise StartupError(
             f"{path} cannot be opened: {error}",
-            next_step=f"make room on the drive of {path.parent}",
+            next_step=f"free some space on the drive of {path.parent}",
         ) from error
     except (apsw.Error, ObjstoreError, OSError) as error:
         raise StartupError(
             f"{path} cannot be opened: {error}",
-            next_step="mend what its drive says, or put the file back from a backup",
+            next_step="fix the drive error, or restore the file from a backup",
         ) from error

@@ -19,6 +19,7 @@ from objstore.drives.directories import DataDirectories
 from objstore.drives.file_limit import drive_settings
 from objstore.drives.file_owners import foreign_files, refuse_foreign
 from objstore.drives.store_key import open_store_key
+from objstore.model.plural import counted
 from objstore.observability.health import Readiness
 from objstore.replication import durability
 from objstore.replication.data_rings import DataRings
@@ -100,7 +101,7 @@ async def startup_notices(
     before = rings.first_scheme
     if before.width < rings.scheme.width and not await is_balanced(control, rings.version):
         notices.append(
-            f"              What was stored before is brought to that in the background: {durability.describe(before)}"
+            f"              Existing data is being converted in the background from: {durability.describe(before)}"
         )
     if directories.is_live_copy:
         notices.append(await _repair_live_copy(directories))
@@ -112,8 +113,8 @@ async def _repair_live_copy(directories: DataDirectories) -> str:
     from objstore.integrity.copy_check import repair_copy  # noqa: PLC0415 - rarely needed
 
     lost = await asyncio.to_thread(repair_copy, in_service(directories))
-    copy = "COPY          made while the store was running"
+    copy = "COPY          these directories were copied while the server was running"
     if not lost:
-        return f"{copy}; all objects that it names are there"
+        return f"{copy}; all objects are readable"
     _log.error("copy_lacks_objects", count=len(lost), objects=lost[:_NAMES_LOGGED])
-    return f"{copy}: {len(lost)} objects cannot be read, the log names them"
+    return f"{copy}: {counted(len(lost), 'object')} cannot be read; see the log for the list"

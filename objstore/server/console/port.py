@@ -21,9 +21,7 @@ from objstore.server.http.listener import AsgiApp, Listener
 
 __all__ = ["ConsolePort"]
 
-_ELSEWHERE: Final = (
-    "choose another with --console-address HOST:PORT, or none with --console-address ''"
-)
+_ELSEWHERE: Final = "choose another address with --console-address HOST:PORT, or disable the console with --console-address ''"
 _log = structlog.get_logger("objstore.console")
 
 

@@ -47,7 +47,7 @@ async def fetch_document(
         finally:
             connection.close()
     if answer.status != _OK:
-        raise OSError(f"{url} answered with HTTP status {answer.status}")
+        raise OSError(f"{url} responded with HTTP status {answer.status}")
     return answer.body
 
 

@@ -16,9 +16,7 @@ from objstore.model.startup import StartupError
 
 __all__ = ["expiry_notice", "expiry_s", "is_trusted", "load_tls", "reload_tls"]
 
-_NEXT_STEP = (
-    "give a PEM chain (own certificate first) and the matching PEM key without a passphrase"
-)
+_NEXT_STEP = "use a PEM certificate chain (server certificate first) and the matching PEM key without a passphrase"
 
 _NO_CHECK_TIME = ssl.VerifyFlags(0x200000)
 """X509_V_FLAG_NO_CHECK_TIME of OpenSSL, for which Python has no name."""
@@ -78,7 +76,7 @@ def expiry_notice(expires_s: float, now: Instant) -> str:
     if not expires_s or expires_s > now_s + _SOON_S:
         return ""
     day = time.strftime("%Y-%m-%d", time.gmtime(expires_s))
-    return f"expires on {day}" if expires_s > now_s else f"expired on {day}: clients refuse it"
+    return f"expires on {day}" if expires_s > now_s else f"expired on {day}: clients reject it"
 
 
 def _shake_hands(
@@ -108,7 +106,7 @@ def _load_pair(context: ssl.SSLContext, cert: Path, key: Path) -> None:
             f"cannot read {cert} or {key}: {error.strerror}", next_step=_NEXT_STEP
         ) from error
     except _PassphraseAskedError as error:
-        raise StartupError(f"{key} is locked by a passphrase", next_step=_NEXT_STEP) from error
+        raise StartupError(f"{key} is encrypted with a passphrase", next_step=_NEXT_STEP) from error
 
 
 class _PassphraseAskedError(Exception):
@@ -124,7 +122,7 @@ def _explain(error: ssl.SSLError, cert: Path, key: Path) -> str:
         case "KEY_VALUES_MISMATCH":
             return f"{key} is not the private key of the certificate in {cert}"
         case "NO_START_LINE" | "PEM_LIB" | "":
-            return f"{cert} or {key} is not in PEM form"
+            return f"{cert} or {key} is not in PEM format"
         case _:
             reason = str(error.reason).lower().replace("_", " ")
             return f"{cert} and {key} cannot be used: {reason}"

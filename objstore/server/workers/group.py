@@ -157,7 +157,7 @@ class WorkerGroup:
         up = 1 + sum(slot.serving is not None for slot in self._slots)
         asked = self._setup.settings.workers
         is_in_order = up + sum(bool(slot.replaced_by) for slot in self._slots) == asked
-        return "" if is_in_order else f"{up} of {asked} processes serve"
+        return "" if is_in_order else f"only {up} of {asked} processes are serving requests"
 
     def notice(self) -> str:
         """Return what somebody has to do about the workers; empty for nothing."""
@@ -341,8 +341,8 @@ class WorkerGroup:
                 )
             if any(slot.short_lives >= STARTS_MAX for slot in self._slots):
                 raise StartupError(
-                    "a worker process ends as soon as it starts",
-                    next_step="look at the messages above, or start with --workers 1",
+                    "a worker process exits immediately after starting",
+                    next_step="see the messages above, or start with --workers 1",
                 )
             self._news.clear()
             await self._news.wait()

@@ -55,7 +55,7 @@ class Door:
     async def _arrange(self, **what: Any) -> None:
         if self._stage.workers is not None:
             raise ValueError(
-                "a server with --workers has nothing arranged: requests go to any of them"
+                "fault injection and request recording are not available with --workers"
             )
         self._stage.app.interventions.add(Intervention(**what))
 

@@ -60,12 +60,14 @@ class Interventions:
         """Arrange one more. Raises `ValueError` for what does not exist."""
         names = {EVERY, *(row.name for row in OPERATIONS)}
         if intervention.operation not in names:
-            raise ValueError(f"{intervention.operation!r} is no operation of S3, as PutObject is")
+            raise ValueError(
+                f"{intervention.operation!r} is not an S3 operation name, such as PutObject"
+            )
         if intervention.error:
             error_named(intervention.error)
         for amount in (intervention.times, intervention.delay_s, intervention.cut_after_bytes):
             if amount is not None and amount < 0:
-                raise ValueError(f"{amount} is less than nothing")
+                raise ValueError(f"{amount} must not be negative")
         if intervention.times != 0:
             self._arranged.append(intervention)
 
@@ -94,5 +96,5 @@ def error_named(name: str) -> ObjstoreError:
     if kind is None:
         kind = next((kind for kind, row in ERROR_CODES.items() if row.code == name), None)
     if kind is None:
-        raise ValueError(f"{name!r} is no error of S3, as SlowDown is")
+        raise ValueError(f"{name!r} is not an S3 error code, such as SlowDown")
     return kind()

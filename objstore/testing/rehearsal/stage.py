@@ -75,9 +75,9 @@ class Stage:
     @property
     def notices(self) -> tuple[str, ...]:
         """What the log begins with."""
-        notice = "This server belongs to a test and ends with it"
+        notice = "This is a test server, which exits with the process that started it"
         if is_unsynced():
-            notice += "; nothing is synced, so that a failure of the machine may lose everything"
+            notice += "; fsync is disabled, so a machine crash can lose all data"
         return (f"{notice}.", *self._open.notices)
 
     @property
@@ -122,7 +122,7 @@ class Stage:
         """Let requests in flight finish, close the node, make a change, and open it again."""
         async with self._changing:
             if self.workers is not None:
-                raise ValueError("a server with --workers cannot be changed while it runs")
+                raise ValueError("test controls are not available with --workers")
             self._node = asyncio.get_running_loop().create_future()
             with suppress(TimeoutError):
                 async with asyncio.timeout(_IDLE_S):

@@ -49,7 +49,9 @@ def test_every_listed_command_has_help_and_a_body() -> None:
         assert command.get_short_help_str()
 
 
-@pytest.mark.parametrize("name", ["", *cli.list_commands(None)])
+@pytest.mark.parametrize(
+    "name", ["", *(n for n in cli.list_commands(None) if not cli.get_command(None, n).hidden)]
+)
 def test_help_fits_a_terminal_and_shows_examples_as_lines(name) -> None:
     """People copy the line that is nearest to what they want."""
     arguments = [name, "--help"] if name else ["--help"]

@@ -19,13 +19,13 @@ def test_unchanged_members_need_no_new_ring():
 
 
 def test_too_few_drives_are_a_placement_error():
-    with pytest.raises(PlacementError, match="form no ring"):
+    with pytest.raises(PlacementError, match="cannot build a placement ring"):
         next_ring(None, MEMBERS, partitions=8, width=4)
 
 
 def test_a_migrated_ring_is_validated():
     wrong = Ring(1, 8, 2, MEMBERS, pack_table([(0, 0)] * 8))
-    with pytest.raises(InvalidRing, match="drive d0 stands in 2 slots"):
+    with pytest.raises(InvalidRing, match="drive d0 occupies 2 slots"):
         migrated_metadata_ring(wrong, "", "n0")
 
 

@@ -55,7 +55,7 @@ def test_nodes_that_publish_at_once_agree_in_the_end(tmp_path):
             "zzzz",
             (1, 1, 1, 1),
             [(0, 0), (1, 2), (1, 3), (2, 3)],
-            "drive d0 stands in 2 slots",
+            "drive d0 occupies 2 slots",
         ),
         ("aabb", "zzzz", (1, 1, 1, 1), [(0, 1), (2, 3)] * 2, "node a holds 2, at most 1"),
         ("aaaa", "zzzz", (1, 1, 1, 1), [(0, 1), (2, 3)] * 2, "node a holds 2, at most 1"),

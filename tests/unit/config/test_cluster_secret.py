@@ -28,7 +28,7 @@ def test_every_encoding_of_an_editor_is_read(tmp_path, data) -> None:
     [
         (lambda file: None, "there is no file"),
         (lambda file: file.mkdir(), "cannot read .*: Is a directory"),
-        (lambda file: file.write_bytes(b""), "holds no cluster secret"),
+        (lambda file: file.write_bytes(b""), "contains no cluster secret"),
         (lambda file: file.write_bytes(b"\xff\xfe\x00"), "is not in UTF-8"),
     ],
 )

@@ -341,9 +341,9 @@ def change(log, kind, replica):
     [
         (ChangeKind.PROMOTE, D, "not caught up"),
         (ChangeKind.PROMOTE, E, "not caught up"),
-        (ChangeKind.REMOVE, A, "hand over first"),
-        (ChangeKind.ADD_LEARNER, B, "does not fit"),
-        (ChangeKind.REMOVE, E, "does not fit"),
+        (ChangeKind.REMOVE, A, "transfer leadership first"),
+        (ChangeKind.ADD_LEARNER, B, "is not valid"),
+        (ChangeKind.REMOVE, E, "is not valid"),
     ],
 )
 def test_changes_that_are_refused(kind, replica, text):
@@ -363,7 +363,7 @@ def test_one_change_at_a_time():
     """Rule 7: majorities of memberships that differ by one always overlap, by two they need not."""
     log = leader()
     assert change(log, ChangeKind.REMOVE, C) == 2
-    assert "another change" in str(change(log, ChangeKind.ADD_LEARNER, D))
+    assert "another membership change" in str(change(log, ChangeKind.ADD_LEARNER, D))
 
 
 def test_a_follower_changes_nothing():
@@ -519,7 +519,7 @@ def test_a_hand_over_waits_until_the_target_holds_everything():
     log = leader()
     log.propose([b"x"], NOW)
     assert log.hand_over(B, NOW) is None
-    assert log.propose([b"y"], NOW) == NotLeader("leadership is being handed over", leader=B)
+    assert log.propose([b"y"], NOW) == NotLeader("a leadership transfer is in progress", leader=B)
     assert isinstance(change(log, ChangeKind.REMOVE, C), NotLeader)
     assert isinstance(log.hand_over(C, NOW), NotLeader)
     assert run(log).hand_over_to == ""

@@ -72,7 +72,7 @@ def test_the_own_promise_is_persisted_before_others_are_asked():
     ready = run(log)
     assert ready.hard_state == HardState(Epoch(1), A, 0)
     assert ready.messages == [PromiseRequest(A, B, Epoch(1)), PromiseRequest(A, C, Epoch(1))]
-    assert log.propose([b"x"], NOW) == NotLeader("the takeover is not finished", leader=A)
+    assert log.propose([b"x"], NOW) == NotLeader("the new leader is still taking over", leader=A)
 
 
 def test_a_minority_of_promises_opens_nothing():
@@ -220,8 +220,8 @@ def test_an_epoch_is_led_by_one_life():
     """A restarted process does not know what it sent in an epoch: it asks for a new one."""
     state = LogState(hard_state=HardState(Epoch(5), A, 0), membership=Membership((A, B, C)))
     log = PartitionLog(LogConfig(replica=A), state)
-    assert log.become_leader(Epoch(5), NOW) == NotLeader("the epoch is spent", leader=A)
-    assert log.become_leader(Epoch(4), NOW) == NotLeader("the epoch is spent", leader=A)
+    assert log.become_leader(Epoch(5), NOW) == NotLeader("the epoch was already used", leader=A)
+    assert log.become_leader(Epoch(4), NOW) == NotLeader("the epoch was already used", leader=A)
     assert log.become_leader(Epoch(6), NOW) is None
     run(log)
     assert log.become_leader(Epoch(6), NOW) is None

@@ -332,5 +332,5 @@ def test_a_first_start_says_why_a_directory_cannot_be_used(tmp_path, monkeypatch
         raise OSError(errno.ENOLCK, "no locks available")
 
     monkeypatch.setattr(fcntl, "flock", refuse)
-    with pytest.raises(StartupError, match="cannot be used: .* has no locks"):
+    with pytest.raises(StartupError, match="cannot be used: .* does not support file locks"):
         start(tmp_path / "a")

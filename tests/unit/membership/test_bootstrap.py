@@ -41,7 +41,7 @@ def test_only_the_first_node_may_bring_a_store():
     """Of two machines with a store each, one would be without its objects: its owner has to choose."""
     before = SimpleNamespace(directories=[Path("/mnt/a")])
     require_first(cluster("a"), before)
-    with pytest.raises(StartupError, match="/mnt/a has a store of its own") as refusal:
+    with pytest.raises(StartupError, match="/mnt/a contains a standalone store") as refusal:
         require_first(cluster("b"), before)
     assert "put b:9002 first" in refusal.value.next_step
 
@@ -71,16 +71,18 @@ def test_a_store_goes_on_where_there_is_no_other_one(known):
 def test_a_store_that_comes_too_late_is_refused():
     """The nodes have a store of their own, and this one would be left outside."""
     peers = SimpleNamespace(others=[Peer(None), Peer(OTHER)])
-    with pytest.raises(StartupError, match=f"{STORE}, and the nodes of the list serve {OTHER}"):
+    with pytest.raises(
+        StartupError, match=f"{STORE}, but the nodes in --join already serve store {OTHER}"
+    ):
         asyncio.run(require_no_other(cluster("a"), peers, STORE))
 
 
 def test_a_start_that_waits_says_for_what():
     """Somebody whose machines have all got new addresses would wait for ever, and look for the first node, which runs."""
-    assert "the first founder" in awaited("", cluster("b"))
+    assert "the first node" in awaited("", cluster("b"))
     assert "`objstore-node cluster recover`" in awaited(STORE, cluster("b"))
     foreign = replace(cluster("b"), control="etcd://e:2379")
-    assert awaited(STORE, foreign) == "waiting for the etcd that --control names"
+    assert awaited(STORE, foreign) == "waiting for the etcd in --control"
 
 
 async def begun(folder, etcd, own, *, first="", may_found=True):

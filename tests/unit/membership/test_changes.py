@@ -58,7 +58,7 @@ def test_a_plan_says_what_would_move_and_changes_nothing(play) -> None:
         assert trial.moves_bytes == pytest.approx(STORED_BYTES * 3 / 4, rel=0.01)
         assert await ask(ChangeRequest(is_trial=True)) == now
         text = "\n".join(plan_lines(trial))
-        assert "this moves 9.0 GB, about 0.1 hours at 50 % of the time" in text
+        assert "moves 9.0 GB, which takes about 0.1 hours with the throttle at 50%" in text
 
     play(scenario, 4)
 
@@ -110,10 +110,10 @@ def test_a_blocked_rebalance_is_reported_with_its_cause(play) -> None:
         blocked = MoveProgress(ring_version=version, waiting=7, cause="the drive is full")
         await note_progress(control, NodeId("n0"), blocked)
         _, problem = await handler.problems()
-        assert "cannot move 7 object(s) or part(s): the drive is full" in problem.text
+        assert "cannot move 7 objects or parts: the drive is full" in problem.text
         paused = await handler.carry_out(ChangeRequest(pace=0))
         _, problem = await handler.problems()
-        assert "cluster pace 50" in problem.text
+        assert "cluster throttle 50" in problem.text
         assert f"WARNING: {problem.text}" in plan_lines(paused)
 
     play(scenario, 4)
@@ -182,7 +182,7 @@ def test_a_witness_never_gets_data(play) -> None:
     ("wish", "why"),
     [
         (ChangeRequest(drain="10.0.0.9"), "10.0.0.9 is not a node; the nodes are 10.0.0.0:1"),
-        (ChangeRequest(drain="n1", is_gone=True), "10.0.0.1:1 answers: drain it"),
+        (ChangeRequest(drain="n1", is_gone=True), "10.0.0.1:1 is still running: drain it"),
     ],
 )
 def test_a_mistake_is_told_and_changes_nothing(play, wish, why) -> None:
@@ -211,7 +211,9 @@ def test_a_node_is_removed_with_its_etcd_or_not_at_all(play) -> None:
             await ask(ChangeRequest(drain="n2", is_gone=True))
         outlook = await ask(ChangeRequest(drain="n3", is_gone=True))
         assert {node.node_id: node.out for node in outlook.nodes if node.out} == {"n3": REMOVED}
-        assert any("10.0.0.1:1: it needs all of them" in line for line in plan_lines(outlook))
+        assert any(
+            "10.0.0.1:1: it cannot tolerate the loss" in line for line in plan_lines(outlook)
+        )
         waiting = await ask(ChangeRequest(add="all"))
         assert {node.out for node in waiting.nodes} == {"", REMOVED}
         shorter = await changes(control, count=3).carry_out(ChangeRequest(is_trial=True))
@@ -241,7 +243,7 @@ def test_the_last_node_with_data_stays(play) -> None:
     async def scenario(control):
         ask = changes(control, down=[0]).carry_out
         await ask(ChangeRequest(drain="n0", is_gone=True))
-        with pytest.raises(InvalidArgument, match="no node would be left"):
+        with pytest.raises(InvalidArgument, match="would leave no node"):
             await ask(ChangeRequest(drain="n1"))
 
     play(scenario, 2)
@@ -277,7 +279,7 @@ def test_a_drain_warns_about_fewer_copies_and_offline_receivers(play) -> None:
     async def scenario(control):
         plan = await changes(control, down=[0]).carry_out(ChangeRequest(drain="n2", is_trial=True))
         fewer, offline = (line for line in plan_lines(plan) if line.startswith("WARNING"))
-        assert "loss of 1 node(s) instead of 2" in fewer
+        assert "loss of 1 node instead of 2" in fewer
         assert "until 10.0.0.0:1 responds" in offline
 
     play(scenario, 3)

@@ -67,11 +67,11 @@ def test_a_copy_is_made_from_a_backup_where_none_knows_more(tmp_path):
     with pytest.raises(StartupError, match="is in use"):
         restore_copy(file, directory)
     reader.close()
-    with pytest.raises(StartupError, match="knows what is in the backup"):
+    with pytest.raises(StartupError, match="at least as recent as the backup"):
         restore_copy(file, directory)
     file.write_bytes(encode_saved("c2", 9, Instant(5), ITEMS))
-    with pytest.raises(StartupError, match="another cluster"):
+    with pytest.raises(StartupError, match="but the backup is from cluster"):
         restore_copy(file, directory)
     file.write_bytes(b"something else")
-    with pytest.raises(StartupError, match="no backup"):
+    with pytest.raises(StartupError, match="not a control store backup"):
         restore_copy(file, directory)

@@ -113,7 +113,7 @@ def test_the_first_node_does_not_wait_for_others(secret_file) -> None:
     """Somebody has to be first; who watches it is told that the others are missing, and no names."""
     with silent_address() as own, silent_address("127.0.0.2") as other:
         notice = start(own, (own, other), secret_file)
-        assert notice.startswith("1 of 2 nodes do not answer")
+        assert notice.startswith("no response from 1 of 2 nodes")
         assert other not in notice
         assert start(own, (own,), secret_file) == ""
 
@@ -147,7 +147,7 @@ def test_two_nodes_never_share_an_address(secret_file) -> None:
         address = f"127.0.0.1:{taken.getsockname()[1]}"
         with pytest.raises(StartupError, match="address already in use") as refused:
             start(address, (address,), secret_file)
-    assert "an address of its own machine" in refused.value.next_step
+    assert "an address of this machine" in refused.value.next_step
 
 
 class Nodes:
@@ -274,7 +274,7 @@ def test_one_name_bootstraps_once_it_resolves_to_three_nodes(play_nodes, dns) ->
             dns["store"] = ["127.0.0.2", "127.0.0.1"]
             await until(lambda: "found 2" in readiness.step)
             dns["store"] = ["127.0.0.3", "127.0.0.4", *dns["store"]]
-            await until(lambda: f"{nodes.address(4)}: nobody listens" in readiness.step)
+            await until(lambda: f"{nodes.address(4)}: connection refused" in readiness.step)
             assert not founders
             dns["store"] = ["127.0.0.3", "127.0.0.2", "127.0.0.1"]
             await until(lambda: len(founders) == 3)
@@ -305,7 +305,7 @@ def test_a_seed_rejects_a_copy_and_another_secret(play_nodes, tmp_path) -> None:
             with pytest.raises(StartupError, match="a copy of the other's directories"):
                 await stack.enter_async_context(joined(nodes.settings(2, 1), "a"))
             nodes.secret_file.write_text(new_secret(bytes([1]) * 32).text)
-            with pytest.raises(StartupError, match="another cluster secret"):
+            with pytest.raises(StartupError, match="different cluster secrets"):
                 await stack.enter_async_context(joined(nodes.settings(3, 1), "c"))
 
     play_nodes(scenario)

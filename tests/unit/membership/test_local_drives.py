@@ -234,7 +234,7 @@ def test_drives_of_another_store_are_refused(settings) -> None:
 
     async def scenario(start):
         await start.run()
-        with pytest.raises(StartupError, match=f"belong to store {STORE}, and the nodes serve"):
+        with pytest.raises(StartupError, match=f"belong to store {STORE}, but the cluster serves"):
             await start.run(store="6" * 32)
 
     serve(settings, scenario)

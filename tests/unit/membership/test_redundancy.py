@@ -95,7 +95,7 @@ def test_a_drive_out_of_service_and_a_machine_more_are_too_much(play, lost, is_s
         safety = await desk(control, 10, drives=drives).look()
         assert safety.is_writable == is_safe
         assert (
-            "not be stored" in line_of(Redundancy(catalogue=1, data=1, is_writable=is_safe))
+            "cannot be written" in line_of(Redundancy(catalogue=1, data=1, is_writable=is_safe))
         ) != is_safe
 
     play(scenario, 3)
@@ -131,9 +131,9 @@ def test_a_drained_machine_takes_no_uploads(play):
     [
         (
             False,
-            "Any one more machine can be lost, but for objects of the class REDUCED_REDUNDANCY.",
+            "Any one more machine can be lost, except that REDUCED_REDUNDANCY objects may become unreadable.",
         ),
-        (True, "Not every machine can be lost"),
+        (True, "The cluster cannot tolerate the loss of a node"),
     ],
 )
 def test_after_a_loss_nobody_is_told_that_reduced_data_survives_one_more(play, is_reduced, words):
@@ -154,7 +154,7 @@ def test_after_a_loss_nobody_is_told_that_reduced_data_survives_one_more(play, i
 
 def test_a_little_less_than_all_is_not_all():
     """Somebody switches a machine off because of this line."""
-    assert "99 % of the catalogue" in line_of(Redundancy(catalogue=0.999, data=1))
+    assert "99% of the catalog" in line_of(Redundancy(catalogue=0.999, data=1))
     assert line_of(Redundancy(catalogue=1, data=1)) == "Any one machine can be lost."
 
 
@@ -162,7 +162,7 @@ def test_the_loss_of_a_machine_is_too_much_where_etcd_lacks_one_already():
     """Everything has its copies, and yet nobody could be named to go on with what the lost machine led."""
     safety = Redundancy(catalogue=1, data=1, etcd_missing=("10.0.0.2:9002",))
     assert not safety.is_whole
-    assert "etcd does not serve on 10.0.0.2:9002" in line_of(safety)
+    assert "etcd is not running on 10.0.0.2:9002" in line_of(safety)
 
 
 def test_no_node_can_be_lost_while_a_drive_is_rebuilt(play):

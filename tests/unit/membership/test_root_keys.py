@@ -73,11 +73,11 @@ def test_a_new_cluster_secret_opens_the_keys_and_the_old_one_no_more(tmp_path, b
                 return await shared_root_keys(control, secrets, AccessSettings(), [])
 
             keys = await start(OLD)
-            with pytest.raises(StartupError, match="another cluster secret"):
+            with pytest.raises(StartupError, match="a different cluster secret"):
                 await start(NEW)
             for secrets in (both, both, [NEW], both, [NEW]):
                 assert (await start(*secrets)).store_key.reveal() == keys.store_key.reveal()
-            with pytest.raises(StartupError, match="another cluster secret"):
+            with pytest.raises(StartupError, match="a different cluster secret"):
                 await start(OLD)
 
     asyncio.run(scenario())
@@ -110,7 +110,7 @@ def test_the_shared_keys_and_the_copies_of_a_node_repair_each_other(tmp_path):
             (tmp_path / RESET_FILE).touch()
             assert await start(NEW) == keys
             assert await secret_of(control, "app", bytes.fromhex(intact.decode())) == "of app"
-            with pytest.raises(StartupError, match="another cluster secret"):
+            with pytest.raises(StartupError, match="a different cluster secret"):
                 await start(OLD)
 
     asyncio.run(scenario())

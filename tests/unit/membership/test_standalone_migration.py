@@ -144,7 +144,7 @@ def test_a_store_that_has_to_be_mended_first_says_so(tmp_path):
     async def scenario():
         async with opening(directories) as before:
             await before.control.delete(FOUNDED)
-        with pytest.raises(StartupError, match="about to be replicated"):
+        with pytest.raises(StartupError, match="replicated catalog is unfinished"):
             await grow(directories, None)
         with pytest.raises(StartupError, match="too few directories"):
             await grow(directories[:1], None)

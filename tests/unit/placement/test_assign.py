@@ -94,8 +94,8 @@ def test_what_makes_no_ring_is_refused_with_all_reasons():
     text = str(caught.value)
     assert "100 partitions" in text
     assert "width 0" in text
-    assert "keeps that number" in text
-    assert "version 4 does not follow on 4" in text
+    assert "cannot change" in text
+    assert "version 4 is not the successor of 4" in text
 
 
 def test_draining_below_the_width_is_refused():

@@ -32,7 +32,7 @@ def test_all_faults_are_told_at_once():
     text = str(caught.value)
     assert "weight 0" in text
     assert "drive a appears twice" in text
-    assert "node m stands in two zones" in text
+    assert "node m is in two zones" in text
 
 
 def test_order_and_number_are_checked():

@@ -242,7 +242,7 @@ def test_an_invalid_ring_fails_the_job_and_the_dry_run_but_not_a_start(play, mon
         await cluster.rings()
         await cluster.add()
         monkeypatch.setattr(ring_builder, "assign", on_one_drive)
-        with pytest.raises(InvalidRing, match="drive d0 stands in 3 slots"):
+        with pytest.raises(InvalidRing, match="drive d0 occupies 3 slots"):
             await DataRingJob(cluster.control).work()
         rings = await open_rings(cluster.control, ())
         assert rings.version == 1

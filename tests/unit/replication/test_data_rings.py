@@ -116,7 +116,7 @@ def test_a_machine_without_the_erasure_code_keeps_copies(tmp_path, monkeypatch):
             assert (await open_rings(control, "abcde")).scheme == Scheme(3, 2)
             monkeypatch.setitem(sys.modules, "cffi", None)
             isal._library.cache_clear()
-            with pytest.raises(PlacementError, match="erasure-coded shards on its 5 directories"):
+            with pytest.raises(PlacementError, match="erasure coding on its 5 directories"):
                 await open_rings(control, "abcde")
 
     asyncio.run(story())

@@ -175,7 +175,7 @@ def test_mixed_generations_are_refused(world, body, data_id):
                 await other.write(data_id, 0, body(b"b" * 1000))
             first.inner["d1"].files = second.inner["d1"].files
             first.inner["d0"].files.clear()
-            with pytest.raises(UnreadableData, match="do not make the block"):
+            with pytest.raises(UnreadableData, match="differs from the original"):
                 await store.repair(extent, 0)
 
     anyio.run(story)

@@ -154,9 +154,7 @@ def test_durability_is_told_in_words(tmp_path, count, words):
         directories = [tmp_path / f"d{number}" for number in range(count)]
         async with open_node(settings_of(*directories), clock=Clock()) as node:
             assert words in node.notices[0]
-            assert any("its loss is not covered" in notice for notice in node.notices) is (
-                count == 2
-            )
+            assert any("without redundancy" in notice for notice in node.notices) is (count == 2)
             shown = json.loads((await page(node, "/_/health/cluster"))[1])
             assert words in shown["scheme"]
             assert (shown["drives"], shown["drives_offline"]) == (count, 0)

@@ -108,7 +108,7 @@ def test_shard_of_another_name_is_refused():
     """Catches a write that a drive put into the wrong file (reliability 4.5)."""
     prefix = decode_prefix(encode_prefix(make(b"x")))
     other = ShardId(SAMPLE_ID.data_id, 7, 258, 4)
-    with pytest.raises(CorruptShard, match="another shard"):
+    with pytest.raises(CorruptShard, match="a different shard"):
         check_identity(prefix, other, prefix.file_bytes)
 
 

@@ -37,13 +37,19 @@ def test_a_directory_that_was_emptied_under_a_node_is_blank(tmp_path, identity):
     format_drive(tmp_path, identity)
 
 
+def test_a_minio_directory_is_identified(tmp_path):
+    (tmp_path / ".minio.sys").mkdir()
+    with pytest.raises(DriveUnavailable, match=r"MinIO data directory.*rclone"):
+        read_identity(tmp_path)
+
+
 @pytest.mark.parametrize("name", ["photos", "shards/00/something", "objstore-drive.json.bak"])
 def test_foreign_content_is_never_formatted(tmp_path, identity, name):
     """A typo in a path must not turn somebody's home into a drive, nor a drive without identity into a new one."""
     path = tmp_path / name
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_bytes(b"precious")
-    with pytest.raises(DriveUnavailable, match="not formatted"):
+    with pytest.raises(DriveUnavailable, match="not an objstore data directory"):
         read_identity(tmp_path)
     with pytest.raises(DriveUnavailable):
         format_drive(tmp_path, identity)
@@ -109,7 +115,7 @@ def test_changed_identity_is_not_believed(tmp_path, identity):
     with pytest.raises(DriveUnavailable, match="damaged"):
         read_identity(tmp_path)
     path.write_text(json.dumps(record | {"format_version": 2}))
-    with pytest.raises(DriveUnavailable, match="another version"):
+    with pytest.raises(DriveUnavailable, match="incompatible objstore version"):
         read_identity(tmp_path)
     path.write_text("{")
     with pytest.raises(DriveUnavailable, match="damaged"):

@@ -90,7 +90,7 @@ def test_range_at_hand_is_the_range_under_the_name(drive, shard, start, length):
 def test_range_beyond_the_end_is_left_to_read(drive, shard):
     """A reference that does not fit its shard is damage, which `read` reports."""
     assert drive.read_cached(shard, start=len(PAYLOAD) - 1, length=2) is None
-    with pytest.raises(CorruptShard, match="fewer bytes"):
+    with pytest.raises(CorruptShard, match="shorter than the requested range"):
         drive.read(shard, start=len(PAYLOAD) - 1, length=2)
 
 
@@ -210,7 +210,7 @@ def test_directory_that_was_taken_away_is_noticed(drive, shard, root, now):
     root.rename(root.with_name("away"))
     now[0] += 0.2
     assert drive.read_cached(shard, start=0, length=1) is None
-    with pytest.raises(DriveUnavailable, match="gone"):
+    with pytest.raises(DriveUnavailable, match="is missing"):
         drive.read(shard, start=0, length=1)
 
 

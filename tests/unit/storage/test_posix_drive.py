@@ -48,7 +48,7 @@ def test_a_directory_that_cannot_be_locked_is_refused(open_drive, monkeypatch):
         raise OSError(errno.ENOLCK, "no locks available")
 
     monkeypatch.setattr(fcntl, "flock", refuse)
-    with pytest.raises(DriveUnavailable, match="has no locks"):
+    with pytest.raises(DriveUnavailable, match="does not support file locks"):
         open_drive()
 
 
@@ -60,7 +60,7 @@ def test_drive_of_another_cluster_is_refused(open_drive):
 
 def test_blank_directory_is_not_opened(tmp_path, clock):
     """A mount that is missing looks blank; only the caller knows whether to format."""
-    with pytest.raises(DriveUnavailable, match="not formatted"):
+    with pytest.raises(DriveUnavailable, match="not an objstore data directory"):
         PosixDrive.open(tmp_path, cluster_id="c", clock=clock, settings=DriveSettings())
 
 
@@ -109,7 +109,7 @@ def test_a_drive_that_nobody_serves_cannot_be_joined(open_drive, tmp_path, clock
     drive = open_drive()
     drive.close()
     where = {"cluster_id": drive.identity.cluster_id, "clock": clock, "settings": DriveSettings()}
-    with pytest.raises(DriveUnavailable, match="nobody"):
+    with pytest.raises(DriveUnavailable, match="no server has the drive open"):
         PosixDrive.join(tmp_path / "drive", **where)
     open_drive()
 

@@ -429,5 +429,5 @@ def test_a_drive_without_files_says_so(monkeypatch, serve, make_shard):
     """Where small files used up the filesystem `df` shows room, and nobody thinks of `df -i`."""
     used_up = DriveUsage(GIB, GIB // 2, MIB, total_files=400, free_files=4, reserve_files=4)
     monkeypatch.setattr(shard_directory, "usage_of", lambda *_: used_up)
-    with pytest.raises(StorageFull, match=r"more files.*free_files=4"):
+    with pytest.raises(StorageFull, match=r"out of inodes.*free_files=4"):
         serve().write([make_shard()])

@@ -62,7 +62,7 @@ def test_a_filesystem_without_hard_links_is_named(tmp_path, monkeypatch):
         raise PermissionError(errno.EPERM, "Operation not permitted")
 
     monkeypatch.setattr(os, "link", refuse)
-    with pytest.raises(PermissionError, match="no hard links"):
+    with pytest.raises(PermissionError, match="does not support hard links"):
         SYSTEM.link(tmp_path / "a", tmp_path / "b")
 
 

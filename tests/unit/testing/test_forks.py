@@ -68,7 +68,7 @@ def test_a_forked_server_is_a_process_as_any_other(run_of_workers):
         server.start()
         assert not server.has_ended
         assert server.stop() == 0
-        with pytest.raises(ServerFailed, match=r"ended with 2(.|\n)*--nonsense"):
+        with pytest.raises(ServerFailed, match=r"exited with code 2(.|\n)*--nonsense"):
             S3Server(syncs=False, arguments=["--nonsense"]).start()
     assert not select.select([mould], [], [], 0)[0]
     forks._keep(None)
@@ -106,7 +106,7 @@ def test_a_process_with_many_servers_waits_for_two(monkeypatch):
     for _ in range(3):
         with S3Server() as server:
             parents.append(parent_of(server.pid))
-            assert "nothing is synced" not in server.log_tail()
+            assert "fsync is disabled" not in server.log_tail()
     assert parents[0] == os.getpid() != parents[1] == parents[2]
 
 

@@ -26,7 +26,7 @@ def test_the_kits_own_requests_are_none_of_the_tests(s3_server, s3_bucket):
 def test_a_refusal_is_told_unless_it_is_fine(s3_server):
     """A bucket that could not be made is said where it happens, not by the first test that misses it."""
     with OwnClient(s3_server) as client:
-        with pytest.raises(ValueError, match="GET /no-such-bucket was refused: 404 NoSuchBucket"):
+        with pytest.raises(ValueError, match="GET /no-such-bucket failed: 404 NoSuchBucket"):
             client.ask(RawCall("GET", "/no-such-bucket"))
         gone = client.ask(RawCall("GET", "/no-such-bucket"), refusals=("NoSuchBucket",))
         assert gone.status == 404

@@ -25,7 +25,7 @@ def test_a_folder_is_there_from_the_start_and_after_each_reset(tmp_path):
     async def story():
         async with S3Server(seed=tmp_path, port=28_461, syncs=False) as server:
             assert server.port == 28_461
-            assert "nothing is synced" in server.log_tail()
+            assert "fsync is disabled" in server.log_tail()
             client = server.client()
             try:
                 for _ in range(2):
@@ -45,8 +45,8 @@ def test_what_cannot_be_in_a_bucket_is_named(s3_server, s3_bucket, tmp_path):
     """Instead of being left out without a word: a folder, or a file whose name is from an old machine."""
     (tmp_path / s3_bucket).mkdir()
     Path(os.fsdecode(bytes(tmp_path / s3_bucket) + b"/f\xfcr")).touch()
-    with pytest.raises(ValueError, match=r"f\\udcfcr' is not UTF-8"):
+    with pytest.raises(ValueError, match=r"f\\udcfcr' is not valid UTF-8"):
         sow(s3_server, tmp_path)
     (tmp_path / "My Photos").mkdir()
-    with pytest.raises(ValueError, match="My%20Photos was refused: 400 InvalidBucketName"):
+    with pytest.raises(ValueError, match="My%20Photos failed: 400 InvalidBucketName"):
         sow(s3_server, tmp_path)

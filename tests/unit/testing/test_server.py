@@ -116,7 +116,7 @@ def test_port_that_is_taken_is_told():
     try:
         with ThreadingHTTPServer(("127.0.0.1", server.port), Stranger) as stranger:
             Thread(target=stranger.serve_forever, daemon=True).start()
-            with pytest.raises(ServerFailed, match=r"(?s)ended with 2.*already in use"):
+            with pytest.raises(ServerFailed, match=r"(?s)exited with code 2.*already in use"):
                 server.start()
             stranger.shutdown()
     finally:

@@ -132,7 +132,7 @@ def test_a_checkout_that_cannot_be_written_is_refused_in_a_sentence(
 
     monkeypatch.setattr(environments, "build", refuse)
     assert environments.main(["clients"]) == 1
-    told = "/clone/.tools: Permission denied: clone into a folder that you can write\n"
+    told = "/clone/.tools: Permission denied: clone into a writable directory\n"
     assert capsys.readouterr().err.endswith(told)
 
 

@@ -85,5 +85,5 @@ def test_a_file_that_cannot_be_read_is_named(machine, capsys) -> None:
     (machine / "uv" / "uv.toml").write_text("index-url = x", encoding="utf-8")
     assert package_sources.uv_settings(package_sources.pip_settings()) == {}
     told = capsys.readouterr().err
-    assert "pip.conf is passed over" in told
-    assert "uv.toml is passed over" in told
+    assert "pip.conf, which cannot be read" in told
+    assert "uv.toml, which cannot be read" in told

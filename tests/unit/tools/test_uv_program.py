@@ -54,7 +54,7 @@ def test_a_pip_of_another_digest_is_not_used(index, monkeypatch) -> None:
     import uv_program
 
     monkeypatch.setattr(uv_program, "PIP_SHA256", "0" * 64)
-    with pytest.raises(uv_program.SetupError, match="not the pinned one"):
+    with pytest.raises(uv_program.SetupError, match="does not match its pinned hash"):
         uv_program.fetch_pip({"index-url": index})
 
 

@@ -8,7 +8,7 @@ from urllib.request import urlopen
 
 import anyio
 
-from objstore.cli.admin.api_commands import explain
+from objstore.cli.admin.api_commands import _placement_lines, _status_lines
 from objstore.clock import SystemClock
 from objstore.config.settings import build_settings
 from objstore.server.node import open_node
@@ -16,17 +16,17 @@ from objstore.server.node import open_node
 
 def test_a_terminal_shows_what_the_console_shows(command, http_server) -> None:
     """After a dead drive somebody sits there at night, with a terminal and nothing else."""
-    assert explain.name == "explain"
     client = http_server.client()
     with http_server.bucket("cli-shown"):
         client.put_object(Bucket="cli-shown", Key="large +1", Body=os.urandom(300_000))
         client.put_object(Bucket="cli-shown", Key="small", Body=b"x")
-        found = json.loads(command("explain cli-shown small --json").stdout)
+        found = json.loads(command("locate cli-shown small --json").stdout)
+        assert json.loads(command("explain cli-shown small --json").stdout) == found
         assert (found["size"], found["is_inline"]) == (1, True)
         largest = command("search cli-shown --order largest --limit 1").stdout
         assert "293.0 KiB  large +1\n2 objects" in largest
         told = command("status")
-        assert (told.return_value, told.stdout.startswith("ready, 1 drives")) == (0, True)
+        assert (told.return_value, told.stdout.startswith("ready, 1 of 1 drive")) == (0, True)
         url = command("share add cli-shown small").stdout.strip()
         assert url.startswith(http_server.endpoint_url)  # from elsewhere `localhost` leads nowhere
         with urlopen(url) as answer:
@@ -38,6 +38,21 @@ def test_a_terminal_shows_what_the_console_shows(command, http_server) -> None:
         assert command("explain cli-shown none").return_value == 1
 
 
+def test_status_and_placement_count_drives_and_name_the_redundancy() -> None:
+    drive = {"directory": "/a", "is_up": True, "free_bytes": 1024, "size_bytes": 2048, "cause": ""}
+    offline = drive | {"directory": "/b", "is_up": False, "cause": "read-only"}
+    cluster = {"state": "ready", "scheme": "1+1", "drives": [drive, offline], "problems": {}}
+    assert list(_status_lines(cluster, [{"name": "gc", "is_running": True, "left": 3}])) == [
+        "ready, 1 of 2 drives online, objects stored as 2 copies",
+        "  /a  1.0 KiB of 2.0 KiB free",
+        "  /b  OFFLINE: read-only",
+        "Job gc is running, 3 remaining",
+    ]
+    found = {"size": 1, "hash": "f", "partition": 7, "is_inline": False, "scheme": "4+2"}
+    lines = list(_placement_lines(found | {"blocks_count": 1, "blocks": []}, {}))
+    assert lines[1:] == ["1 block, stored as 4+2 erasure coding", "... and 1 more block"]
+
+
 def test_a_store_without_a_server_is_explained_too(command, tmp_path) -> None:
     """When the server does not start any more, one wants to know most."""
     settings = build_settings({"dirs": (tmp_path / "data",), "buckets": ("box",)})
@@ -47,5 +62,7 @@ def test_a_store_without_a_server_is_explained_too(command, tmp_path) -> None:
             pass
 
     anyio.run(make)
-    assert command("status", data=tmp_path / "data").stdout.startswith("ready, 1 drives, 1+0")
+    assert command("status", data=tmp_path / "data").stdout.startswith(
+        "ready, 1 of 1 drive online, objects stored as 1 copy"
+    )
     assert command("search box", data=tmp_path / "data").stdout == "0 objects, 0 B\n"

@@ -37,7 +37,8 @@ def test_a_user_comes_and_goes_beside_the_server(command, http_server):
     assert (explained.return_value, explained.stdout[:3]) == (1, "no:")
     with pytest.raises(ClientError, match="AccessDenied"):
         s3.get_object(Bucket="cli-ann", Key="k")
-    refused = command("access refused").stdout
+    refused = command("access denied").stdout
+    assert "user/cli-ann  s3:GetObject" in command("access refused").stdout
     assert "user/cli-ann  s3:GetObject  arn:aws:s3:::cli-ann/k  nothing allows it" in refused
     assert shown[2] in command("key list cli-ann").stdout
     assert command("user remove cli-ann").return_value == 0
@@ -116,13 +117,13 @@ def test_a_server_at_another_port_is_asked_for_by_its_address(command, http_serv
     monkeypatch.setenv("OBJSTORE_ROOT_SECRET_KEY", http_server.secret_key)
     refused = command("user list", data=http_server.directories[0])
     assert refused.return_value == 2
-    assert "name its address, as in --url http://127.0.0.1:9090" in refused.stderr
+    assert "pass its endpoint, for example --url http://127.0.0.1:9090" in refused.stderr
 
 
 def test_keys_that_only_the_server_was_given_are_asked_for(command, http_server):
     """They stand in the file of a service, and a shell has none of it: to name the directories again would help nobody."""
     refused = command("user list", data=http_server.directories[0])
-    assert "keys, since its server was given them" in refused.stderr
+    assert "the server gets them from its settings" in refused.stderr
     assert "OBJSTORE_ROOT_ACCESS_KEY and OBJSTORE_ROOT_SECRET_KEY" in refused.stderr
 
 

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from objstore.cli.admin.client import Ask, Refused
+from objstore.cli.admin.client import AdminClient, RequestError
 from objstore.cli.admin.policy_names import resolve
 
 BUILT_IN = "arn:aws:iam::aws:policy/"
@@ -51,9 +51,9 @@ def test_names_that_differ_in_case_never_select_the_built_in_policy():
     """IAM ignores case in policy names, so people do too."""
     arns = [f"{BUILT_IN}readwrite", f"{OWN}ReadWrite"]
     assert resolve("ReadWrite", arns) == f"{OWN}ReadWrite"
-    with pytest.raises(Refused, match="More than one"):
+    with pytest.raises(RequestError, match="More than one"):
         resolve("readwrite", arns)
-    with pytest.raises(Refused, match="Did you mean readwrite"):
+    with pytest.raises(RequestError, match="Did you mean readwrite"):
         resolve("READWRITE", arns[:1])
 
 
@@ -62,14 +62,14 @@ def test_user_add_is_all_or_nothing(command, name, monkeypatch):
     for policy in ("readwrit", f"{BUILT_IN}readwrit"):
         assert command(f"user add {name} --policy readonly --policy {policy}").return_value == 1
     with monkeypatch.context() as patch:
-        send = Ask.__call__
+        send = AdminClient.__call__
 
         async def without_keys(ask, service, action, **parameters):
             if action == "CreateAccessKey":
-                raise Refused("ServiceUnavailable", "")
+                raise RequestError("ServiceUnavailable", "")
             return await send(ask, service, action, **parameters)
 
-        patch.setattr(Ask, "__call__", without_keys)
+        patch.setattr(AdminClient, "__call__", without_keys)
         assert command(f"user add {name} --policy readonly").return_value == 1
     assert command(f"user add {name} --policy readwrite").return_value == 0
     assert command(f"user remove {name}").return_value == 0

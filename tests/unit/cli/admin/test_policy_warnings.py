@@ -8,7 +8,7 @@ import anyio
 import pytest
 from click.testing import CliRunner
 
-from objstore.cli.admin.client import Ask, _over_http
+from objstore.cli.admin.client import AdminClient, _over_http
 from objstore.cli.main import cli
 from objstore.config.root_keys import KeyOrigin, RootKeys
 from objstore.config.settings import Secret
@@ -32,7 +32,7 @@ def run(server, *words):
 
 def kinds_seen_by(server, access_key, secret_key):
     keys = RootKeys(access_key, Secret(secret_key), next(iter(KeyOrigin)))
-    ask = Ask(keys, _over_http(server.endpoint_url, is_verified=False))
+    ask = AdminClient(keys, _over_http(server.endpoint_url, is_verified=False))
     answer = anyio.run(ask.api, "GET", "policy-warnings")
     return sorted(warning["kind"] for warning in answer["policy_warnings"])
 

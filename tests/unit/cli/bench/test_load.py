@@ -97,7 +97,7 @@ def test_other_bytes_are_an_error() -> None:
             writer.write(ok(bytes(body)))
 
     found = asyncio.run(against(wrong))
-    assert found.errors == {"GET answered other bytes than were put": 10}
+    assert found.errors == {"GET returned different data than was written": 10}
     assert len(found.latencies_s) == 0
 
 
@@ -144,7 +144,7 @@ def test_what_is_no_http_is_named() -> None:
         writer.write(b"220 mail.example.com ESMTP\r\n\r\n")
 
     found = asyncio.run(against(other, clients=1, operations=2))
-    assert all("malformed answer" in kind for kind in found.errors)
+    assert all("malformed response" in kind for kind in found.errors)
     assert found.errors.total() == 2
 
 
@@ -184,7 +184,7 @@ def test_nobody_there_is_told_with_a_next_step(nobody) -> None:
     async def scenario() -> None:
         await Store(nobody, SystemClock()).make_place(None, "id")
 
-    with pytest.raises(BenchError, match="does not answer") as refusal:
+    with pytest.raises(BenchError, match="does not respond") as refusal:
         asyncio.run(scenario())
     assert "--endpoint" in refusal.value.next_step
 

@@ -78,7 +78,7 @@ def test_endpoints(url, found) -> None:
 )
 def test_what_is_no_endpoint_is_refused(url) -> None:
     """Above all a bucket in the path, which some tools want there."""
-    with pytest.raises(BenchError, match="not an endpoint"):
+    with pytest.raises(BenchError, match="not a valid endpoint"):
         parse_endpoint(url)
 
 

@@ -39,6 +39,8 @@ def test_the_secret_is_closed_to_others_from_the_start(tmp_path) -> None:
         ("add 10.0.0.4", {"add": "10.0.0.4"}),
         ("drain 10.0.0.3", {"drain": "10.0.0.3"}),
         ("remove 10.0.0.3", {"drain": "10.0.0.3", "is_gone": True}),
+        ("throttle 10", {"pace": 10}),
+        ("pause", {"pace": 0}),
         ("pace 10", {"pace": 10}),
         ("stop", {"pace": 0}),
     ],

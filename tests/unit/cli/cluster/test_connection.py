@@ -77,7 +77,7 @@ def test_status_explains_a_node_that_is_still_starting(run):
     assert code == 1
     assert versions.startswith("WARNING: nodes run different versions (1.0, 1.1)")
     assert problem == "NOT READY a:1: starting: waiting for etcd"
-    assert "cannot tell" in verdict
+    assert "Fault tolerance is unknown" in verdict
     document = json.loads(run(router, "status", "--json")[1])
     assert document["safety"] is None
     assert document["problems"][0]["is_blocking"]
@@ -115,4 +115,4 @@ def test_wait_reports_each_reason_until_the_cluster_is_settled(run, monkeypatch)
     assert (code, done) == (0, "The cluster is settled.")
     assert "b:1" in offline
     assert "rebalance" in rebalance
-    assert "0 % of the catalogue" in redundancy
+    assert "0% of the catalog" in redundancy

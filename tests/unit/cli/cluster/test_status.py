@@ -41,7 +41,7 @@ def test_programs_get_every_field() -> None:
 
 def test_nobody_to_ask_is_told_with_the_next_step(tmp_path) -> None:
     """Without settings, without the file, and where no server runs."""
-    with pytest.raises(StartupError, match="name no node"):
+    with pytest.raises(StartupError, match="no node is configured"):
         ask_for_nodes({}, {}, None)
     file = tmp_path / "cluster.key"
     with silent_address() as address:
@@ -49,5 +49,5 @@ def test_nobody_to_ask_is_told_with_the_next_step(tmp_path) -> None:
         with pytest.raises(StartupError, match="there is no file"):
             ask_for_nodes(given, {}, None)
         file.write_text(new_secret(bytes(32)).text, encoding="ascii")
-        with pytest.raises(StartupError, match="does not answer"):
+        with pytest.raises(StartupError, match="does not respond"):
             ask_for_nodes(given, {}, None)

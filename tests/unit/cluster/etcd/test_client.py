@@ -204,7 +204,7 @@ def test_a_member_of_another_cluster_is_passed_over():
         async with opened(*scripts) as store:
             await store.revision()
             scripts[0].answers["kv/range"] = HANG
-            with pytest.raises(ControlStoreUnfit, match="another etcd cluster"):
+            with pytest.raises(ControlStoreUnfit, match="a different etcd cluster"):
                 await store.revision()
 
     asyncio.run(scenario())
@@ -438,7 +438,7 @@ def test_compacted_history_ends_a_watch():
 @pytest.mark.parametrize("url", ["", "etcd:2379", "ftp://h:1", "http://", "http://h:1/path"])
 def test_what_is_not_an_endpoint_is_refused(url):
     """A forgotten scheme is the usual slip; it must not become a connection somewhere else."""
-    with pytest.raises(ValueError, match="not the URL"):
+    with pytest.raises(ValueError, match="not a valid etcd URL"):
         parse_endpoint(url)
 
 

@@ -27,7 +27,7 @@ def program_that_says(directory, words):
     [
         (None, "apt install etcd-server.*--control etcd://"),
         ("etcd Version: 3.5.4", "install 3.5.6"),
-        ("good morning", "does not say its version"),
+        ("good morning", "does not report its version"),
     ],
 )
 def test_a_missing_or_bad_program_is_told_with_the_remedy(tmp_path, words, reason):

@@ -183,9 +183,9 @@ def test_who_is_refused_hears_why() -> None:
             pool_to(silent) as nobody,
         ):
             for pool, why in (
-                (stranger, "another cluster secret"),
-                (itself, "names it twice"),
-                (nobody, "not reached"),
+                (stranger, "different cluster secrets"),
+                (itself, "lists it twice"),
+                (nobody, "cannot connect"),
             ):
                 with pytest.raises(Unavailable, match=why):
                     await pool.exchange("m", b"", deadline_s=LONG_S)

@@ -36,8 +36,8 @@ def test_versions_too_far_apart_are_refused_by_both_names(is_own_older) -> None:
     newer = msgspec.structs.replace(OTHER, protocol_min=2, protocol_max=3)
     text = objection(OWN, newer) if is_own_older else objection(newer, OWN)
     for part in (
-        "10.0.0.1:9002 (objstore 1.0) speaks protocol 1",
-        "10.0.0.2:9002 (objstore 1.4) speaks protocol 2 to 3",
+        "10.0.0.1:9002 (objstore 1.0) supports protocol 1",
+        "10.0.0.2:9002 (objstore 1.4) supports protocol 2 to 3",
         "upgrade 10.0.0.1:9002",
     ):
         assert part in text
@@ -48,7 +48,7 @@ def test_a_copied_node_and_a_doubled_name_are_told_apart() -> None:
     assert "copy of the other's directories" in objection(
         OWN, msgspec.structs.replace(OTHER, node_id="a")
     )
-    assert "names it twice" in objection(
+    assert "lists it twice" in objection(
         OWN, msgspec.structs.replace(OTHER, node_id="a", session=1)
     )
 

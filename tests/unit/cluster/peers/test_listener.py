@@ -64,10 +64,10 @@ def test_large_messages_are_refused_and_the_connection_stays() -> None:
 @pytest.mark.parametrize(
     ("caller", "why"),
     [
-        ({"name": "a", "secrets": (2,)}, "another cluster secret than a:9002"),
+        ({"name": "a", "secrets": (2,)}, "and a:9002 have different cluster secrets"),
         ({"name": "a", "protocol_min": 2, "protocol_max": 3}, "upgrade b:9002"),
-        ({"name": "b"}, "names it twice"),
-        ({"name": "a", "now_ms": 1}, "the clock of b:9002 is .* ahead of the one of a:9002"),
+        ({"name": "b"}, "lists it twice"),
+        ({"name": "a", "now_ms": 1}, "the clock of b:9002 is .* ahead of the clock of a:9002"),
     ],
 )
 def test_who_must_not_join_hears_why(caller, why) -> None:

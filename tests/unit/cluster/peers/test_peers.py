@@ -63,7 +63,7 @@ def test_nodes_show_the_same_list_and_notice_a_death() -> None:
             while a.views()[2].state != "down":  # which may be so already
                 await changed(a)
             assert [view.state for view in a.views()] == ["self", "alive", "down"]
-            assert "nobody listens there" in a.views()[2].problem
+            assert "connection refused" in a.views()[2].problem
             with pytest.raises(Unavailable, match="nothing was sent"):
                 await a.others[1].call("m", deadline_s=LONG_S)
 
@@ -96,9 +96,9 @@ def test_requests_go_over_both_kinds_of_connections() -> None:
 @pytest.mark.parametrize(
     ("wrong", "why"),
     [
-        ({"secrets": (2,)}, "another cluster secret"),
+        ({"secrets": (2,)}, "different cluster secrets"),
         ({"protocol_min": 2, "protocol_max": 2}, "upgrade"),
-        ({}, "give all nodes the same list"),
+        ({}, "use the same --join on all nodes"),
     ],
 )
 def test_the_first_contact_finds_what_is_wrong(wrong, why) -> None:
@@ -154,7 +154,7 @@ def test_a_cluster_may_grow_list_by_list() -> None:
     """One node after the other gets the longer list; a typo in one of them is something else."""
     small, large, typo = (node("a", nodes=tuple(nodes)).about for nodes in ("ab", "abc", "abx"))
     assert lists_differ(small, large) == lists_differ(large, small) == ""
-    assert "has c in its list of nodes where a:9002 has x" in lists_differ(large, typo)
+    assert "lists c in --join, but a:9002 lists x" in lists_differ(large, typo)
 
 
 def test_who_was_never_reached_is_told_with_a_cause() -> None:
@@ -168,7 +168,7 @@ def test_who_was_never_reached_is_told_with_a_cause() -> None:
                 assert await a.first_contact(LONG_S) == ()
                 (_, view) = a.views()
                 assert (view.state, view.node_id) == ("unreached", "")
-                assert "nobody listens there" in view.problem
+                assert "connection refused" in view.problem
                 assert isinstance(a.others[0], Peer)
                 assert abs(view.clock_ahead_ms) < CLOCK_ALARM_MS
 

@@ -41,14 +41,14 @@ def test_a_new_secret_stands_beside_the_old_one() -> None:
 @pytest.mark.parametrize(
     ("text", "why"),
     [
-        ("", "holds no cluster secret"),
-        ("# nothing\n\n", "holds no cluster secret"),
+        ("", "contains no cluster secret"),
+        ("# nothing\n\n", "contains no cluster secret"),
         (f"\n{OF_TODAY[:-9]}", "line 2 has 63 of the 72 digits"),
-        (OF_TODAY.replace("0c0d", "0d0c"), "line 1 is a cluster secret with a wrong digit"),
-        ("hunter2", "line 1 is no cluster secret"),
-        (OF_TODAY.removeprefix("objstore-cluster-"), "line 1 is no cluster secret"),
-        (OF_TODAY.replace("0a", "\u0660a"), "line 1 is no cluster secret"),
-        ("\n".join(new_secret(bytes([n]) * 32).text for n in range(5)), "holds 5 secrets"),
+        (OF_TODAY.replace("0c0d", "0d0c"), "line 1 has a cluster secret with an invalid checksum"),
+        ("hunter2", "line 1 is not a cluster secret"),
+        (OF_TODAY.removeprefix("objstore-cluster-"), "line 1 is not a cluster secret"),
+        (OF_TODAY.replace("0a", "\u0660a"), "line 1 is not a cluster secret"),
+        ("\n".join(new_secret(bytes([n]) * 32).text for n in range(5)), "contains 5 secrets"),
     ],
 )
 def test_a_damaged_secret_is_told_and_not_shown(text, why) -> None:

@@ -213,14 +213,17 @@ def test_a_full_backup_disk_leaves_nothing(scene, monkeypatch):
 
     scene.put("key")
     monkeypatch.setattr(cluster_data, "_write", write)
-    with pytest.raises(StartupError, match="no room left"):
+    with pytest.raises(StartupError, match="not enough free space"):
         scene.back_up()
     assert list(scene.to.iterdir()) == []
 
 
 @pytest.mark.parametrize(
     ("words", "message"),
-    [([], "neither directories nor"), (["dir", "--peer-address=a:1"], "omit the directories")],
+    [
+        ([], "no data directories and no cluster node"),
+        (["dir", "--peer-address=a:1"], "omit the directories"),
+    ],
 )
 def test_the_command_needs_either_directories_or_a_node(tmp_path, words, message):
     result = run(backup, "--to", tmp_path / "backups", *words)

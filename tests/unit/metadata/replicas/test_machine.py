@@ -123,7 +123,7 @@ def test_rows_that_have_passed_a_snapshot_are_never_replaced_by_it(machine, effe
     deliver(machine, InstallSnapshot(A, B, Epoch(1), Snapshot(5, 1, ALL)))
     assert cursor_of(connection) == 9
     assert effects.reports == [
-        Damaged(PARTITION, "a snapshot is to be installed that the rows have passed")
+        Damaged(PARTITION, "the snapshot to install is older than the replica")
     ]
     assert PARTITION not in machine.replicas()
 

@@ -35,7 +35,7 @@ def test_a_store_on_another_node_than_the_first_stays_as_it_was(tmp_path):
         async with open_node(settings, Readiness(), clock=SystemClock()):
             raise AssertionError
 
-    with pytest.raises(StartupError, match="has a store of its own"):
+    with pytest.raises(StartupError, match="contains a standalone store"):
         asyncio.run(start())
     assert said == [(path, path.read_bytes()) for path in directories[0].glob("*.json")]
     assert not (directories[0] / "cluster").exists()

@@ -93,7 +93,7 @@ def test_other_faults_are_told_plainly(tmp_path) -> None:
     garbage.write_text("nothing", encoding="ascii")
     with pytest.raises(StartupError, match="cannot read"):
         load_tls(cert, tmp_path / "missing")
-    with pytest.raises(StartupError, match="not in PEM form"):
+    with pytest.raises(StartupError, match="not in PEM format"):
         load_tls(garbage, key)
     with pytest.raises(StartupError, match="passphrase"):
         load_tls(cert, locked)
@@ -132,7 +132,7 @@ def test_the_end_of_the_served_certificate_is_known(tmp_path) -> None:
 
 @pytest.mark.parametrize(
     ("days_left", "notice"),
-    [(15, ""), (1, "expires on 2020-02-01"), (-1, "expired on 2020-02-01: clients refuse it")],
+    [(15, ""), (1, "expires on 2020-02-01"), (-1, "expired on 2020-02-01: clients reject it")],
 )
 def test_an_end_that_is_near_is_told(days_left, notice) -> None:
     """Whoever reads the start of the log can renew it in time."""

@@ -42,7 +42,7 @@ def test_no_worker_is_started_from_a_program_that_was_replaced(tmp_path, monkeyp
         with pytest.raises(StartupError, match="replaced while it started"):
             await group._wait_until_serving()
         assert not await group._is_replaced(slot)
-        assert group.problem() == "1 of 2 processes serve"
+        assert group.problem() == "only 1 of 2 processes are serving requests"
 
     asyncio.run(scenario())
 
@@ -56,8 +56,8 @@ def test_workers_that_cannot_start_refuse_the_start(tmp_path, monkeypatch) -> No
         # Nobody has the directory in service, so that real workers end as soon as they start.
         page = SharedPage()
         group = WorkerGroup(crew_of(tmp_path), Router(), Metrics(), page)
-        assert group.problem() == "1 of 3 processes serve"
-        with pytest.raises(StartupError, match="ends as soon as it starts"):
+        assert group.problem() == "only 1 of 3 processes are serving requests"
+        with pytest.raises(StartupError, match="exits immediately after starting"):
             async with group:
                 raise AssertionError
         assert await group.drain(1.0) == 0

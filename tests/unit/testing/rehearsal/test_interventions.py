@@ -47,12 +47,12 @@ def test_errors_have_the_name_of_their_code_or_class():
 @pytest.mark.parametrize("wrong", [{"operation": "Put"}, {"operation": "*", "error": "Slow"}])
 def test_a_typing_error_is_told(wrong):
     """An arrangement that never comes true would make a test pass for no reason."""
-    with pytest.raises(ValueError, match="is no "):
+    with pytest.raises(ValueError, match="is not an S3 "):
         Interventions().add(Intervention(**wrong))
 
 
 @pytest.mark.parametrize("wrong", [{"times": -1}, {"delay_s": -0.1}, {"cut_after_bytes": -1}])
 def test_less_than_nothing_is_told(wrong):
     """It would do something, and hardly what was meant."""
-    with pytest.raises(ValueError, match="less than nothing"):
+    with pytest.raises(ValueError, match="must not be negative"):
         Interventions().add(Intervention(operation="*", **wrong))

@@ -1,0 +1,96 @@
+"""Creation of access keys on the command line, with generated or chosen credentials."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, BinaryIO, Final
+
+import click
+
+from objstore.cli.output import echo
+from objstore.config.text import decode, plain
+
+if TYPE_CHECKING:
+    from xml.etree.ElementTree import Element
+
+    from objstore.cli.admin.client import AdminClient
+
+__all__ = ["chosen_key", "create_key", "key_options", "print_key"]
+
+_FILE_BYTES_MAX: Final = 4096
+
+
+def key_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the options whose values `chosen_key` takes."""
+    for option in (
+        click.option(
+            "--secret-key-file",
+            type=click.File("rb"),
+            metavar="FILE",
+            help="Read the secret key from this file; - is standard input.",
+        ),
+        click.option(
+            "--secret-key",
+            metavar="SECRET",
+            help="Secret key to use. Other local users can see it in the process list, so prefer --secret-key-file.",
+        ),
+        click.option(
+            "--access-key",
+            metavar="KEY",
+            help="Access key ID to use; requires a secret key.  [default: generate both]",
+        ),
+    ):
+        command = option(command)
+    return command
+
+
+def chosen_key(
+    access_key: str | None, secret_key: str | None, secret_key_file: BinaryIO | None
+) -> dict[str, str]:
+    """Return the CreateAccessKey parameters for the chosen credentials; none if the server should generate them."""
+    if secret_key_file is not None:
+        if secret_key is not None:
+            raise click.UsageError("Use either --secret-key or --secret-key-file, not both.")
+        secret_key = _read_secret(secret_key_file)
+    if access_key is None and secret_key is None:
+        return {}
+    if not access_key or not secret_key:
+        raise click.UsageError(
+            "Choosing credentials requires both --access-key and --secret-key (or --secret-key-file), and neither may be empty."
+        )
+    return {"AccessKeyId": access_key, "SecretAccessKey": secret_key}
+
+
+def _read_secret(file: BinaryIO) -> str:
+    data = file.read(_FILE_BYTES_MAX + 1)
+    if len(data) > _FILE_BYTES_MAX:
+        raise click.BadParameter("too large for a secret key", param_hint="--secret-key-file")
+    try:
+        return plain(decode(data))
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="--secret-key-file") from error
+
+
+async def create_key(client: AdminClient, user_name: str, chosen: dict[str, str]) -> None:
+    """Create an access key for a user and print it. A chosen secret is not printed."""
+    from objstore.cli.admin.client import RequestError  # noqa: PLC0415 - `--help` does not need it
+
+    created = await client("iam", "CreateAccessKey", UserName=user_name, **chosen)
+    if not chosen:
+        print_key(created)
+        return
+    access_key = created.findtext(".//AccessKeyId", "")
+    if access_key != chosen["AccessKeyId"]:  # an older server ignores the parameters
+        await client("iam", "DeleteAccessKey", UserName=user_name, AccessKeyId=access_key)
+        raise RequestError(
+            "NotImplemented",
+            "This server version does not accept chosen credentials. Upgrade it, or omit --access-key and the secret key.",
+        )
+    echo(f"Access key    {access_key}")
+
+
+def print_key(created: Element) -> None:
+    """Print generated credentials."""
+    echo(f"Access key    {created.findtext('.//AccessKeyId')}")
+    echo(f"Secret key    {created.findtext('.//SecretAccessKey')}")
+    echo("Save the secret key now. It is not shown again.", err=True)

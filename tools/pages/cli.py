@@ -1,0 +1,122 @@
+"""Renders docs/cli.md from the help of the commands. `make docs` writes the page, and a test checks it."""
+
+from __future__ import annotations
+
+import inspect
+import re
+from collections import Counter
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+import click
+
+from objstore.cli.main import cli
+
+__all__ = ["cli_page", "commands"]
+
+_PROGRAM: Final = "objstore-node"
+_OPENING: Final = """\
+# Command-line reference
+
+This page describes every `objstore-node` command; `objstore-node COMMAND --help` prints the same text. In a checkout, run
+`. .venv/bin/activate` first. Invalid arguments give exit code 2. `make docs` generates this page; do not edit it by hand.
+"""
+_SERVERS: Final = frozenset({"serve", "server"})
+"""Their options are the settings, which have their own page."""
+_SHARED_MIN: Final = 8
+"""Options that this many commands share are described once."""
+_SUMMARY_WIDTH: Final = 200
+_CODE: Final = re.compile(r"(`[^`]*`)")
+
+
+def commands(group: click.Group = cli, path: str = "") -> Iterator[tuple[str, click.Command]]:
+    """Yield every command and group with its full name, including hidden aliases."""
+    context = click.Context(group)
+    for name in group.list_commands(context):
+        command = group.get_command(context, name)
+        if command is not None:
+            yield path + name, command
+            if isinstance(command, click.Group):
+                yield from commands(command, f"{path}{name} ")
+
+
+def cli_page() -> str:
+    """Return the whole page."""
+    visible = {name: command for name, command in commands() if not command.hidden}
+    uses = Counter(row for command in visible.values() for row in _option_rows(command).values())
+    shared = [row for row, count in uses.items() if count >= _SHARED_MIN]
+    index = [
+        f"| [`{name}`](#{name}) | {command.get_short_help_str(_SUMMARY_WIDTH)} |"
+        for name, command in visible.items()
+        if " " not in name
+    ]
+    blocks = [_OPENING.rstrip(), _table("Command", index)]
+    blocks += ["## Common options", _table("Option", shared)]
+    for name, command in visible.items():
+        blocks += _section(name, command, shared)
+    blocks += ["## Former names", "These names from earlier releases still work."]
+    blocks.append(_table("Former name", list(_alias_rows(visible)), "Current name"))
+    return "\n\n".join(blocks) + "\n"
+
+
+def _section(name: str, command: click.Command, shared: list[str]) -> Iterator[str]:
+    yield f"{'###' if ' ' in name else '##'} {name}"
+    if name in _SERVERS:
+        summary = command.get_short_help_str(_SUMMARY_WIDTH)
+        yield f"{summary} See `{_PROGRAM} {name} --help` and [settings.md](settings.md)."
+        return
+    paragraphs = inspect.cleandoc(command.help or "").split("\n\n")
+    if isinstance(command, click.Group):
+        yield from (_prose(text) for text in paragraphs if not text.startswith("\b"))
+        return
+    usage = " ".join(command.collect_usage_pieces(click.Context(command)))
+    yield f"`{_PROGRAM} {name} {usage}`"
+    yield from (_literal(text) if text.startswith("\b") else _prose(text) for text in paragraphs)
+    rows = _option_rows(command)
+    if own := [row for row in rows.values() if row not in shared]:
+        yield _table("Option", own)
+    if common := [f"`{flag}`" for flag, row in rows.items() if row in shared]:
+        yield f"[Common options](#common-options): {', '.join(common)}."
+
+
+def _option_rows(command: click.Command) -> dict[str, str]:
+    """Return the table row of each option, by flag."""
+    rows = {}
+    for option in command.params:
+        if isinstance(option, click.Option) and (
+            record := option.get_help_record(click.Context(command))
+        ):
+            cells = (f"`{record[0]}`", _prose(record[1]))
+            rows[option.opts[0]] = "| " + " | ".join(c.replace("|", r"\|") for c in cells) + " |"
+    return rows
+
+
+def _alias_rows(visible: dict[str, click.Command]) -> Iterator[str]:
+    names = {command.callback: name for name, command in visible.items()}
+    for name, command in commands():
+        if command.hidden and command.callback in names:
+            yield f"| `{name}` | `{names[command.callback]}` |"
+
+
+def _table(first: str, rows: list[str], second: str = "Description") -> str:
+    return "\n".join([f"| {first} | {second} |", "|---|---|", *rows])
+
+
+def _prose(text: str) -> str:
+    """Return a paragraph on one line, with its flags formatted as code."""
+    parts = _CODE.split(" ".join(text.split()))
+    parts[::2] = [re.sub(r"--[a-z][a-z-]*", r"`\g<0>`", part) for part in parts[::2]]
+    return "".join(parts)
+
+
+def _literal(text: str) -> str:
+    """Return a paragraph that click does not wrap as a code block, without an `Examples:` heading."""
+    lines = text.split("\n")[1:]
+    if lines[0].startswith("Example"):
+        lines = [line.removeprefix("  ") for line in lines[1:]]
+    return "\n".join(["```", *lines, "```"])
+
+
+if __name__ == "__main__":
+    Path("docs/cli.md").write_text(cli_page(), encoding="utf-8")
