@@ -39,7 +39,7 @@ OF_A_STORE: tuple[Picture, ...] = (
     ("console-drives.png", "light", "#/cluster", "Drive 6"),
 )
 OF_A_CLUSTER: tuple[Picture, ...] = (
-    ("console-nodes.png", "dark", "#/cluster", "All 3 nodes are there."),
+    ("console-nodes.png", "dark", "#/cluster", "3 of 3 nodes online."),
 )
 DRIVES = 6
 Served = tuple[S3Server, str]

@@ -58,9 +58,9 @@ def configured(go, s3, iam, bucket):
     )
     return (
         (f"settings/{bucket}", "Edit policy", r"bucket-access"),
-        (f"settings/{bucket}", "Change sites", r"\?cors"),
-        (f"settings/{bucket}", "Change quota", r"\?quota"),
-        (f"object/{bucket}/k", "Change tags", r"\?tagging"),
+        (f"settings/{bucket}", "Edit CORS", r"\?cors"),
+        (f"settings/{bucket}", "Edit quota", r"\?quota"),
+        (f"object/{bucket}/k", "Edit tags", r"\?tagging"),
         ("policies", bucket, r"GetPolicyVersion"),
     )
 
@@ -88,7 +88,7 @@ def test_an_editor_whose_load_failed_cannot_save(go, page, bucket, configured):
     """A proxy's 404 does not mean that the setting is empty."""
     for place, button, load in (
         *configured,
-        (f"settings/{bucket}", "Keep versions", r"\?versioning"),
+        (f"settings/{bucket}", "Enable versioning", r"\?versioning"),
     ):
         page.route(re.compile(load), lambda route: route.fulfill(status=404, body="Not Found"))
         go(place).reload()
@@ -115,7 +115,7 @@ def test_an_edit_changes_only_what_was_edited(go, s3, bucket, configured):
     open_editor(page, "Edit policy")
     assert json.loads(page.get_by_label("JSON").input_value()) == {"Statement": edited}
     click(page, "Cancel")
-    open_editor(page, "Change sites")
+    open_editor(page, "Edit CORS")
     page.get_by_role("textbox").first.fill("https://b.example")
     save(page)
     changed = [CORS[0] | {"AllowedOrigins": ["https://b.example"]}, CORS[1]]
@@ -155,9 +155,9 @@ def test_make_private_ends_all_anonymous_access(go, console, s3, bucket):
     urls = [f"{console.endpoint_url}/{bucket}{key}" for key in ("", "/by-acl", "/pub/k")]
     assert list(map(status_of, urls)) == [200] * 3
     page = go(f"settings/{bucket}")
-    page.get_by_text("Statement[0] of the policy").wait_for()
+    page.get_by_text("Statement[0] of the bucket policy").wait_for()
     click(page, "Make private")
-    page.get_by_text("The bucket is private now").wait_for()
+    page.get_by_text("The bucket is now private").wait_for()
     assert list(map(status_of, urls)) == [403] * 3
     assert stored(s3, bucket) == {"Statement": [guard(bucket)]}
     click(page, "Make public")
@@ -197,9 +197,9 @@ def test_a_custom_policy_is_told_from_the_built_in_one(go, iam, bucket):
     for place in ("group", "person"):
         assert iam.list_attached_user_policies(UserName=bucket)["AttachedPolicies"] == []
         page = go(f"{place}/{bucket}")
-        page.get_by_text("No policy of this").wait_for()
-        click(page, "Add rights")
-        page.get_by_label("Rights", exact=True).select_option(
+        page.get_by_text("No policies are attached").wait_for()
+        click(page, "Add permissions")
+        page.get_by_label("Permissions", exact=True).select_option(
             label="Attach policy: readwrite (custom)"
         )
         save(page)
@@ -219,7 +219,7 @@ def test_a_failed_user_creation_leaves_nothing(go, page, iam, bucket):
     form.get_by_role("alert").wait_for()
     assert bucket not in [user["UserName"] for user in iam.list_users(MaxItems=1000)["Users"]]
     form.get_by_role("button", name="Create").click()
-    page.get_by_role("dialog", name="Key for").wait_for()
+    page.get_by_role("dialog", name="Access key for").wait_for()
 
 
 def test_listings_follow_every_page(go, page, s3, bucket):
@@ -234,7 +234,7 @@ def test_listings_follow_every_page(go, page, s3, bucket):
         route.continue_(url=url + ("&max-uploads=1" if "?uploads" in url else ""))
 
     page.route(re.compile(r"\?(uploads|versions)"), shorten)
-    go(f"settings/{bucket}").get_by_text(re.compile(r"^4 uploads")).wait_for()
+    go(f"settings/{bucket}").get_by_text(re.compile(r"^4 incomplete")).wait_for()
     rows = go(f"object/{bucket}/k").locator(".versions tbody tr")
     rows.first.wait_for()
     assert rows.count() == 3

@@ -25,7 +25,7 @@ PLACES = (
 )
 FIRST_PAGE_BYTES_MAX = 100_000
 NARROWEST = 320
-GREW = "+3.1 MB"
+GREW = "+3 MiB"
 
 
 def open_place(page, address):
@@ -118,7 +118,7 @@ def test_a_drive_that_is_away_is_said_on_every_page(browser, console, cookies):
     with watched(browser, storage_state=cookies, locale="zh-CN") as page:
         page.route("**/api/v1/cluster", without_a_drive)
         page.goto(f"{console.console_url}#/buckets")
-        page.get_by_role("status").get_by_text("1 个磁盘中有 1 个不可用。").click()
+        page.get_by_role("status").get_by_text("1 个磁盘中有 1 个离线。").click()
         page.get_by_role("heading", name="磁盘").first.wait_for()
         page.get_by_text("目录已损坏").wait_for()
         page.unroute_all(behavior="wait")

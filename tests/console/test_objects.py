@@ -33,7 +33,7 @@ def test_a_bucket_is_made_once_and_deleted(go, s3, bucket):
         dialog.get_by_label("Name").fill(name)
         dialog.get_by_role("button", name="Create").click()
         if name == bucket:
-            dialog.get_by_text("You have a bucket of this name.").wait_for()
+            dialog.get_by_text("You already own a bucket with this name.").wait_for()
             dialog.get_by_role("button", name="Cancel").click()
     page.get_by_role("heading", name=name).wait_for()
     go("buckets").get_by_role("button", name=f"Actions for {name}").click()
@@ -78,13 +78,13 @@ def test_without_versions_nothing_goes_without_a_question(go, s3, bucket):
     page = go(f"browse/{bucket}")
     page.get_by_role("link", name="only.txt").focus()
     page.keyboard.press("Delete")
-    dialog = page.get_by_role("dialog", name="Delete for good?")
+    dialog = page.get_by_role("dialog", name="Permanently delete?")
     dialog.get_by_role("button", name="Cancel").click()
     assert keys_of(s3, bucket) == {"only.txt"}
     page.get_by_role("link", name="only.txt").focus()
     page.keyboard.press("Delete")
     dialog.get_by_role("button", name="Delete").click()
-    page.get_by_text("Nothing here").wait_for()
+    page.get_by_role("heading", name="No objects").wait_for()
     assert keys_of(s3, bucket) == set()
 
 
@@ -94,14 +94,16 @@ def test_what_was_deleted_shows_on_request(go, s3, bucket):
     s3.put_object(Bucket=bucket, Key="letter.txt", Body=b"x")
     s3.delete_object(Bucket=bucket, Key="letter.txt")
     page = go(f"browse/{bucket}")
-    page.get_by_text("Nothing here").wait_for()
+    page.get_by_role("heading", name="No objects").wait_for()
     page.get_by_role("button", name="Show deleted").click()
     page.get_by_role("button", name="Restore").click()
     page.get_by_role("link", name="letter.txt").focus()
     assert keys_of(s3, bucket) == {"letter.txt"}
     page.keyboard.press("Delete")
-    page.get_by_role("dialog", name="Delete for good?").get_by_role("button", name="Delete").click()
-    page.get_by_text("Nothing here").wait_for()
+    page.get_by_role("dialog", name="Permanently delete?").get_by_role(
+        "button", name="Delete"
+    ).click()
+    page.get_by_role("heading", name="No objects").wait_for()
     assert "Versions" not in s3.list_object_versions(Bucket=bucket)
 
 
@@ -157,21 +159,21 @@ def test_the_keyboard_is_enough(go, s3, bucket, tmp_path):
     page = go(f"browse/{bucket}")
     # Playwright enables dialog interception asynchronously, so a listener added just before the key press can miss the dialog.
     page.on("filechooser", lambda chooser: chooser.set_files(tmp_path / "letter.txt"))
-    page.get_by_text("Nothing here").wait_for()
+    page.get_by_role("heading", name="No objects").wait_for()
     tab_to(page, page.get_by_role("button", name="Upload"))
     page.keyboard.press("Enter")
     page.locator("[role=menuitem]:focus", has_text="Files").wait_for()  # Tab would close the menu
     page.keyboard.press("Enter")
     tab_to(page, page.get_by_role("link", name="letter.txt"))
     page.keyboard.press("Enter")
-    tab_to(page, page.get_by_role("button", name="Copy link"))
+    tab_to(page, page.get_by_role("button", name="Copy share link"))
     page.keyboard.press("Enter")
-    page.get_by_text("It works until").wait_for()
+    page.get_by_text("Link copied.").wait_for()
     tab_to(page, page.get_by_role("main").get_by_role("button", name="Delete"))
     page.keyboard.press("Enter")
     tab_to(page, page.get_by_role("dialog").get_by_role("button", name="Delete"))
     page.keyboard.press("Enter")
-    page.get_by_text("Nothing here").wait_for()
+    page.get_by_role("heading", name="No objects").wait_for()
     assert keys_of(s3, bucket) == set()
 
 
@@ -188,8 +190,8 @@ def test_an_object_leads_to_its_drives(go, s3, bucket):
     """Whoever wonders whether an object is safe starts from the object, and not from the drives."""
     s3.put_object(Bucket=bucket, Key="a/b c.txt", Body=b"x")
     page = go(f"object/{bucket}/a/b%20c.txt")
-    page.get_by_role("link", name="Where does it lie?").click()
-    page.get_by_text("kept beside its name").wait_for()
+    page.get_by_role("link", name="Show placement").click()
+    page.get_by_text("stored inline").wait_for()
 
 
 def test_a_selection_comes_as_one_file(go, s3, bucket):
@@ -215,11 +217,11 @@ def test_a_folder_moves_without_replacing_anything(go, s3, bucket):
     page.get_by_role("button", name="Actions for old/").click()
     page.get_by_role("menuitem", name="Move or copy").click()
     dialog = page.get_by_role("dialog")
-    dialog.get_by_label("New place and name").fill("new")
+    dialog.get_by_label("Destination key").fill("new")
     dialog.get_by_role("button", name="Move").click()
-    dialog.get_by_text("There is an object of this name already.").wait_for()
+    dialog.get_by_text("An object with this name already exists.").wait_for()
     assert keys_of(s3, bucket) == {"old/a.txt", "new/a.txt", "new/deep/b.txt"}
-    dialog.get_by_label("New place and name").fill("other")
+    dialog.get_by_label("Destination key").fill("other")
     dialog.get_by_role("button", name="Move").click()
     page.get_by_role("link", name="other/").wait_for()
     assert keys_of(s3, bucket) == {"other/a.txt", "new/a.txt", "new/deep/b.txt"}
@@ -238,7 +240,7 @@ def test_a_folder_is_shown_and_brought_back_as_it_was(go, s3, bucket):
     for key in ("changed", "deleted", "deep/changed"):
         s3.put_object(Bucket=bucket, Key=key, Body=b"good")
     page = go(f"browse/{bucket}")
-    page.get_by_role("button", name="Count what is in deep/").click()
+    page.get_by_role("button", name="Calculate size of deep/").click()
     page.get_by_text("1 object · 4 B").wait_for()
     stored = s3.head_object(Bucket=bucket, Key="deep/changed")["LastModified"]
     while told_at(s3.head_bucket(Bucket=bucket)) <= stored:
@@ -247,15 +249,15 @@ def test_a_folder_is_shown_and_brought_back_as_it_was(go, s3, bucket):
         s3.put_object(Bucket=bucket, Key=key, Body=b"bad")
     s3.put_object(Bucket=bucket, Key="later", Body=b"new")
     s3.delete_object(Bucket=bucket, Key="deleted")
-    page.get_by_role("button", name="As of").click()
-    moment = page.get_by_label("Moment")
+    page.get_by_role("button", name="Point-in-time view").click()
+    moment = page.get_by_label("Date and time")
     moment.fill(stored.astimezone().strftime("%Y-%m-%dT%H:%M:%S") + ".999")
     page.get_by_role("button", name="Show", exact=True).click()
     page.get_by_role("link", name="deleted").wait_for()
     assert page.locator("tbody .row-link").all_inner_texts() == ["deep/", "changed", "deleted"]
-    page.get_by_role("button", name="Bring it back").click()
+    page.get_by_role("button", name="Restore to this time").click()
     page.get_by_role("dialog").get_by_role("button", name="Restore").click()
-    page.get_by_text("objects are back").wait_for()
+    page.get_by_text("objects restored").wait_for()
     found = {
         key: s3.get_object(Bucket=bucket, Key=key)["Body"].read() for key in keys_of(s3, bucket)
     }
@@ -266,7 +268,7 @@ def test_a_folder_is_shown_and_brought_back_as_it_was(go, s3, bucket):
 def test_a_command_is_safe_to_paste(go, bucket):
     """Others choose the names of objects, and a shell runs what stands in them."""
     page = go(f"browse/{bucket}")
-    page.get_by_role("button", name="New folder").wait_for()
+    page.get_by_role("button", name="Create folder").wait_for()
     modules = page.locator("script[type=module]").get_attribute("src").rpartition("/")[0]
     key = "$(reboot)/it's `me`; -x"
     command = page.evaluate(

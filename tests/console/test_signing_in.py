@@ -12,7 +12,7 @@ from tests.kit.clients.issuer import running_issuer
 def test_a_wrong_secret_is_said_and_leaves_what_was_typed(stranger, console):
     """Whoever mistyped must not start from nothing, nor guess what went wrong."""
     sign_in(stranger, console, secret_key="wrong")
-    stranger.get_by_role("alert").get_by_text("These keys do not fit.").wait_for()
+    stranger.get_by_role("alert").get_by_text("Incorrect access key or secret key.").wait_for()
     assert stranger.get_by_label("Access key").input_value() == console.access_key
 
 
@@ -49,13 +49,13 @@ def test_a_name_on_plain_http_is_enough(stranger, console, bucket):
     stranger.goto(f"{address}#/browse/{bucket}")
     stranger.get_by_text("This connection is not encrypted.").wait_for()
     sign_in(stranger, console)
-    stranger.get_by_role("button", name="New folder").wait_for()
+    stranger.get_by_role("button", name="Create folder").wait_for()
     assert stranger.evaluate("isSecureContext") is False
 
 
 def test_the_browser_keeps_no_secret(page, console, go, bucket):
     """Consoles that kept keys in the page's storage lost them to a preview."""
-    go(f"browse/{bucket}").get_by_role("button", name="New folder").wait_for()
+    go(f"browse/{bucket}").get_by_role("button", name="Create folder").wait_for()
     kept = page.evaluate(
         "JSON.stringify([{...localStorage}, {...sessionStorage}, document.cookie])"
     )
@@ -67,17 +67,17 @@ def test_a_session_that_ends_asks_and_goes_on(stranger, console, bucket):
     """A night over a half-done page must not cost what was done on it."""
     sign_in(stranger, console)
     stranger.goto(f"{console.console_url}#/browse/{bucket}")
-    stranger.get_by_role("button", name="New folder").wait_for()
+    stranger.get_by_role("button", name="Create folder").wait_for()
     stranger.get_by_role("searchbox").fill("x")
-    stranger.get_by_text("Nothing begins with").wait_for()
+    stranger.get_by_text("No names start with").wait_for()
     stranger.context.clear_cookies()
     # Not by typing: whatever else the page asks for may open the dialog first, which then has the keyboard.
     stranger.evaluate("location.hash = location.hash.replace('find=x', 'find=y')")
-    dialog = stranger.get_by_role("dialog", name="Your session has ended")
+    dialog = stranger.get_by_role("dialog", name="Your session has expired")
     dialog.wait_for()
     sign_in(stranger, console)
     dialog.wait_for(state="hidden")
-    stranger.get_by_text(re.compile("Nothing begins with .*y")).wait_for()
+    stranger.get_by_text(re.compile("No names start with .*y")).wait_for()
     assert stranger.get_by_role("searchbox").input_value() == "y"
 
 
@@ -111,7 +111,9 @@ def test_an_issuer_lets_people_in_and_keys_stay_beside_it(stranger, console, buc
         stranger.get_by_role("link", name="Sign in with Example").wait_for()
         issuer.refuses = True
         stranger.get_by_role("link", name="Sign in with Example").click()
-        stranger.get_by_role("alert").get_by_text("You were not let in there.").wait_for()
+        stranger.get_by_role("alert").get_by_text(
+            "The identity provider denied the sign-in."
+        ).wait_for()
     stranger.goto(console.console_url)  # the issuer is down now
     stranger.get_by_role("link", name="Sign in with Example").wait_for()
     sign_in(stranger, console)

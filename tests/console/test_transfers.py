@@ -47,7 +47,7 @@ def test_a_drop_of_files_and_a_folder_arrives_whole(go, s3, bucket, tmp_path):
         path.write_text(path.stem)
     (tmp_path / "tree" / "empty").mkdir()
     page = go(f"browse/{bucket}")
-    page.get_by_text("Nothing here").wait_for()
+    page.get_by_role("heading", name="No objects").wait_for()
     drop(page, [*files, tmp_path / "tree"])
     page.get_by_text("302 files uploaded").wait_for(timeout=2 * WAIT_MS)
     found = s3.list_objects_v2(Bucket=bucket)["Contents"]
@@ -90,16 +90,16 @@ def test_an_upload_goes_on_after_a_reload(go, s3, bucket, large, console):
     page.once("dialog", lambda dialog: dialog.accept())
     page.reload()
     line.send("Network.emulateNetworkConditions", {**slow, "uploadThroughput": -1})
-    page.get_by_role("link", name="Transfers").click()
-    page.get_by_text("1 upload can go on").wait_for()
+    page.get_by_role("link", name="Uploads").click()
+    page.get_by_text("1 interrupted upload can be resumed").wait_for()
     (large.parent / "other.bin").write_bytes(b"another")
     choose = page.locator("input[type=file]")
     choose.set_input_files(large.parent / "other.bin")
-    page.get_by_text("This is another file.").wait_for()
+    page.get_by_text("This is a different file.").wait_for()
     sent = []
     page.on("request", lambda request: sent.append(request.url))
     choose.set_input_files(large)
-    page.get_by_text("Uploaded").wait_for(timeout=WAIT_MS + LARGE_MIB * MS_PER_MIB)
+    page.get_by_text("· Uploaded").wait_for(timeout=WAIT_MS + LARGE_MIB * MS_PER_MIB)
     again = {int(number) for number in re.findall(r"partNumber=(\d+)", " ".join(sent))}
     assert again
     assert not again & stored
@@ -131,9 +131,9 @@ def test_a_name_that_exists_is_a_question(go, s3, bucket, tmp_path):
     (tmp_path / "plan.txt").write_text("mine")
     page = go(f"browse/{bucket}")
     page.get_by_label("Files", exact=True).set_input_files(tmp_path / "plan.txt")
-    page.get_by_role("link", name="1 needs you").click()
-    page.get_by_role("button", name="Keep both").click()
-    page.get_by_text("Uploaded").wait_for()
+    page.get_by_role("link", name="1 upload needs attention").click()
+    page.get_by_role("button", name="Keep both", exact=True).click()
+    page.get_by_text("· Uploaded").wait_for()
     assert s3.get_object(Bucket=bucket, Key="plan.txt")["Body"].read() == b"theirs"
     assert s3.get_object(Bucket=bucket, Key="plan (2).txt")["Body"].read() == b"mine"
 
@@ -142,13 +142,13 @@ def test_an_upload_outlives_a_server_that_is_away(go, s3, bucket, tmp_path):
     """A restart for an upgrade must not cost what is under way."""
     (tmp_path / "note.txt").write_text("x")
     page = go(f"browse/{bucket}")
-    page.get_by_role("button", name="New folder").wait_for()
+    page.get_by_role("button", name="Create folder").wait_for()
     page.route("**/s3/**", lambda route: route.abort())
     page.get_by_label("Files", exact=True).set_input_files(tmp_path / "note.txt")
     page.get_by_role("link", name="Details").click()
-    page.get_by_text("The server does not answer.").wait_for()
+    page.get_by_text("Cannot connect to the server.").wait_for()
     page.unroute_all()
-    page.get_by_text("Uploaded").wait_for()
+    page.get_by_text("· Uploaded").wait_for()
     assert s3.get_object(Bucket=bucket, Key="note.txt")["Body"].read() == b"x"
 
 
@@ -161,9 +161,9 @@ def test_what_fills_a_bucket_can_be_cleared_away(go, s3, bucket):
     upload = s3.create_multipart_upload(**named)["UploadId"]
     s3.upload_part(**named, UploadId=upload, PartNumber=1, Body=bytes(5 * MIB))
     page = go(f"settings/{bucket}")
-    page.get_by_text("1 upload is not finished. Its parts take 5.2 MB.").wait_for()
-    page.get_by_role("button", name="Discard the upload of dump.tar").click()
-    page.get_by_text("No upload is open.").wait_for()
+    page.get_by_text("1 incomplete multipart upload uses 5 MiB.").wait_for()
+    page.get_by_role("button", name="Abort the upload of dump.tar").click()
+    page.get_by_text("No incomplete multipart uploads.").wait_for()
     assert "Uploads" not in s3.list_multipart_uploads(Bucket=bucket)
     page.get_by_role("button", name="Empty bucket…").click()
     dialog = page.get_by_role("dialog")

@@ -17,6 +17,7 @@ import { ask } from "./request.js";
  * @property {number | null} quota_objects
  * @property {boolean} is_public
  * @property {boolean} honors_object_acls individual objects can be public through their own ACLs
+ * @property {string[]} [prefixes] what the caller can list if it cannot list the whole bucket
  * @property {Growth[]} growth over a day and over a month, where that is known
  */
 
@@ -66,11 +67,12 @@ export const listPolicyWarnings = async (signal) =>
 /**
  * Look at all objects below a prefix, and get the best of them with the sum of all.
  *
- * @param {{bucket: string, prefix?: string, contains?: string, order?: "name" | "newest" | "largest", limit?: number}} query
+ * @param {{bucket: string, prefix?: string, contains?: string, order?: "name" | "newest" | "largest", limit?: number,
+ *   after?: string}} query
  * @param {AbortSignal} [signal]
  */
 export const search = (query, signal) =>
-  /** @type {Promise<{objects: FoundObject[], scanned: number, found: number, bytes: number}>} */ (
+  /** @type {Promise<{objects: FoundObject[], scanned: number, found: number, bytes: number, next: string | null}>} */ (
     ask("GET", `api/v1/search?${asked(query)}`, undefined, signal)
   );
 
@@ -155,7 +157,7 @@ export const readMetrics = (span, signal) =>
 
 /**
  * @typedef {{id: string, bucket: string, key: string, url: string, by: string, created: string, expires: string, fetched: number,
- *   last_fetched: string | null}} Share
+ *   last_fetched: string | null, version_id: string | null}} Share
  */
 
 /** @param {AbortSignal} [signal] */
@@ -170,7 +172,7 @@ export const createShare = (share) => /** @type {Promise<Share>} */ (ask("POST",
 /** @param {string} id */
 export const revokeShare = (id) => ask("DELETE", `api/v1/shares/${encodeURIComponent(id)}`);
 
-/** @typedef {{action: string, bucket: string, key?: string}} Question */
+/** @typedef {{action: string, bucket: string, key?: string, prefix?: string}} Question */
 
 /**
  * Ask what one may do oneself.

@@ -2,19 +2,19 @@
 
 import { numberFormat, timeFormat } from "./texts.js";
 
-const UNITS = ["B", "KB", "MB", "GB", "TB", "PB", "EB"];
+const UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
 const DAY_MS = 86_400_000;
 
 /**
- * Return a size with three digits at most: 999 B, 1.2 MB, 34 GB. Powers of 1,000, like the labels of drives.
+ * Format a size in binary units, as the CLI does: 999 B, 1.2 MiB, 34 GiB.
  *
  * @param {number} bytes
  */
 export function formatBytes(bytes) {
   let unit = 0;
   let value = bytes;
-  while (value >= 999.5 && unit < UNITS.length - 1) {
-    value /= 1000;
+  while (value >= 1023.5 && unit < UNITS.length - 1) {
+    value /= 1024;
     unit += 1;
   }
   const digits = unit > 0 && value < 9.95 ? 1 : 0;

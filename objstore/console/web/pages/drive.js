@@ -12,14 +12,13 @@ import { said, t } from "../texts.js";
 const STRIP_HEIGHT = 16;
 
 /**
- * Say what a scheme means: `1+2` are three copies, of `4+2` any four pieces are enough.
+ * Describe a storage scheme: `1+2` is three copies, `4+2` is four data shards and two parity shards.
  *
  * @param {string} scheme
  */
 export function schemeWords(scheme) {
-  const [enough, more] = scheme.split("+").map(Number);
-  const all = enough + more;
-  return enough === 1 ? t("scheme.copies", { count: all }) : t("scheme.pieces", { count: all, enough });
+  const [data, parity] = scheme.split("+").map(Number);
+  return data === 1 ? t("scheme.copies", { count: data + parity }) : t("scheme.pieces", { data, parity });
 }
 
 /** @param {{drive: Drive, number: number, ring: Ring, places?: Places}} props */

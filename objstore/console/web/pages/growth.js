@@ -24,7 +24,7 @@ export function spanOf({ since }) {
   const begin = new Date(since);
   const hours = (Date.now() - begin.getTime()) / HOUR_MS;
   const span = SPANS.find(([, length, slack]) => Math.abs(hours - length) <= slack);
-  return span ? t(span[0]) : t("metrics.since", { time: formatTime(begin) });
+  return span ? t(span[0]) : t("growth.since", { time: formatTime(begin) });
 }
 
 /**

@@ -1,6 +1,6 @@
 // One user: keys, rights, and what they amount to.
 
-import { formatTime, quoted } from "../format.js";
+import { formatTime } from "../format.js";
 import { iam, listAll } from "../iam.js";
 import { Button } from "../parts/button.js";
 import { Dialog, openDialog } from "../parts/dialog.js";
@@ -78,7 +78,7 @@ function Keys({ name, keys, act, reload }) {
       h(
         Button,
         { icon: "plus", onClick: () => void create().catch((error) => say(explain(error), { isError: true })) },
-        t("key.create", { name: quoted(name) }),
+        t("key.create"),
       ),
     ),
   );

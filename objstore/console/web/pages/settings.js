@@ -24,7 +24,7 @@ import { removeObjects } from "./object_deletion.js";
 import { OpenUploads } from "./open_uploads.js";
 import { Path } from "./path.js";
 
-const GB = 1_000_000_000;
+const GIB = 2 ** 30;
 
 /** @param {{place: import("../router.js").Place}} props */
 export function Page({ place: { bucket } }) {
@@ -72,7 +72,7 @@ function Versions({ bucket }) {
   const loaded = useLoaded((signal) => readVersioning(bucket, signal), [bucket]);
   return h(
     Section,
-    { title: t("versions") },
+    { title: t("versioning") },
     showCurrent(loaded, (status) => {
       const isOn = status === "Enabled";
       const next = isOn ? "Suspended" : "Enabled";
@@ -116,7 +116,7 @@ function QuotaSection({ bucket, mayChange }) {
  * @param {{bucket: string, quota: import("../bucket_settings.js").Quota, close: () => void, reload: () => Promise<void>}} props
  */
 function QuotaForm({ bucket, quota, close, reload }) {
-  const loadedSize = quota.bytes === null ? "" : String(quota.bytes / GB);
+  const loadedSize = quota.bytes === null ? "" : String(quota.bytes / GIB);
   const loadedCount = quota.objects === null ? "" : String(quota.objects);
   const [size, setSize] = useState(loadedSize);
   const [count, setCount] = useState(loadedCount);
@@ -124,7 +124,7 @@ function QuotaForm({ bucket, quota, close, reload }) {
   const isNumber = (/** @type {string} */ text) => text === "" || Number(text) >= 0;
   const run = async () => {
     await writeQuota(bucket, {
-      bytes: size === loadedSize ? quota.bytes : size ? Math.round(Number(size) * GB) : null,
+      bytes: size === loadedSize ? quota.bytes : size ? Math.round(Number(size) * GIB) : null,
       objects: count ? Math.round(Number(count)) : null,
     });
     await reload();
@@ -134,7 +134,7 @@ function QuotaForm({ bucket, quota, close, reload }) {
     { title: t("quota"), action: t("save"), close, run, isUnchanged, isReady: isNumber(size) && isNumber(count) },
     h("p", { class: "quiet" }, t("quota.about")),
     h(Field, { label: t("quota.gb"), value: size, onInput: setSize, type: "number", autofocus: true }),
-    h(Field, { label: t("objects"), value: count, onInput: setCount, type: "number" }),
+    h(Field, { label: t("quota.objects"), value: count, onInput: setCount, type: "number" }),
   );
 }
 

@@ -5,6 +5,7 @@ import { createStore, useStore } from "../state/store.js";
 import { t } from "../texts.js";
 import { Button } from "./button.js";
 import { explain } from "./failure.js";
+import { say } from "./toast.js";
 
 /** @typedef {import("../preact.js").ComponentChildren} Children */
 /** @typedef {{id: number, content: Children}} Opened */
@@ -53,6 +54,7 @@ export function Dialog({ title, close, action, isDanger = false, isReady = true,
       if (!isUnchanged) await run?.();
       close();
     } catch (failure) {
+      if (!element.current?.isConnected) say(explain(failure), { isError: true }); // the user closed the dialog
       setError(explain(failure));
       setRunning(false);
     }
