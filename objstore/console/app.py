@@ -5,7 +5,6 @@ An unknown path gets a 404 and never the page, so that a script can tell when a 
 
 from __future__ import annotations
 
-from starlette.middleware.gzip import GZipMiddleware
 from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Mount, Router, request_response
@@ -13,6 +12,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from objstore.console.admin.api import AdminApi
 from objstore.console.assets import Assets
+from objstore.console.compression import compressed
 from objstore.console.connection import host_name, last_header
 from objstore.console.middleware import ConsoleMiddleware
 from objstore.console.origin_checks import require_known_host, require_own_origin, require_page
@@ -44,7 +44,7 @@ def console_app(
     ]
     router = Router(
         [
-            Mount("/session/openid", strict_router(openid, "There is no such step of signing in.")),
+            Mount("/session/openid", strict_router(openid, "Unknown OIDC sign-in route.")),
             Mount("/session", request_response(sessions.endpoint)),
             Mount("/api", api.app(authenticate)),
             Mount("/s3", S3Route(sessions, s3)),
@@ -52,7 +52,7 @@ def console_app(
             Mount("/zip", zips),
         ],
         redirect_slashes=False,
-        default=GZipMiddleware(Assets(reload=is_dev), minimum_size=200),
+        default=compressed(Assets(reload=is_dev)),
     )
 
     async def app(scope: Scope, receive: Receive, send: Send) -> None:

@@ -22,7 +22,13 @@ from objstore.console import PAGE_NAME, WEB
 
 __all__ = ["Assets"]
 
-_IMPORT_MAP: Final = re.compile(rb'<script type="importmap">(.*?)</script>', re.DOTALL)
+_ADD_SLASH: Final = (
+    b'<script data-inline>if (!location.pathname.endsWith("/")) location.pathname += "/";</script>'
+)
+"""If a proxy serves the page at `/ui`, relative URLs need `/ui/`. The script is inline because no module would load."""
+_INLINE_SCRIPT: Final = re.compile(
+    rb'<script (?:type="importmap"|data-inline)>(.*?)</script>', re.DOTALL
+)
 _TYPES: Final = {
     ".css": "text/css",
     ".ico": "image/x-icon",
@@ -35,7 +41,7 @@ _TYPES: Final = {
 }
 """Fixed here because `mimetypes` depends on the host, and browsers reject a module with the wrong type."""
 _POLICY: Final = (
-    "default-src 'none'; script-src 'self'{maps}; style-src 'self'; img-src 'self'; media-src 'self'; connect-src 'self'; "
+    "default-src 'none'; script-src 'self'{hashes}; style-src 'self'; img-src 'self'; media-src 'self'; connect-src 'self'; "
     "font-src 'self'; manifest-src 'self'; frame-src 'self'; worker-src 'self'; form-action 'self'; base-uri 'none'; "
     "frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types objstore"
 )
@@ -101,18 +107,19 @@ def _snapshot() -> dict[str, _File]:
     }
     if page is not None:
         content = page.read_bytes().replace(b"{assets}", f"assets/{digest}".encode())
+        content = content.replace(b"</title>", b"</title>" + _ADD_SLASH, 1)
         files["/"] = _File(content, "text/html", _page_headers(content), page.stat())
     return files
 
 
 def _page_headers(content: bytes) -> dict[str, str]:
-    maps = "".join(
+    hashes = "".join(
         f" 'sha256-{base64.b64encode(hashlib.sha256(script).digest()).decode()}'"
-        for script in _IMPORT_MAP.findall(content)
+        for script in _INLINE_SCRIPT.findall(content)
     )
     return {
         "Cache-Control": "no-cache",
-        "Content-Security-Policy": _POLICY.format(maps=maps),
+        "Content-Security-Policy": _POLICY.format(hashes=hashes),
         "Cross-Origin-Opener-Policy": "same-origin",
         "ETag": f'"{hashlib.sha256(content).hexdigest()[:16]}"',
     }

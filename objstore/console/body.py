@@ -20,7 +20,7 @@ _NAME_CHARACTERS_MAX: Final = 128
 _SURROGATE: Final = re.compile(r"[\ud800-\udfff]")
 
 
-async def read_body(request: Request) -> bytes:
+async def read_body(request: Request, bytes_max: int = _BYTES_MAX) -> bytes:
     """Return the body, enforcing the size limit while reading. It is cached, because the signature check reads it first."""
     cached: bytes | None = getattr(request.state, "body", None)
     if cached is not None:
@@ -30,11 +30,11 @@ async def read_body(request: Request) -> bytes:
         async with aclosing(request.stream()) as chunks:
             async for chunk in chunks:
                 received += chunk
-                if len(received) > _BYTES_MAX:
-                    message = f"The body is larger than {_BYTES_MAX} bytes."
+                if len(received) > bytes_max:
+                    message = f"The body is larger than {bytes_max} bytes."
                     raise ConsoleError(400, "EntityTooLarge", message)
     except ClientDisconnect:
-        message = "The request ended before its body did."
+        message = "The connection closed before the request body was complete."
         raise ConsoleError(400, "IncompleteBody", message) from None
     body = request.state.body = bytes(received)
     return body

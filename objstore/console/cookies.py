@@ -62,7 +62,9 @@ class Cookies:
         sessions = self.all(request)
         if len({session.session_id for session in sessions}) > 1:
             raise ConsoleError(
-                400, "TwoSessions", "The browser sent two sessions: sign out, and in again."
+                400,
+                "TwoSessions",
+                "The browser sent two session cookies. Sign out and sign in again.",
             )
         return max(sessions, key=lambda session: session.seen, default=None)
 
@@ -92,7 +94,9 @@ class Cookies:
     def _signed(self, session: Session) -> bytes:
         secret = self._secret_of(session.access_key)
         if secret is None:
-            raise ConsoleError(401, "SessionEnded", "The access key is gone.")
+            raise ConsoleError(
+                401, "SessionEnded", "The session's access key was deleted or deactivated."
+            )
         content = _VERSION + msgspec.msgpack.encode(session)
         return self._signature(content, secret) + content
 

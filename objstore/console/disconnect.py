@@ -37,5 +37,5 @@ async def until_disconnect(receive: Receive, work: Callable[[], Awaitable[T]]) -
     if errors:
         raise errors[0]
     if not results:
-        raise ClientDisconnected("the client went away before the answer")
+        raise ClientDisconnected("the client disconnected before the response")
     return results[0]

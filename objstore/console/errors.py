@@ -36,9 +36,9 @@ async def _console_error(_: Request, error: ConsoleError) -> Response:
 
 async def _static_file_error(_: Request, error: HTTPException) -> Response:
     if error.status_code == 405:
-        body = {"code": "MethodNotAllowed", "message": "This can only be read."}
+        body = {"code": "MethodNotAllowed", "message": "Only GET and HEAD are allowed."}
     else:
-        body = {"code": "NoSuchPath", "message": "The console has no page of this name."}
+        body = {"code": "NoSuchPath", "message": "The console has no such page."}
     return JsonResponse(body, error.status_code)
 
 

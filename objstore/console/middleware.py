@@ -52,8 +52,8 @@ def response_cookies(request: Request) -> Response:
 def _routing_path(raw_path: bytes) -> str:
     """Return the path without percent-decoding it: keys are bytes, and `%2F` in a key is not a slash.
 
-    `/s3` and `//s3/` become `/s3/`, the only form that a `Mount` matches.
+    `/s3` and `//s3/` become `/s3/`, the only form that a `Mount` matches. Some proxy configurations double the first slash.
     """
     path = raw_path.decode("latin-1")
     mount, _, rest = path.lstrip("/").partition("/")
-    return f"/{mount}/{rest}" if mount else path
+    return f"/{mount}/{rest}" if mount else "/"

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from heapq import heappush, heappushpop
 from typing import Annotated, Final, Literal, TypeAlias
+from urllib.parse import unquote_to_bytes
 from weakref import WeakValueDictionary
 
 import anyio
@@ -25,21 +26,23 @@ from objstore.s3.outputs import ListRow
 from objstore.s3.uris import encode_key
 from objstore.service.registry import BucketRegistry
 
-__all__ = ["Best", "Found", "FoundObject", "ObjectSearch", "SearchAsked"]
+__all__ = ["Best", "Found", "FoundObject", "ObjectSearch", "SearchAsked", "key_contains"]
 
 _PAGE_ROWS: Final = 1000
 Order: TypeAlias = Literal["name", "newest", "largest"]
 
 
 class SearchAsked(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """What to look for."""
+    """The parameters of a search."""
 
     bucket: str
     prefix: str = ""
     contains: str = ""
-    """In the part of the key behind the prefix; upper and lower case are the same."""
+    """Case-insensitive text to find in the part of the key after the prefix."""
     order: Order = "name"
     limit: Annotated[int, msgspec.Meta(ge=1, le=1000)] = 200
+    after: Annotated[str, msgspec.Meta(pattern=r"^(?:[0-9]{1,19}:[!-~]+)?$(?!\n)")] = ""
+    """The `next` value of the previous page."""
 
 
 class FoundObject(msgspec.Struct, frozen=True):
@@ -47,37 +50,45 @@ class FoundObject(msgspec.Struct, frozen=True):
 
     key: str
     key_encoded: str
-    """As it stands in an address, which is exact where the key is no text, too."""
+    """The URL-encoded key."""
     size: int
     modified: str
     etag: str
 
 
 class Found(msgspec.Struct, frozen=True):
-    """The best, and the sum of all."""
+    """A page of matches, with the totals of all pages."""
 
     objects: list[FoundObject]
     scanned: int
     found: int
     bytes: int
-    """Of all found."""
+    """Total size of all matches."""
+    next: str | None = None
+    """Send as `after` to get the next page. Null on the last page."""
 
 
 class Best:
-    """Keeps the `limit` best rows of as many as come."""
+    """Keeps the `limit` best rows that rank below the cursor `after`, and the totals of all rows."""
 
-    def __init__(self, order: Order, limit: int) -> None:
+    def __init__(self, order: Order, limit: int, after: str = "") -> None:
         self._weight = _WEIGHTS[order]
         self._limit = limit
+        weight, _, key = after.partition(":")
+        self._after = (-int(weight), unquote_to_bytes(key)) if after else None
         self._heap: list[tuple[int, int, ListRow]] = []
+        self._remaining = 0
         self.found = 0
         self.bytes = 0
 
     def take(self, rows: Iterable[ListRow]) -> None:
-        """Look at more rows, which come in the order of their keys."""
+        """Add rows. They must arrive in key order."""
         for row in rows:
             self.found += 1
             self.bytes += row[3]
+            if self._after is not None and (-self._weight(row), row[0]) <= self._after:
+                continue
+            self._remaining += 1
             # Of rows with the same weight the first one wins.
             item = (self._weight(row), -self.found, row)
             if len(self._heap) < self._limit:
@@ -88,6 +99,13 @@ class Best:
     def rows(self) -> list[ListRow]:
         """Return the matches, best first."""
         return [row for _, _, row in sorted(self._heap, reverse=True)]
+
+    def cursor(self) -> str | None:
+        """Return the cursor of the next page, or None if there is none."""
+        if self._remaining <= self._limit:
+            return None
+        weight, _, row = self._heap[0]
+        return f"{weight}:{encode_key(ObjectKey(row[0]))}"
 
 
 _WEIGHTS: Final[dict[Order, Callable[[ListRow], int]]] = {
@@ -106,13 +124,13 @@ class ObjectSearch:
         self._running: WeakValueDictionary[str, anyio.Lock] = WeakValueDictionary()
 
     async def search(self, principal: AdminPrincipal, asked: SearchAsked) -> Found:
-        """Look through a folder. Raises `ConsoleError` for somebody who may not list it."""
+        """Scan a prefix. Raises `ConsoleError` if the caller may not list it."""
         bucket = await self._registry.find(asked.bucket)
         if bucket is None:
-            raise ConsoleError(404, "NoSuchBucket", "There is no such bucket.")
+            raise ConsoleError(404, "NoSuchBucket", "The bucket does not exist.")
         principal.require("ListObjectsV2", bucket, query={"list-type": "2", "prefix": asked.prefix})
         prefix, word = asked.prefix.encode(), asked.contains.casefold()
-        best = Best(asked.order, asked.limit)
+        best = Best(asked.order, asked.limit, asked.after)
         scanned, after = 0, b""
         lock = self._running.setdefault(principal.caller.identity.access_key, anyio.Lock())
         async with lock:
@@ -121,15 +139,17 @@ class ObjectSearch:
                     bucket, prefix=prefix, delimiter=b"", after=after, limit=_PAGE_ROWS
                 )
                 scanned += len(page.rows)
-                best.take(row for row in page.rows if _has(row[0], len(prefix), word))
+                best.take(row for row in page.rows if key_contains(row[0], len(prefix), word))
                 if page.next_after is None:
                     break
                 after = page.next_after
                 await anyio.lowlevel.checkpoint()
-        return Found([_shown(row) for row in best.rows()], scanned, best.found, best.bytes)
+        objects = [_shown(row) for row in best.rows()]
+        return Found(objects, scanned, best.found, best.bytes, best.cursor())
 
 
-def _has(key: bytes, start: int, word: str) -> bool:
+def key_contains(key: bytes, start: int, word: str) -> bool:
+    """Return whether a key contains a case-folded word at or after the byte offset `start`."""
     return not word or word in key[start:].decode("utf-8", "replace").casefold()
 
 

@@ -147,7 +147,7 @@ class OpenId:
         parts = urlsplit(page)
         is_page = parts.scheme in {"http", "https"} and parts.netloc.lower() in own_hosts(request)
         if not is_page or parts.query or not parts.path.endswith("/"):
-            raise ConsoleError(400, "OpenIdFailed", "This is not the address of the page.")
+            raise ConsoleError(400, "OpenIdFailed", "The page parameter is not the console's URL.")
         is_place = place.startswith("#/") and place.isascii() and place.isprintable()
         provider = await self._provider(request.query_params.get("issuer", ""))
         found = await self._discover(provider)
@@ -170,17 +170,21 @@ class OpenId:
         pending = self._pending(request)
         state = request.query_params.get("state", "")
         if pending is None or not hmac.compare_digest(state.encode(), pending.state.encode()):
-            raise ConsoleError(400, "OpenIdExpired", "Nobody was sent from here, or too long ago.")
+            raise ConsoleError(
+                400, "OpenIdExpired", "The sign-in has expired or did not start in this browser."
+            )
         code = request.query_params.get("code")
         if not code:
             said = request.query_params.get("error", "no code")
-            raise ConsoleError(403, "OpenIdRefused", f"The issuer let nobody in: {said[:100]!r}")
+            raise ConsoleError(
+                403, "OpenIdRefused", f"The OIDC provider denied the sign-in: {said[:100]!r}"
+            )
         provider = await self._provider(pending.issuer)
         token = await self._redeem(provider, pending, code)
         claims = _claims_of(token)
         if not hmac.compare_digest(claims.nonce.encode(), pending.nonce.encode()):
             raise ConsoleError(
-                403, "OpenIdRefused", "The token was made for somebody else's visit."
+                403, "OpenIdRefused", "The ID token's nonce does not match this sign-in."
             )
         credentials = await self._take_role(provider, token, claims, request)
         return _redirect(request, _HOME + pending.place), credentials
@@ -198,7 +202,9 @@ class OpenId:
     async def _provider(self, name: str) -> Provider:
         held = await self._directory.load_provider(self._account, name) if name else None
         if held is None or not dict(held.record.tags).get(_TAG) or not held.record.client_ids:
-            raise ConsoleError(404, "OpenIdFailed", "This issuer is not offered here.")
+            raise ConsoleError(
+                404, "OpenIdFailed", "This OIDC provider is not enabled for the console."
+            )
         return held.record
 
     async def _discover(self, provider: Provider) -> _Discovery:
@@ -207,7 +213,11 @@ class OpenId:
         at, known = self._asked.get(provider.url, (Instant(0), None))
         if now - at < (_ASKED_AGAIN_MS if known is None else _KEPT_MS):
             if known is None:
-                raise ConsoleError(503, "OpenIdFailed", f"{provider.url} has just not answered.")
+                raise ConsoleError(
+                    503,
+                    "OpenIdFailed",
+                    f"OIDC discovery at {provider.url} failed recently. Try again in 10 seconds.",
+                )
             return known
         self._asked[provider.url] = now, None
         document = await self._exchange(provider.url.rstrip("/") + DISCOVERY, None, "")
@@ -216,7 +226,7 @@ class OpenId:
             raise ConsoleError(
                 403,
                 "OpenIdFailed",
-                f"Codes of {provider.url} are redeemed at another host, which issuer_key_hosts does not name.",
+                f"The token endpoint of {provider.url} is on another host. Add that host to issuer_key_hosts.",
             )
         self._asked[provider.url] = now, found
         return found
@@ -259,7 +269,9 @@ class OpenId:
                     400, "OpenIdFailed", "The token's claims and tags do not fit into a cookie."
                 )
             return held
-        raise ConsoleError(403, "OpenIdNoRole", f"No role trusts {claims.sub!r} of {provider.url}")
+        raise ConsoleError(
+            403, "OpenIdNoRole", f"No role trusts the subject {claims.sub!r} of {provider.url}"
+        )
 
     def _parameters(self, role: Entity, token: str, claims: _Claims) -> dict[str, str]:
         name = _NOT_IN_NAMES.sub("-", claims.preferred_username or claims.email or claims.sub)
@@ -290,7 +302,9 @@ def _with_query(url: str, query: Mapping[str, str]) -> str:
     """Append a query to a URL. Raises `ValueError` unless it is a plain HTTP or HTTPS URL."""
     is_plain = url.isascii() and url.isprintable() and " " not in url
     if urlsplit(url).scheme not in {"http", "https"} or not is_plain:
-        raise ValueError("the issuer names no address to sign in at")
+        raise ValueError(
+            "the OIDC provider's authorization endpoint is not a valid HTTP or HTTPS URL"
+        )
     return f"{url}{'&' if '?' in url else '?'}{urlencode(query)}"
 
 

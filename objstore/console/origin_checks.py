@@ -31,7 +31,7 @@ def require_known_host(request: Request) -> None:
         raise ConsoleError(
             421,
             "WrongHost",
-            "With --dev the console answers at localhost and at IP addresses only.",
+            "With --dev, open the console at localhost or an IP address.",
         ) from None
 
 
@@ -49,9 +49,7 @@ def require_own_origin(request: Request, *, is_form: bool = False) -> None:
     site = last_header(request, "sec-fetch-site")
     if site is not None:
         if site not in _OWN_SITES:
-            raise ConsoleError(
-                403, "WrongOrigin", "This request comes from a page of another origin."
-            )
+            raise ConsoleError(403, "WrongOrigin", "Cross-origin requests are not allowed.")
         return
     origin = last_header(request, "origin")
     if origin is None or (is_form and origin == "null"):
@@ -63,13 +61,11 @@ def require_own_origin(request: Request, *, is_form: bool = False) -> None:
         raise ConsoleError(
             403,
             "WrongOrigin",
-            "This request comes from a page of another origin, or through a proxy that does not pass on the Host header.",
+            "Cross-origin requests are not allowed. If you use a proxy, configure it to forward the Host header.",
         )
 
 
 def require_page(request: Request) -> None:
     """Require the custom header that only the page's own scripts can send."""
     if last_header(request, HEADER) != "1":
-        raise ConsoleError(
-            403, "NotFromPage", "This request needs the header X-Objstore-Console: 1."
-        )
+        raise ConsoleError(403, "NotFromPage", "The header X-Objstore-Console: 1 is required.")

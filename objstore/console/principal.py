@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from urllib.parse import urlencode
 
 import msgspec
+from starlette.requests import HTTPConnection
 from starlette.types import Scope
 
+from objstore.console.connection import last_header
 from objstore.console.errors import ConsoleError
 from objstore.model.errors import AccessDenied, NoSuchKey
 from objstore.model.instant import Instant
@@ -36,6 +38,18 @@ class AdminPrincipal:
     scope: Scope
     region: str = ""
     """Of the server."""
+    cookie_token: str = field(default="", repr=False)
+    """The session token of a console session with temporary credentials."""
+
+    @property
+    def session_token(self) -> str:
+        """The token of the caller's temporary credentials, from the console session or the signed request."""
+        request = HTTPConnection(self.scope)
+        return (
+            self.cookie_token
+            or last_header(request, "x-amz-security-token")
+            or request.query_params.get("X-Amz-Security-Token", "")
+        )
 
     def to_iam(self, document: Mapping[str, str] | None = None) -> IamCall:
         """Return the request as IAM sees it, with its parameters."""
@@ -110,7 +124,9 @@ def client_headers(scope: Scope) -> list[tuple[bytes, bytes]]:
 
 def denial(action: str) -> ConsoleError:
     """Return the response for a missing permission."""
-    return ConsoleError(403, "AccessDenied", f"This needs {action}.", action=action)
+    return ConsoleError(
+        403, "AccessDenied", f"Access denied: you need the {action} permission.", action=action
+    )
 
 
 def _operation_of(action: str, default: str = "HeadBucket") -> str:

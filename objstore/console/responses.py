@@ -18,4 +18,6 @@ class JsonResponse(Response):
             "Cache-Control": "no-store",
             "Content-Security-Policy": "default-src 'none'; frame-ancestors 'none'",
         }
+        if status_code >= 400 and isinstance(value, dict) and "code" in value:
+            headers["X-Objstore-Error"] = value["code"]  # a response to HEAD has no body
         super().__init__(msgspec.json.encode(value), status_code, headers)

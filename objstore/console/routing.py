@@ -1,4 +1,4 @@
-"""Strict variants of Starlette's route and router: no implicit HEAD, no redirects, JSON errors."""
+"""Strict variants of Starlette's route and router: no redirects, and JSON errors."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ __all__ = ["MethodRoute", "strict_router"]
 
 
 class MethodRoute(Route):
-    """A route for exactly one method. Any other method, HEAD included, does not match."""
+    """A route for one method. A GET route also serves HEAD, which its endpoint sees as GET."""
 
     def __init__(
         self, method: str, path: str, endpoint: Callable[[Request], Awaitable[Response]]
@@ -25,7 +25,12 @@ class MethodRoute(Route):
 
     def matches(self, scope: Scope) -> tuple[Match, Scope]:
         """Match the method, then the path."""
-        return super().matches(scope) if scope["method"] == self._method else (Match.NONE, {})
+        method = "GET" if scope["method"] == "HEAD" else scope["method"]
+        if method != self._method:
+            return Match.NONE, {}
+        match, child_scope = super().matches(scope)
+        # The HTTP server has its own copy of the scope, and omits the body of a HEAD response.
+        return match, {**child_scope, "method": method}
 
 
 def strict_router(routes: Sequence[BaseRoute], not_found: str) -> Router:

@@ -1,6 +1,9 @@
 """The console's `/s3/` route: passes requests to the S3 pipeline, authenticated by the session instead of a signature.
 
 Objects are always sent as sandboxed downloads, because a script at the console's origin could use the session.
+
+The page names an object in the query, as `/s3/_?object=BUCKET/KEY`, because browsers and proxies normalize `//` and `..` in a
+path. `_` is not a valid bucket name, so an older node rejects such a request instead of applying it to a bucket.
 """
 
 from __future__ import annotations
@@ -13,6 +16,7 @@ from urllib.parse import quote, unquote_to_bytes
 from starlette.requests import Request
 from starlette.types import Message, Receive, Scope, Send
 
+from objstore.console.errors import ConsoleError
 from objstore.console.origin_checks import require_own_origin, require_page
 from objstore.console.session import Sessions
 from objstore.policy.caller import Caller
@@ -35,6 +39,7 @@ _NOT_FORWARDED: Final = frozenset(
     }
 )
 """Request headers that S3 would misinterpret or must not see."""
+_OBJECT: Final = b"object="
 _READS: Final = frozenset({"GET", "HEAD"})
 _REPLACED: Final = frozenset(
     {b"cache-control", b"content-disposition", b"content-type", b"expires"}
@@ -71,15 +76,30 @@ def s3_scope(scope: Scope) -> Scope:
     """Return a request below a mount as a path-style S3 request, with the key exactly as it was sent."""
     headers = [pair for pair in scope["headers"] if pair[0] not in _NOT_FORWARDED]
     path = scope["path"].removeprefix(scope["root_path"])
-    if "/" not in path[1:]:
-        # Browsers resolve `..` in a path. For such keys the page encodes every slash, including the one after the bucket.
+    query = scope["query_string"]
+    if path == "/_":
+        path, query = _object_in_query(query)
+    elif "/" not in path[1:]:
+        # Older pages encode every slash of a key that contains `..`, including the one after the bucket.
         path = path.replace("%2F", "/", 1)
     return {
         **scope,
         "path": path,
         "raw_path": path.encode("latin-1"),
+        "query_string": query,
         "headers": [(b"host", b"localhost"), *headers],
     }
+
+
+def _object_in_query(query: bytes) -> tuple[str, bytes]:
+    """Return the path that the `object` parameter names, and the other parameters unchanged."""
+    parameters = query.split(b"&")
+    values = [one.removeprefix(_OBJECT) for one in parameters if one.startswith(_OBJECT)]
+    name = unquote_to_bytes(values[0].replace(b"+", b" ")) if len(values) == 1 else b""
+    bucket, _, key = name.partition(b"/")
+    if not bucket or not key:
+        raise ConsoleError(400, "InvalidParameter", "Send one parameter object=BUCKET/KEY.")
+    return f"/{quote(name)}", b"&".join(one for one in parameters if not one.startswith(_OBJECT))
 
 
 def with_headers(send: Send, headers: HeaderPairs) -> Send:
@@ -95,9 +115,9 @@ def with_headers(send: Send, headers: HeaderPairs) -> Send:
     return send_with_headers
 
 
-def attachment(key: str) -> bytes:
+def attachment(key: str, disposition: str = "attachment") -> bytes:
     """Return the Content-Disposition that saves an object under the last segment of its percent-encoded key."""
     name = unquote_to_bytes(key.rstrip("/").rpartition("/")[2]).decode("utf-8", "replace")
     name = _SLASH.sub("_", name)
     plain = _PLAIN.sub("_", name) or "object"
-    return f"attachment; filename=\"{plain}\"; filename*=UTF-8''{quote(name, safe='')}".encode()
+    return f"{disposition}; filename=\"{plain}\"; filename*=UTF-8''{quote(name, safe='')}".encode()

@@ -37,7 +37,7 @@ _IDLE_MS: Final = 3_600_000
 _RENEWED_MS: Final = 300_000
 """The cookie's time of last use is renewed at most this often."""
 _log = structlog.get_logger("objstore.console")
-_WRONG: Final = "The access key or its secret is not right."
+_WRONG: Final = "Incorrect access key or secret key."
 
 
 class SignedIn(NamedTuple):
@@ -92,7 +92,7 @@ class Sessions:
             return None
         if now - session.seen >= _RENEWED_MS:
             self._cookies.set(request, msgspec.structs.replace(session, seen=now))
-        return SignedIn(session, self._principal(caller, request))
+        return SignedIn(session, self._principal(session, caller, request))
 
     def current(self, signed_in: SignedIn) -> Caller:
         """Return the caller with the permissions that it has now, for requests that take long. Raises if it was revoked."""
@@ -103,17 +103,16 @@ class Sessions:
             return self._identities.session_of(session.access_key, session.token, now)
         return self._identities.caller_of(session.access_key)
 
-    def _principal(self, caller: Caller, request: Request) -> AdminPrincipal:
-        return AdminPrincipal(
-            caller, self._clock.now(), request.scope, self._server(request.scope)["region"]
-        )
+    def _principal(self, session: Session, caller: Caller, request: Request) -> AdminPrincipal:
+        region = self._server(request.scope)["region"]
+        return AdminPrincipal(caller, self._clock.now(), request.scope, region, session.token)
 
     async def require(self, request: Request) -> SignedIn:
         """Return the request's session. Raises `ConsoleError` if it has none."""
         signed_in = await self.find(request)
         if signed_in is None:
             raise ConsoleError(
-                401, "SessionEnded", "Nobody is signed in, or the session has ended."
+                401, "SessionEnded", "You are not signed in, or your session has expired."
             )
         return signed_in
 
@@ -126,7 +125,7 @@ class Sessions:
         require_own_origin(request)
         require_page(request)
         match request.method:
-            case "GET":
+            case "GET" | "HEAD":
                 signed_in = await self.find(request)
                 return JsonResponse(
                     self._describe_anonymous(request)
@@ -138,13 +137,13 @@ class Sessions:
             case "DELETE":
                 await self._sign_out(request)
                 return Response(None, 204, {"Cache-Control": "no-store"})
-        raise ConsoleError(405, "MethodNotAllowed", "A session is read, begun or ended.")
+        raise ConsoleError(405, "MethodNotAllowed", "Only GET, HEAD, POST and DELETE are allowed.")
 
     async def _sign_in(self, request: Request) -> SignedIn:
         document = await read_json(request)
         access_key, secret_key = document.get("access_key"), document.get("secret_key")
         if not isinstance(access_key, str) or not isinstance(secret_key, str):
-            raise ConsoleError(400, "MissingKeys", "Send access_key and secret_key.")
+            raise ConsoleError(400, "MissingKeys", "access_key and secret_key are required.")
         caller = self._caller(access_key, secret_key)
         now = self._clock.now()
         if caller is None:
@@ -161,7 +160,7 @@ class Sessions:
         self._cookies.set(request, session)
         user = caller.facts["aws:principalarn"][0]
         _log.info("signed_in", user=user, session=session.session_id, peer=peer_address(request))
-        return SignedIn(session, self._principal(caller, request))
+        return SignedIn(session, self._principal(session, caller, request))
 
     async def openid_start(self, request: Request) -> Response:
         """Redirect the browser to an OIDC provider."""
@@ -204,6 +203,9 @@ class Sessions:
     def _describe(self, signed_in: SignedIn) -> dict[str, Any]:
         session, caller = signed_in.session, signed_in.caller
         identity, server = caller.identity, self._server(signed_in.principal.scope)
+        expires = Instant(session.begun + LASTS_MS)
+        if caller.temporary is not None:
+            expires = min(expires, caller.temporary.expires)
         return {
             "signed_in": True,
             "user": {
@@ -212,9 +214,11 @@ class Sessions:
                 "account_id": identity.account_id,
                 "is_root": identity.is_root,
                 "is_account": caller.principal.is_account,
+                "is_temporary": caller.temporary is not None,
             },
-            "expires": iso_date(Instant(session.begun + LASTS_MS)),
+            "expires": iso_date(expires),
             "token": self._cookies.token(session),
             "may": [one for one in menu_of(signed_in.principal) if one not in server["lacks"]],
             "server": server,
+            "issuers": self._openid.offered(),
         }

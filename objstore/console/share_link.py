@@ -26,8 +26,9 @@ def presigned_url(  # noqa: PLR0913 - all that a signature covers, each by its n
     region: str,
     signed_at: Instant,
     expires_s: int,
+    session_token: str = "",
 ) -> str:
-    """Return an address for GET below `base`, which has no path."""
+    """Return a presigned GET URL. `base` is the S3 endpoint, without a path."""
     signer = ClientSigner(access_key, secret, region=region, service="s3", now=signed_at)
     values = {
         b"X-Amz-Algorithm": _ALGORITHM,
@@ -38,6 +39,8 @@ def presigned_url(  # noqa: PLR0913 - all that a signature covers, each by its n
     }
     if version_id is not None:
         values[b"versionId"] = version_id.encode()
+    if session_token:
+        values[b"X-Amz-Security-Token"] = session_token.encode()
     query = canonical_query((name, encode_component(value)) for name, value in values.items())
     path = f"/{bucket}/{encode_key(key)}"
     host = base.partition("://")[2]

@@ -33,14 +33,21 @@ _END: Final = struct.Struct("<IQHHIIQQQQ")
 _END_PLACE: Final = struct.Struct("<IIQI")
 _END_OLD: Final = struct.Struct("<IHHHHIIH")
 _FILE_MODE: Final = 0o100644 << 16
+_DIRECTORY_MODE: Final = 0o40755 << 16 | 0x10
+"""The Unix mode and the MS-DOS directory attribute."""
 
 
 class Entry(NamedTuple):
-    """A file."""
+    """A file, or a directory if the name ends in a slash."""
 
     name: bytes
     size: int
     modified: Instant
+
+    @property
+    def is_directory(self) -> bool:
+        """Whether the entry is a directory."""
+        return self.name.endswith(b"/")
 
 
 def zip_bytes(entries: list[Entry]) -> int:
@@ -76,7 +83,8 @@ class ZipWriter:
         sizes = _LISTED_SIZES.pack(1, 24, entry.size, entry.size, self._position)
         made_by = 3 << 8 | _VERSION
         head = (0x02014B50, made_by, _VERSION, _FLAGS, _STORED, time, date, self._checksum)
-        rest = (_FULL, _FULL, len(entry.name), len(sizes), 0, 0, 0, _FILE_MODE, _FULL)
+        mode = _DIRECTORY_MODE if entry.is_directory else _FILE_MODE
+        rest = (_FULL, _FULL, len(entry.name), len(sizes), 0, 0, 0, mode, _FULL)
         self._listed.append(_LISTED.pack(*head, *rest) + entry.name + sizes)
         around = _LOCAL.size + _LOCAL_SIZES.size + _BEHIND.size
         self._position += around + len(entry.name) + entry.size
@@ -104,9 +112,9 @@ def _moment(instant: Instant) -> tuple[int, int]:
 
 
 class SafeNames:
-    """Turns keys into names that stay below the folder where somebody unpacks them, each another one.
+    """Maps keys to distinct entry names that cannot leave the directory in which the archive is extracted.
 
-    `a` and `a/b` are both objects, and cannot both be files: what comes later gets an underscore.
+    The objects `a` and `a/b` cannot both be files under their own names, so the later one gets an underscore.
     """
 
     def __init__(self) -> None:
@@ -114,16 +122,27 @@ class SafeNames:
         self._folders: set[str] = set()
 
     def name(self, key: str) -> bytes:
-        """Return the name for a key, which has no slash at its end."""
+        """Return the file name for a key. The key `a/` becomes `a/_`."""
+        parent, last = self._split(key)
+        name = self._free(parent + last, self._files, self._folders)
+        self._files.add(name)
+        return name.encode()
+
+    def directory(self, key: str) -> bytes | None:
+        """Return the directory name for a folder marker, or None if the archive already has that directory."""
+        known = len(self._folders)
+        parent, _ = self._split(key)
+        return parent.encode() if len(self._folders) > known else None
+
+    def _split(self, key: str) -> tuple[str, str]:
+        """Reserve the directories of a key. Return their path and the key's last segment."""
         *folders, last = [_safe(part) for part in key.lstrip("/").split("/")]
         path = ""
         for part in folders:
             path = self._free(path + part, self._files)
             self._folders.add(path)
             path += "/"
-        name = self._free(path + last, self._files, self._folders)
-        self._files.add(name)
-        return name.encode()
+        return path, last
 
     @staticmethod
     def _free(path: str, *taken: set[str]) -> str:

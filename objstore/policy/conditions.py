@@ -44,6 +44,8 @@ class Condition(Struct, frozen=True):
     """In lower case."""
     test: _Test
     """Judges what the request says under the key."""
+    values: tuple[str, ...] = ()
+    """The values as the policy lists them."""
 
     def holds(self, lookup: Lookup) -> bool:
         """Tell whether the request satisfies it."""
@@ -68,7 +70,7 @@ def compile_condition(
         raise UnknownOperator(name)
     matches = maker(values, has_variables)
     test = _test(over, matches, is_negated=is_negated, is_optional=if_exists is not None)
-    return Condition(key.lower(), test)
+    return Condition(key.lower(), test, tuple(values))
 
 
 def _presence(values: Sequence[str]) -> _Test:

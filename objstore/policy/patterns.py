@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache
 from typing import Final, NamedTuple, TypeAlias
 
-__all__ = ["Lookup", "Patterns", "no_values", "split_arn", "variables_in"]
+__all__ = ["Lookup", "Patterns", "example_of", "no_values", "split_arn", "variables_in"]
 
 Lookup: TypeAlias = Callable[[str], "tuple[str, ...] | None"]
 """From the lower-case name of a key to what the request says; None where it says nothing."""
@@ -51,7 +51,7 @@ _ITSELF: Final = frozenset("*?$")
 class Patterns:
     """Several patterns, of which one has to match."""
 
-    __slots__ = ("_equal", "_folds_case", "_globs", "_prefixes", "_templates")
+    __slots__ = ("_equal", "_folds_case", "_globs", "_prefixes", "_templates", "texts")
 
     def __init__(
         self,
@@ -62,11 +62,12 @@ class Patterns:
         folds_case: bool = False,
     ) -> None:
         """Compile; `folds_case` is for texts whose case does not matter."""
+        self.texts = tuple(texts)
         equal: set[str] = set()
         prefixes: list[str] = []
         globs: list[_Glob] = []
         templates: list[_Template] = []
-        for text in texts:
+        for text in self.texts:
             tokens = _tokens(
                 text.lower() if folds_case else text,
                 has_wildcards=has_wildcards,
@@ -123,10 +124,10 @@ class _Template:
         names = [token.name for token in self._tokens if type(token) is _Variable]
         if not (self._is_plain and self._is_open) or any(lookup(name) is None for name in names):
             return None
-        resolved = self._resolve(lookup)
+        resolved = self.resolve(lookup)
         return None if resolved is None else "".join(map(str, resolved))
 
-    def _resolve(self, lookup: Lookup) -> list[_Token] | None:
+    def resolve(self, lookup: Lookup) -> list[_Token] | None:
         """Put the values of the request in; None where it lacks one, or has several."""
         resolved: list[_Token] = []
         for token in self._tokens:
@@ -142,7 +143,7 @@ class _Template:
 
     def matches(self, text: str, lookup: Lookup) -> bool:
         """Tell whether it is about the text."""
-        resolved = self._resolve(lookup)
+        resolved = self.resolve(lookup)
         if resolved is None:
             return False
         if not self._is_plain:
@@ -227,6 +228,13 @@ def _tokens(text: str, *, has_wildcards: bool, has_variables: bool) -> tuple[_To
             tokens.append(_variable(found[1]))
             position = found.end()
     return (*tokens, *_split(text[position:], has_wildcards=has_wildcards))
+
+
+def example_of(pattern: str, lookup: Lookup) -> str | None:
+    """Return a text that matches a pattern, with its wildcards left in. None if a variable has no single value."""
+    tokens = _tokens(pattern, has_wildcards=False, has_variables=True)
+    resolved = _Template(tokens, folds_case=False).resolve(lookup) if tokens else []
+    return None if resolved is None else "".join(map(str, resolved))
 
 
 def variables_in(text: str) -> list[str]:

@@ -136,13 +136,12 @@ class World:
         for holder in self.holders:
             asked = {"bucket": "box", "key": self.draw.choice(KEYS)}
             status, link = await holder.actor.api("POST", "shares", asked)
-            if holder.is_temporary:
-                assert status == 403
-                assert (await holder.actor.api("GET", "shares"))[1] == {"shares": []}
-                continue
             if status == 200:
                 assert holder.may(self.bucket_policy, "s3:GetObject", asked["key"])
                 self.derived.append((holder, lambda url=link["url"]: open_link(web, url)))
+            if holder.is_temporary:
+                assert (await holder.actor.api("GET", "shares"))[1] == {"shares": []}
+                continue
             browser = Browser(web)
             await browser.sign_in(
                 dict(zip(("access_key", "secret_key"), holder.actor.keys, strict=True))

@@ -238,6 +238,7 @@ def test_the_description_names_every_operation_with_its_parameters(run):
             "contains": False,
             "order": False,
             "limit": False,
+            "after": False,
         }
         assert (
             document["paths"]["/iam/CreateUser"]["post"]["summary"]

@@ -65,6 +65,12 @@ def test_modules_are_immutable_and_the_page_is_revalidated(run, folder):
         assert module.headers["content-encoding"] == "gzip"
         assert module.headers["vary"] == "Accept-Encoding"
         assert gzip.decompress(module.body) == (folder / "main.js").read_bytes()
+        for header in ("gzip;q=0", "br, GZIP ; q=0.000", "gzip;q=0, *", "*;q=0", "not-gzip", ""):
+            plain = await browser.ask("GET", path, (("accept-encoding", header),))
+            assert plain.body == (folder / "main.js").read_bytes(), header
+        for header in ("gzip;q=0.1", "br;q=0, *"):
+            packed = await browser.ask("GET", path, (("accept-encoding", header),))
+            assert packed.headers["content-encoding"] == "gzip"
 
     run(story)
 

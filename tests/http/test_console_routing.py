@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from urllib.parse import quote
 
 import pytest
 import structlog
@@ -26,7 +27,7 @@ async def signed_in(web):
 
 
 def test_unknown_paths_and_methods_get_json_errors(run):
-    """Starlette's defaults would redirect, send plain text, or run a GET operation for HEAD."""
+    """Starlette's defaults would redirect or send plain text."""
 
     async def story(web):
         browser = await signed_in(web)
@@ -35,13 +36,28 @@ def test_unknown_paths_and_methods_get_json_errors(run):
             *("GET /photos", "GET /index.html", "GET /assets/0/main.js", "GET /%73%33/box"),
             *("GET /api", "GET /api/v1", "GET /api/v2/buckets", "GET /api/v1/nothing"),
             *("GET /api/v1/buckets/", "GET /api/v1/%62uckets", "GET /api/v1/may"),
-            *("HEAD /api/v1/buckets", "DELETE /api/v1/shares/a/b", "POST /api/v1/openapi.json"),
-            *("HEAD /session/openid/start", "POST /session/openid/callback"),
+            *("HEAD /api/v1/may", "DELETE /api/v1/shares/a/b", "POST /api/v1/openapi.json"),
+            *("PUT /session/openid/start", "POST /session/openid/callback"),
         ):
             assert error_of(await browser.ask(*request.split())) == (404, "NoSuchPath"), request
-        for request in ("POST /", "PUT /photos", "HEAD /session", "GET /zip", "PUT /view/box/a"):
+        for request in ("POST /", "PUT /photos", "PUT /session", "GET /zip", "PUT /view/box/a"):
             answer = await browser.ask(*request.split())
             assert error_of(answer) == (405, "MethodNotAllowed"), request
+
+    run(story)
+
+
+def test_head_works_where_get_does(run):
+    """Health checks use HEAD, and the page needs the error code of a response without a body."""
+
+    async def story(web):
+        browser = await signed_in(web)
+        for path in ("/", "//", "/session", "/api/v1/buckets", "/api/v1/openapi.json"):
+            assert (await browser.ask("HEAD", path)).status == 200, path
+        assert (await browser.ask("HEAD", "/api/v1/buckets", query=(("limit", "0"),))).status == 400
+        assert (await web.ask("HEAD", "/_/api/v1/buckets")).status == 200
+        expired = await Browser(web).ask("HEAD", "/s3/box/a")
+        assert (expired.status, expired.headers["x-objstore-error"]) == (401, "SessionEnded")
 
     run(story)
 
@@ -103,7 +119,7 @@ def test_a_denial_names_the_missing_action(run):
         assert (answer.status, answer.headers["cache-control"]) == (403, "no-store")
         assert json.loads(answer.body) == {
             "code": "AccessDenied",
-            "message": "This needs objstore:GetCluster.",
+            "message": "Access denied: you need the objstore:GetCluster permission.",
             "action": "objstore:GetCluster",
         }
 
@@ -217,6 +233,25 @@ def test_keys_reach_s3_unchanged(run):
         assert (invalid.status, invalid.code) == (direct.status, direct.code)
         for path in ("/s3", "/s3/", "//s3/"):
             assert (await browser.ask("GET", path)).element("Name") == "box"
+
+    run(story)
+
+
+def test_an_object_can_be_named_in_the_query(run):
+    """Proxies normalize paths but not queries. A malformed name must not become an operation on the bucket."""
+
+    async def story(web):
+        browser = await signed_in(web)
+        for key in ("a/b", "a//b", "/a", "a/../b", "a+b c", "%2F&x=1", "中\n"):
+            named = (("object", f"box/{key}"),)
+            await browser.ask("PUT", "/s3/_", body=key.encode(), query=named)
+            assert (await web.ask("GET", f"/box/{quote(key)}")).body == key.encode()
+            assert (await browser.ask("GET", "/s3/_", (), query=named)).body == key.encode()
+            tags = await browser.ask("GET", "/s3/_", query=(("tagging", ""), *named))
+            assert b"TagSet" in tags.body
+        for names in ((), ("box",), ("box/",), ("/a",), ("box/a", "box/b")):
+            answer = await browser.ask("DELETE", "/s3/_", query=[("object", one) for one in names])
+            assert error_of(answer) == (400, "InvalidParameter")
 
     run(story)
 

@@ -6,6 +6,7 @@ import json
 from urllib.parse import parse_qsl, urlsplit
 
 from objstore.testing.raw_client import RawCall
+from tests.kit.clients.actor import S3, Actor, allow, policy
 from tests.kit.clients.browser import Browser
 
 HALF_HOUR_MS = 1_800_000
@@ -88,6 +89,29 @@ def test_a_link_follows_its_owners_permissions_and_ends_with_the_key(run):
             assert (await root.api("POST", "iam/UpdateAccessKey", changed))[0] == 200
             assert (await follow(web, url)).status == 403
             assert (await root.api("GET", "shares"))[1]["shares"] == []
+
+    run(story)
+
+
+def test_a_link_of_temporary_credentials_ends_with_them(run):
+    """It is limited by the session policy and by the session's lifetime."""
+
+    async def story(web):
+        root = Actor(web)
+        for key in ("a", "b"):
+            await root.s3("PUT", f"/box/{key}", body=b"1")
+        role = await root.role("staff", allow("s3:*"))
+        only_a = policy(allow("s3:GetObject", f"{S3}box/a"))
+        session = await root.session(RoleArn=role, Policy=only_a, DurationSeconds=3600)
+        assert (await session.api("POST", "shares", {"bucket": "box", "key": "b"}))[0] == 403
+        web.clock.at += 600_000
+        _, link = await session.api("POST", "shares", {"bucket": "box", "key": "a"})
+        assert (link["id"], "X-Amz-Expires=3000&" in link["url"]) == ("", True)
+        assert session.keys[1] not in link["url"]
+        web.clock.at += HALF_HOUR_MS
+        assert (await follow(web, link["url"])).body == b"1"
+        web.clock.at += HALF_HOUR_MS
+        assert (await follow(web, link["url"])).status == 403
 
     run(story)
 

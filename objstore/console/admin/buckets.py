@@ -11,6 +11,7 @@ import msgspec
 from objstore.cluster.control.store import ControlStore
 from objstore.console.admin.public_access import honors_public_object_acls, public_grants
 from objstore.console.permissions import may
+from objstore.console.policy_hints import listable_prefixes, may_in_folder
 from objstore.console.principal import AdminPrincipal
 from objstore.jobs.usage_history import Sample, read_samples
 from objstore.metadata.catalog import Catalog
@@ -37,7 +38,7 @@ __all__ = [
 
 
 class BucketsAsked(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Which buckets."""
+    """The parameters of a bucket listing."""
 
     prefix: str = ""
     after: str = ""
@@ -45,7 +46,7 @@ class BucketsAsked(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Growth(msgspec.Struct, frozen=True):
-    """How much more is in a bucket than at a moment; below zero for less."""
+    """The change in a bucket's usage since a point in time. Negative if it shrank."""
 
     since: str
     bytes: int
@@ -53,7 +54,7 @@ class Growth(msgspec.Struct, frozen=True):
 
 
 class Bucket(msgspec.Struct, frozen=True, kw_only=True):
-    """A bucket. What is in it is null for somebody who may not list it."""
+    """A bucket. Its usage is null unless the caller may list the whole bucket."""
 
     name: str
     created: str
@@ -63,10 +64,10 @@ class Bucket(msgspec.Struct, frozen=True, kw_only=True):
     """Empty, `Enabled` or `Suspended`."""
     objects: int | None = None
     versions: int | None = None
-    """Of objects, the current ones among them."""
+    """Number of object versions, including current ones."""
     bytes: int | None = None
     upload_bytes: int | None = None
-    """Of parts of uploads that are open."""
+    """Size of the parts of incomplete multipart uploads."""
     quota_bytes: int | None
     quota_objects: int | None
     is_public: bool
@@ -74,15 +75,17 @@ class Bucket(msgspec.Struct, frozen=True, kw_only=True):
     honors_object_acls: bool = False
     """Individual objects can be public through their own ACLs."""
     growth: list[Growth] = []
-    """Since about a day ago, and since about 30 days ago; one of them, or none, where nothing is known of then."""
+    """Over about 1 day and about 30 days, where usage history exists."""
+    prefixes: list[str] = []
+    """The prefixes that the caller may list, if it may not list the whole bucket."""
 
 
 class Buckets(msgspec.Struct, frozen=True):
-    """A page."""
+    """A page of buckets."""
 
     buckets: list[Bucket]
     next: str | None
-    """To be sent as `after`."""
+    """Send as `after` to get the next page. Null on the last page."""
 
 
 class MayQuestion(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -91,22 +94,24 @@ class MayQuestion(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     action: str
     bucket: str
     key: str = ""
+    prefix: str | None = None
+    """Instead of `key`: asks whether the action is allowed on some key directly below this prefix."""
 
 
 class MayAsked(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """What the caller wants to know of himself."""
+    """Permissions to check for the caller."""
 
     questions: Annotated[list[MayQuestion], msgspec.Meta(max_length=100)]
 
 
 class MayAnswers(msgspec.Struct, frozen=True):
-    """In the order of the questions."""
+    """One result per question, in order."""
 
     answers: list[bool]
 
 
 class BucketViews:
-    """Serves them."""
+    """Serves bucket listings and permission checks."""
 
     def __init__(
         self,
@@ -123,7 +128,7 @@ class BucketViews:
         self._control = control
 
     async def list(self, principal: AdminPrincipal, asked: BucketsAsked) -> Buckets:
-        """List the buckets that `ListBuckets` of S3 shows; for whoever may not ask that, those whose objects he may list."""
+        """List buckets like ListBuckets. Without that permission, list those in which the caller may list objects."""
         sees_all = may(principal, "s3:ListAllMyBuckets")
         call = Call(identity=principal.caller.identity, now=principal.now)
         samples = await read_samples(self._control, principal.now)
@@ -134,7 +139,11 @@ class BucketViews:
             request = ListBucketsInput(wanted, after, asked.prefix, None)
             found = await self._buckets.list_buckets(call, request)
             for record in found.buckets:
-                if sees_all or principal.may("s3:ListBucket", record):
+                if (
+                    sees_all
+                    or principal.may("s3:ListBucket", record)
+                    or listable_prefixes(principal, record)
+                ):
                     shown.append(await self._shown(principal, record, samples))
                 await anyio.lowlevel.checkpoint()
                 if len(shown) == asked.limit:
@@ -158,7 +167,7 @@ class BucketViews:
             honors_object_acls=honors_public_object_acls(record),
         )
         if not principal.may("s3:ListBucket", record):
-            return shown
+            return msgspec.structs.replace(shown, prefixes=listable_prefixes(principal, record))
         usage = await self._catalog.usage(record)
         return msgspec.structs.replace(
             shown,
@@ -171,13 +180,17 @@ class BucketViews:
         )
 
     async def may(self, principal: AdminPrincipal, asked: MayAsked) -> MayAnswers:
-        """Tell which of some actions the caller may do; no for a bucket that is not there."""
+        """Check the caller's permissions. The result is false for a bucket that does not exist."""
         return MayAnswers([await self._may(principal, question) for question in asked.questions])
 
     async def _may(self, principal: AdminPrincipal, question: MayQuestion) -> bool:
         bucket = await self._registry.find(question.bucket)
         if bucket is None:
             return False
+        if question.prefix is not None:
+            return await may_in_folder(
+                principal, question.action, bucket, question.prefix, self._find_version
+            )
         if not question.key:
             return principal.may(question.action, bucket)
         key = question.key.encode()

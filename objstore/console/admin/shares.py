@@ -1,8 +1,10 @@
 """Share links to single objects: create, list and revoke.
 
 Each link has an access key of its own, which can read that object and nothing else. The link works only while its owner may read
-the object and the access key that created it is active. Temporary credentials can neither create nor see links, because a link
-would outlast them and could exceed their session policy.
+the object and the access key that created it is active.
+
+Such a link would outlast temporary credentials and could exceed their session policy. Their links are therefore presigned
+URLs, signed with those credentials. These URLs are not stored, so they are neither listed nor revoked individually.
 """
 
 from __future__ import annotations
@@ -21,6 +23,8 @@ from objstore.console.share_link import presigned_url
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.limits import PRESIGNED_EXPIRES_S_MAX
 from objstore.model.names import ObjectKey
+from objstore.model.objects import BucketRecord
+from objstore.policy.caller import Temporary
 from objstore.s3.dates import iso_date
 from objstore.service.iam.directory import Directory, link_caller
 from objstore.service.iam.records import Kind, Share
@@ -32,7 +36,7 @@ from objstore.service.registry import BucketRegistry
 __all__ = ["NewShare", "ShareNamed", "ShareViews", "Shares", "ShownShare"]
 
 _SHARES_MAX: Final = 10_000
-"""Of an account; they are in the memory of every process."""
+"""Per account. Every process keeps all links in memory."""
 
 
 class NewShare(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -45,15 +49,16 @@ class NewShare(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class ShareNamed(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Which one."""
+    """The ID of a share link."""
 
     id: str
 
 
 class ShownShare(msgspec.Struct, frozen=True):
-    """A link."""
+    """A share link."""
 
     id: str
+    """Empty for a presigned URL of temporary credentials, which is not stored."""
     bucket: str
     key: str
     version_id: str | None
@@ -62,18 +67,18 @@ class ShownShare(msgspec.Struct, frozen=True):
     created: str
     expires: str
     fetched: int = 0
-    """How often, as far as processes have told: each does so after a minute."""
+    """Number of downloads. Those of the last minute may be missing."""
     last_fetched: str | None = None
 
 
 class Shares(msgspec.Struct, frozen=True):
-    """Those that work."""
+    """The active share links."""
 
     shares: list[ShownShare]
 
 
 class ShareViews:
-    """Serves them."""
+    """Serves the share link operations."""
 
     def __init__(
         self,
@@ -94,14 +99,10 @@ class ShareViews:
         """Share an object that the caller may read."""
         bucket = await self._registry.find(asked.bucket)
         if bucket is None:
-            raise ConsoleError(404, "NoSuchBucket", "There is no such bucket.")
+            raise ConsoleError(404, "NoSuchBucket", "The bucket does not exist.")
         caller = principal.caller
         if caller.temporary is not None:
-            raise ConsoleError(
-                403,
-                "TemporaryCredentials",
-                "Temporary credentials cannot create share links. Use a long-term access key or a presigned URL.",
-            )
+            return await self._presign(principal, caller.temporary, bucket, asked)
         key, _ = new_key(self._directory, principal.now)
         is_account = caller.principal.is_account
         share = Share(
@@ -118,15 +119,53 @@ class ShareViews:
             parent_fingerprint=self._directory.fingerprint(caller.identity.access_key) or "",
             bucket_account=bucket.owner_account,
         )
-        action = "s3:GetObject" if asked.version_id is None else "s3:GetObjectVersion"
         visitor = replace(principal, caller=link_caller(caller, share))
-        if not asked.key or not await visitor.may_on_object(
-            action, bucket, share.key, self._find_version, share.version_id
-        ):
-            raise denial(action)
+        await self._require_readable(visitor, bucket, asked)
         await self._forget_expired(principal)
         await self._directory.save(caller.identity.canonical_id, Kind.SHARE, share, 0)
         return self._shown(principal, share, Fetched())
+
+    async def _presign(
+        self, principal: AdminPrincipal, session: Temporary, bucket: BucketRecord, asked: NewShare
+    ) -> ShownShare:
+        """Return a presigned URL that expires no later than the caller's temporary credentials."""
+        await self._require_readable(principal, bucket, asked)
+        now, identity = principal.now, principal.caller.identity
+        expires_s = max(1, min(asked.expires_s, (session.expires - now) // MS_PER_SECOND))
+        # A service account's secret is stored. STS derives a session's secret from its access key.
+        directory, access_key = self._directory, identity.access_key
+        secret = directory.secret_of(access_key) or directory.sealer.derive(access_key)
+        url = presigned_url(
+            self._base_of(principal.scope),
+            bucket.name,
+            ObjectKey(asked.key.encode()),
+            version_id=asked.version_id,
+            access_key=access_key,
+            secret=secret,
+            region=principal.region,
+            signed_at=now,
+            expires_s=expires_s,
+            session_token=principal.session_token,
+        )
+        return ShownShare(
+            id="",
+            bucket=bucket.name,
+            key=asked.key,
+            version_id=asked.version_id,
+            url=url,
+            by=identity.name,
+            created=iso_date(now),
+            expires=iso_date(Instant(now + expires_s * MS_PER_SECOND)),
+        )
+
+    async def _require_readable(
+        self, principal: AdminPrincipal, bucket: BucketRecord, asked: NewShare
+    ) -> None:
+        action = "s3:GetObject" if asked.version_id is None else "s3:GetObjectVersion"
+        if not asked.key or not await principal.may_on_object(
+            action, bucket, asked.key.encode(), self._find_version, asked.version_id
+        ):
+            raise denial(action)
 
     async def working(self, principal: AdminPrincipal, _: Nothing) -> Shares:
         """List the links of the caller; the account sees those of all its users."""
@@ -142,7 +181,7 @@ class ShareViews:
     async def revoke(self, principal: AdminPrincipal, asked: ShareNamed) -> Nothing:
         """End a link at once, wherever it is."""
         if all(one.name != asked.id for one in self._own(principal)):
-            raise ConsoleError(404, "NoSuchShare", "There is no such link.")
+            raise ConsoleError(404, "NoSuchShare", "The share link does not exist.")
         await self._remove(principal, asked.id)
         return Nothing()
 
@@ -163,7 +202,9 @@ class ShareViews:
                 await self._remove(principal, one.name)
         if len(shares) >= _SHARES_MAX:
             raise ConsoleError(
-                409, "TooManyShares", f"At most {_SHARES_MAX} links: revoke some first."
+                409,
+                "TooManyShares",
+                f"An account is limited to {_SHARES_MAX:,} share links. Revoke some first.",
             )
 
     async def _remove(self, principal: AdminPrincipal, name: str) -> None:

@@ -25,17 +25,32 @@ export function shellWord(word) {
 const aws = (...words) => ["aws", "--endpoint-url", session.get()?.server.s3_url ?? "", ...words].map(shellWord).join(" ");
 
 /**
- * Return the command that gets an object, an old version of it, or a folder.
+ * @param {string} bucket
+ * @param {string} [key]
+ */
+export const s3Uri = (bucket, key = "") => `s3://${bucket}/${key}`;
+
+/**
+ * Return the menu item that copies the S3 URI of a bucket, a folder or an object.
  *
  * @param {string} bucket
- * @param {string} key ends in a slash for a folder
- * @param {string} [version]
+ * @param {string} [key]
+ * @returns {import("./parts/menu.js").Action}
  */
-export function downloadCommand(bucket, key, version) {
+export const copyUri = (bucket, key) => ({ text: t("copy-uri"), icon: "copy", run: () => void copy(s3Uri(bucket, key)) });
+
+/**
+ * Return the command that downloads an object or a folder.
+ *
+ * @param {string} bucket
+ * @param {string} key
+ * @param {boolean} [isFolder]
+ */
+export function downloadCommand(bucket, key, isFolder = key.endsWith("/")) {
   const name = key.split("/").findLast((part) => !["", ".", ".."].includes(part)) ?? "objects";
   const file = name.startsWith("-") ? `./${name}` : name;
-  if (version) return aws("s3api", "get-object", "--bucket", bucket, "--key", key, "--version-id", version, file);
-  return aws("s3", "cp", ...(key.endsWith("/") ? ["--recursive"] : []), `s3://${bucket}/${key}`, file);
+  if (!isFolder && key.endsWith("/")) return aws("s3api", "get-object", "--bucket", bucket, "--key", key, file);
+  return aws("s3", "cp", ...(isFolder ? ["--recursive"] : []), s3Uri(bucket, key), file);
 }
 
 /**

@@ -1,10 +1,19 @@
-// Deleting any number of objects, and taking it back where the bucket keeps versions. The server deletes 1,000 keys a request.
+// Bulk deletion and its undo. One request deletes up to 1,000 keys.
 
-import { RequestError } from "./request.js";
+import { search } from "./admin.js";
+import { quoted } from "./format.js";
+import { explain } from "./parts/failure.js";
 import { BATCH_KEYS, deleteObjects, listObjects, listVersions } from "./s3.js";
+import { t } from "./texts.js";
 
 /** @typedef {import("./s3.js").Target} Target */
-/** @typedef {{keys: string[], folders: string[]}} Selection keys of objects, and prefixes that stand for everything below them */
+/** @typedef {Target & {error: unknown}} Failed */
+/**
+ * @typedef {object} Selection
+ * @property {string[]} keys exact keys
+ * @property {string[]} folders prefixes, each standing for all keys that start with it
+ * @property {string} [contains] limits `folders` to the current objects that a search for this text finds
+ */
 
 /**
  * Yield what a selection means, page by page.
@@ -14,7 +23,11 @@ import { BATCH_KEYS, deleteObjects, listObjects, listVersions } from "./s3.js";
  * @param {boolean} withVersions also old versions and delete markers, each by its id
  * @returns {AsyncGenerator<Target[]>}
  */
-export async function* targetsOf(bucket, { keys, folders }, withVersions) {
+export async function* targetsOf(bucket, { keys, folders, contains }, withVersions) {
+  if (contains) {
+    for (const prefix of folders) yield* matches(bucket, prefix, contains);
+    return;
+  }
   if (!withVersions)
     for (let at = 0; at < keys.length; at += BATCH_KEYS) yield keys.slice(at, at + BATCH_KEYS).map((key) => ({ key }));
   const list = withVersions ? listVersions : listObjects;
@@ -33,7 +46,20 @@ export async function* targetsOf(bucket, { keys, folders }, withVersions) {
 }
 
 /**
- * Delete a selection.
+ * @param {string} bucket
+ * @param {string} prefix
+ * @param {string} contains
+ */
+async function* matches(bucket, prefix, contains) {
+  for (let after = /** @type {string | null} */ (""); typeof after === "string";) {
+    const page = await search({ bucket, prefix, contains, limit: BATCH_KEYS, after });
+    yield page.objects.map(({ key }) => ({ key }));
+    after = page.next;
+  }
+}
+
+/**
+ * Delete a selection. It continues past objects that cannot be deleted, and then throws `IncompleteError`.
  *
  * @param {string} bucket
  * @param {Selection} selection
@@ -44,26 +70,39 @@ export async function deleteSelection(bucket, selection, { isForGood = false, on
   let count = 0;
   /** @type {Target[]} */
   const markers = [];
-  for await (const targets of targetsOf(bucket, selection, isForGood)) {
-    const { deleted, failed } = await deleteObjects(bucket, targets);
-    count += deleted.length;
-    for (const { key, marker } of deleted) if (marker) markers.push({ key, version: marker });
-    onProgress(count);
-    if (failed.length) throw new PartlyDeletedError(count, failed[0].code, markers);
+  /** @type {Failed[]} */
+  const failures = [];
+  const done = () => t(isForGood ? "deleted.versions" : "deleted", { count });
+  try {
+    for await (const targets of targetsOf(bucket, selection, isForGood)) {
+      const { deleted, failed } = await deleteObjects(bucket, targets);
+      count += deleted.length;
+      failures.push(...failed);
+      for (const { key, marker } of deleted) if (marker) markers.push({ key, version: marker });
+      onProgress(count);
+    }
+  } catch (error) {
+    throw new IncompleteError(done(), failures, error, markers);
   }
+  if (failures.length) throw new IncompleteError(done(), failures, undefined, markers);
   return { count, markers };
 }
 
-/** Some could not be deleted. What was deleted can still be taken back. */
-export class PartlyDeletedError extends RequestError {
+/** A bulk operation that did not reach every object. The message says what was done and what failed. */
+export class IncompleteError extends Error {
   /**
-   * @param {number} count
-   * @param {string} code
-   * @param {Target[]} markers
+   * @param {string} done the text for the part that succeeded
+   * @param {Failed[]} failures
+   * @param {unknown} [cause] the error that stopped the operation early
+   * @param {Target[]} [markers] delete markers that an undo removes
    */
-  constructor(count, code, markers) {
-    super(code, "");
-    this.count = count;
+  constructor(done, failures, cause, markers = []) {
+    const [first] = failures;
+    super(
+      cause
+        ? t("incomplete.stopped", { done, message: explain(cause) })
+        : t("incomplete", { done, count: failures.length, name: quoted(first.key), message: explain(first.error) }),
+    );
     this.markers = markers;
   }
 }
@@ -77,6 +116,6 @@ export class PartlyDeletedError extends RequestError {
 export async function deleteVersions(bucket, targets) {
   for (let at = 0; at < targets.length; at += BATCH_KEYS) {
     const { failed } = await deleteObjects(bucket, targets.slice(at, at + BATCH_KEYS));
-    if (failed.length) throw new PartlyDeletedError(at, failed[0].code, []);
+    if (failed.length) throw failed[0].error;
   }
 }

@@ -21,6 +21,13 @@ export class RequestError extends Error {
 }
 
 /**
+ * Return whether the server rejected this one request, so that others of the same operation can still succeed.
+ *
+ * @param {unknown} error
+ */
+export const isDenial = (error) => error instanceof RequestError && !error.isPassing && error.code !== "SessionEnded";
+
+/**
  * @typedef {object} Asked
  * @property {string} method
  * @property {string} path relative to the page, encoded
@@ -58,7 +65,7 @@ export function send({ method, path, headers = {}, body = null, signal, onProgre
     // Copy and Complete may find out late that they fail, behind a status of 200 (S3 has it so).
     const isGood = () => request.status < 400 && xmlRoot(request)?.localName !== "Error";
     request.onload = () => (isGood() ? resolve(request) : reject(errorOf(request)));
-    request.onerror = () => reject(new RequestError("NoConnection", "the server does not answer"));
+    request.onerror = () => reject(new RequestError("NoConnection", "no response from the server"));
     request.onabort = () => reject(new DOMException("aborted", "AbortError"));
     request.onloadend = () => signal?.removeEventListener("abort", stop);
     if (signal?.aborted) return reject(new DOMException("aborted", "AbortError"));
@@ -88,8 +95,9 @@ export async function ask(method, path, content, signal) {
 function errorOf(request) {
   const more = { status: request.status, requestId: request.getResponseHeader("x-amz-request-id") ?? "" };
   const found = fromXml(request) ?? fromJson(request);
-  // A page of a proxy is no message for people; S3 answers HEAD without any.
-  const code = found?.code ?? (request.getResponseHeader("x-amz-request-id") ? `Status${request.status}` : "Proxy");
+  // A response to HEAD has no body. The console names the code in a header, and S3 sends only its request ID.
+  const fallback = more.requestId ? `Status${request.status}` : "Proxy";
+  const code = found?.code ?? request.getResponseHeader("x-objstore-error") ?? fallback;
   const error = new RequestError(code, found?.message ?? "", { ...more, requestId: found?.requestId || more.requestId });
   if (code === "SessionEnded") for (const listener of endListeners) listener();
   return error;

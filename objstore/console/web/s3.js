@@ -1,7 +1,7 @@
 // The operations of S3 that the pages use. The session stands in place of a signature.
 
 import { textChecksum } from "./crc32c.js";
-import { send } from "./request.js";
+import { isDenial, RequestError, send } from "./request.js";
 
 export const XML_SPACE = "http://s3.amazonaws.com/doc/2006-03-01/";
 /** Keys of one DeleteObjects. */
@@ -26,7 +26,7 @@ const NOT_IN_XML = /[\u0000-\u0008\u000b\u000c\u000e-\u001f\ufffe\uffff]/;
 /** @typedef {{key: string, id: string, begun: Date}} OpenUpload */
 
 /**
- * Return the address of a bucket or an object. Browsers resolve `..` in a path, so there the slashes of the key are encoded, too.
+ * Return the URL of a bucket or an object. A key goes into the query, because browsers and proxies normalize paths.
  *
  * @param {string} bucket
  * @param {string} [key]
@@ -34,13 +34,10 @@ const NOT_IN_XML = /[\u0000-\u0008\u000b\u000c\u000e-\u001f\ufffe\uffff]/;
  * @param {"s3" | "view"} [route]
  */
 export function address(bucket, key = "", query = {}, route = "s3") {
-  const hasDots = key.split("/").some((part) => part === "." || part === "..");
-  const path = hasDots
-    ? `${bucket}%2F${encodeURIComponent(key)}`
-    : `${bucket}/${key.split("/").map(encodeURIComponent).join("/")}`;
-  const given = Object.entries(query).filter(([, value]) => value !== undefined);
+  const object = key ? `${bucket}/${key}` : undefined;
+  const given = Object.entries({ object, ...query }).filter(([, value]) => value !== undefined);
   const asked = given.map(([name, value]) => (value ? `${name}=${encodeURIComponent(/** @type {string} */ (value))}` : name));
-  return `${route}/${key ? path : bucket}${asked.length ? `?${asked.join("&")}` : ""}`;
+  return `${route}/${key ? "_" : bucket}${asked.length ? `?${asked.join("&")}` : ""}`;
 }
 
 /**
@@ -60,7 +57,7 @@ export const escapeXml = (value) => value.replace(/[&<>"\u0000-\u001f]/g, (chara
 
 /** @param {XMLHttpRequest} answer */
 function xmlOf(answer) {
-  if (!answer.responseXML) throw new Error("an answer without XML");
+  if (!answer.responseXML) throw new Error("the server's response is not XML");
   return answer.responseXML;
 }
 
@@ -129,15 +126,20 @@ function listingOf(xml, kinds) {
  * @param {string} bucket
  * @param {Target[]} targets
  * @returns {Promise<{deleted: (Target & {marker?: string})[],
- *   failed: (Target & {code: string})[]}>} with the delete markers that were made
+ *   failed: (Target & {error: RequestError})[]}>} with the delete markers that were made
  */
 export async function deleteObjects(bucket, targets) {
-  const single = await Promise.all(
-    targets.filter(({ key }) => NOT_IN_XML.test(key)).map((target) => deleteObject(bucket, target)),
-  );
   const together = targets.filter(({ key }) => !NOT_IN_XML.test(key));
-  const { deleted, failed } = together.length ? await deleteTogether(bucket, together) : { deleted: [], failed: [] };
-  return { deleted: [...deleted, ...single], failed };
+  const result = together.length ? await deleteTogether(bucket, together) : { deleted: [], failed: [] };
+  for (const { key, version } of targets.filter(({ key }) => NOT_IN_XML.test(key))) {
+    try {
+      result.deleted.push(await deleteObject(bucket, { key, version }));
+    } catch (error) {
+      if (!isDenial(error)) throw error;
+      result.failed.push({ key, version, error: /** @type {RequestError} */ (error) });
+    }
+  }
+  return result;
 }
 
 /**
@@ -165,9 +167,10 @@ async function deleteTogether(bucket, targets) {
     await send({ method: "POST", path: address(bucket, "", { delete: "", "encoding-type": "url" }), headers, body }),
   );
   const target = (/** @type {Element} */ node) => ({ key: text(node, "Key"), version: text(node, "VersionId") || undefined });
+  const error = (/** @type {Element} */ node) => new RequestError(text(node, "Code"), text(node, "Message"));
   return {
     deleted: all(xml, "Deleted").map((node) => ({ ...target(node), marker: text(node, "DeleteMarkerVersionId") || undefined })),
-    failed: all(xml, "Error").map((node) => ({ ...target(node), code: text(node, "Code") })),
+    failed: all(xml, "Error").map((node) => ({ ...target(node), error: error(node) })),
   };
 }
 

@@ -25,3 +25,11 @@ def test_the_best_are_those_that_sorting_everything_finds(order, weight) -> None
         expected = rows if weight is None else sorted(rows, key=lambda row: -row[weight])
         assert best.rows() == expected[:limit]
         assert (best.found, best.bytes) == (500, sum(row[3] for row in rows))
+    pages, after = [], ""
+    while after is not None:
+        best = Best(order, 125, after)
+        best.take(rows)
+        pages.append(best.rows())
+        after = best.cursor()
+        assert best.found == 500
+    assert pages == [expected[start : start + 125] for start in range(0, 500, 125)]

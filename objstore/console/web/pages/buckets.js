@@ -1,7 +1,7 @@
 // All buckets with what is in them.
 
 import { listBuckets } from "../admin.js";
-import { copyCommand, createBucketCommand } from "../commands.js";
+import { copyCommand, copyUri, createBucketCommand } from "../commands.js";
 import { formatBytes, formatNumber, formatTime, quoted, visible } from "../format.js";
 import { onRowKey } from "../keys.js";
 import { Button } from "../parts/button.js";
@@ -20,7 +20,7 @@ import { useLoaded } from "../state/loading.js";
 import { may, useSession } from "../state/session.js";
 import { t } from "../texts.js";
 import { openBucketDeletion } from "./bucket_deletion.js";
-import { ByName } from "./by_name.js";
+import { ByName, prefixHref } from "./by_name.js";
 import { FirstSteps } from "./first_steps.js";
 import { GrowthCell, spanOf } from "./growth.js";
 
@@ -131,14 +131,15 @@ function Table({ buckets, reload }) {
 
 /** @param {{bucket: BucketRow, spans: import("../admin.js").Growth[], reload: () => Promise<void>}} props */
 function Row({ bucket, spans, reload }) {
-  const { name, objects, bytes, quota_bytes: quota } = bucket;
+  const { name, objects, bytes, quota_bytes: quota, prefixes = [] } = bucket;
+  const start = prefixHref(name, prefixes.length === 1 ? prefixes[0] : "");
   return h(
     "tr",
     null,
     h(
       "th",
       { scope: "row" },
-      h("a", { class: "row-link", href: href("browse", name) }, h(Icon, { name: "bucket" }), h(Name, null, name)),
+      h("a", { class: "row-link", href: start }, h(Icon, { name: "bucket" }), h(Name, null, name)),
     ),
     h(
       "td",
@@ -167,7 +168,8 @@ function Row({ bucket, spans, reload }) {
       h(Menu, {
         label: t("actions-for", { name: visible(name) }),
         actions: [
-          { text: t("open"), icon: "folder", href: href("browse", name) },
+          { text: t("open"), icon: "folder", href: start },
+          copyUri(name),
           { text: t("settings"), icon: "settings", href: href("settings", name) },
           { text: t("bucket.delete"), icon: "trash", isDanger: true, run: () => openBucketDeletion(bucket, reload) },
         ],

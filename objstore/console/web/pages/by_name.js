@@ -1,4 +1,4 @@
-// For whoever may use a bucket but not list all: its name opens it, and is remembered here.
+// Opens a bucket or a prefix by name, for users who cannot list all buckets. The browser remembers the names.
 
 import { Button } from "../parts/button.js";
 import { Field } from "../parts/field.js";
@@ -14,14 +14,32 @@ const NAMES_MAX = 20;
 /** @returns {string[]} */
 const opened = () => JSON.parse(localStorage.getItem(REMEMBERED) ?? "[]");
 
+/**
+ * Return the link to a prefix. The part after its last slash becomes the filter.
+ *
+ * @param {string} bucket
+ * @param {string} prefix
+ */
+export function prefixHref(bucket, prefix) {
+  const end = prefix.lastIndexOf("/") + 1;
+  return href("browse", bucket, prefix.slice(0, end), { find: prefix.slice(end) });
+}
+
+/** @param {string} name `BUCKET` or `BUCKET/PREFIX` */
+function nameHref(name) {
+  const [bucket, ...rest] = name.split("/");
+  return prefixHref(bucket, rest.join("/"));
+}
+
 /** @param {{listed: string[]}} props names that stand above anyway */
 export function ByName({ listed }) {
   const others = opened().filter((one) => !listed.includes(one));
   const [name, setName] = useState("");
   const submit = (/** @type {Event} */ event) => {
     event.preventDefault();
-    localStorage.setItem(REMEMBERED, JSON.stringify([...new Set([name.trim(), ...opened()])].slice(0, NAMES_MAX)));
-    go(href("browse", name.trim()));
+    const typed = name.trim().replace(/^s3:\/\//, "");
+    localStorage.setItem(REMEMBERED, JSON.stringify([...new Set([typed, ...opened()])].slice(0, NAMES_MAX)));
+    go(nameHref(typed));
   };
   return h(
     "div",
@@ -41,7 +59,7 @@ export function ByName({ listed }) {
           h(
             "li",
             { key: one },
-            h("a", { class: "row-link", href: href("browse", one) }, h(Icon, { name: "bucket" }), h(Name, null, one)),
+            h("a", { class: "row-link", href: nameHref(one) }, h(Icon, { name: "bucket" }), h(Name, null, one)),
           ),
         ),
       ),

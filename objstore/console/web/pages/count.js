@@ -4,12 +4,13 @@ import { search } from "../admin.js";
 import { formatBytes, visible } from "../format.js";
 import { explain } from "../parts/failure.js";
 import { say } from "../parts/toast.js";
-import { h, useState } from "../preact.js";
+import { h, useEffect, useState } from "../preact.js";
 import { t } from "../texts.js";
 
-/** @param {{bucket: string, folder: string}} props */
-export function Count({ bucket, folder }) {
+/** @param {{bucket: string, folder: string, listing: unknown}} props a new `listing` discards the count */
+export function Count({ bucket, folder, listing }) {
   const [shown, setShown] = useState("");
+  useEffect(() => () => setShown(""), [listing]);
   const run = async () => {
     setShown("…");
     try {

@@ -1,13 +1,14 @@
-// Moving, copying and renaming: the server copies, the page names what and where to. Nothing that is there already is replaced.
+// Move, copy and rename. The server copies each object, and an existing object is never overwritten.
 
-import { targetsOf } from "../deletion.js";
+import { s3Uri } from "../commands.js";
+import { IncompleteError, targetsOf } from "../deletion.js";
 import { baseName, quoted } from "../format.js";
 import { Dialog, openDialog } from "../parts/dialog.js";
 import { Choice, Field } from "../parts/field.js";
 import { say } from "../parts/toast.js";
 import { h, useState } from "../preact.js";
-import { RequestError } from "../request.js";
-import { copyObject, deleteObjects } from "../s3.js";
+import { isDenial } from "../request.js";
+import { BATCH_KEYS, copyObject, deleteObjects } from "../s3.js";
 import { t } from "../texts.js";
 import { inTurn } from "../transfers/slots.js";
 
@@ -16,14 +17,23 @@ import { inTurn } from "../transfers/slots.js";
 /**
  * @param {string} bucket
  * @param {Selection} selection
- * @param {string} folder that it is in
+ * @param {string} folder the folder in view
  * @param {() => unknown} changed
  */
 export const openMove = (bucket, selection, folder, changed) =>
-  openDialog((close) => h(Form, { bucket, selection, folder, changed, close }));
+  openDialog((close) => h(MoveForm, { bucket, selection, folder, changed, close }));
 
 /**
- * Return where a key goes. One that is alone takes the place that was named, several keep their names in it.
+ * @param {string} bucket
+ * @param {Selection} selection one object or one folder
+ * @param {(renamed?: string) => unknown} changed called with the new key if the rename succeeded
+ */
+export const openRename = (bucket, selection, changed) =>
+  openDialog((close) => h(RenameForm, { bucket, selection, changed, close }));
+
+/**
+ * Return the new key of an object. A single object or folder takes `place` as its name, except that an object moves into a
+ * `place` that is a folder. Several keep their names.
  *
  * @param {string} key
  * @param {Selection} selection
@@ -32,54 +42,67 @@ export const openMove = (bucket, selection, folder, changed) =>
 export function destination(key, { keys, folders }, place) {
   const within = folders.find((prefix) => key.startsWith(prefix));
   const isAlone = keys.length + folders.length === 1;
-  if (within === undefined) return isAlone ? place : place + baseName(key);
+  if (within === undefined) return place === "" || place.endsWith("/") ? place + baseName(key) : place;
   const rest = key.slice(within.length);
   return isAlone ? place + rest : place + baseName(within) + rest;
 }
 
 /**
- * Copy everything, a page of names at a time. What has arrived leaves its old place, also when others could not be copied.
+ * Copy a selection and, for a move, delete the objects that were copied. Throws `IncompleteError` unless all succeed.
  *
  * @param {string} bucket
  * @param {Selection} selection
- * @param {{bucket: string, place: string, isMove: boolean, onProgress: (count: number) => void}} to
+ * @param {{bucket: string, place: string, isMove: boolean, onProgress: (text: string) => void}} to
  */
 async function carry(bucket, selection, { bucket: target, place, isMove, onProgress }) {
-  let count = 0;
-  for await (const targets of targetsOf(bucket, selection, false)) {
-    const copy = async (/** @type {string} */ key) => {
-      await copyObject({ bucket, key }, { bucket: target, key: destination(key, selection, place) }, { mayReplace: false });
-      onProgress((count += 1));
-    };
-    const results = await Promise.allSettled(targets.map(({ key }) => inTurn(() => copy(key))));
-    const arrived = targets.filter((_, at) => results[at].status === "fulfilled");
-    if (isMove && arrived.length) {
-      const { failed } = await deleteObjects(bucket, arrived);
-      if (failed.length) throw new RequestError(failed[0].code, failed[0].code);
+  // List first: when `a/b/` moves up to `a/`, a later page would contain objects that have already moved.
+  const pages = [];
+  for await (const page of targetsOf(bucket, selection, false)) pages.push(page);
+  const sources = pages.flat();
+  /** @type {import("../deletion.js").Failed[]} */
+  const failures = [];
+  let [copied, count] = [0, 0];
+  const done = () => t(isMove ? "moved" : "copied.count", { count });
+  const copy = async (/** @type {string} */ key) => {
+    await copyObject({ bucket, key }, { bucket: target, key: destination(key, selection, place) }, { mayReplace: false });
+    onProgress(t("move.progress", { count: (copied += 1), total: sources.length }));
+  };
+  try {
+    for (let at = 0; at < sources.length; at += BATCH_KEYS) {
+      const batch = sources.slice(at, at + BATCH_KEYS);
+      const results = await Promise.allSettled(batch.map(({ key }) => inTurn(() => copy(key))));
+      const arrived = batch.filter((_, index) => results[index].status === "fulfilled");
+      const failed = results.flatMap((one, index) => (one.status === "rejected" ? [{ ...batch[index], error: one.reason }] : []));
+      const kept = isMove ? (await deleteObjects(bucket, arrived)).failed : [];
+      count += arrived.length - kept.length;
+      failures.push(...failed, ...kept);
+      for (const { error } of failed) if (!isDenial(error)) throw error;
     }
-    for (const result of results) if (result.status === "rejected") throw result.reason;
+  } catch (error) {
+    throw new IncompleteError(done(), failures, error);
   }
-  return count;
+  if (failures.length) throw new IncompleteError(done(), failures);
+  return done();
 }
 
 /** @param {{bucket: string, selection: Selection, folder: string, changed: () => unknown, close: () => void}} props */
-function Form({ bucket, selection, folder, changed, close }) {
+function MoveForm({ bucket, selection, folder, changed, close }) {
   const all = [...selection.keys, ...selection.folders];
   const isAlone = all.length === 1;
   const [target, setTarget] = useState(bucket);
-  const [place, setPlace] = useState(isAlone ? all[0] : folder);
+  const [typed, setTyped] = useState(isAlone ? all[0] : folder);
   const [way, setWay] = useState("move");
-  const [done, setDone] = useState(0);
-  const isFolder = !isAlone || selection.folders.length === 1;
-  const end = isFolder && place && !place.endsWith("/") ? `${place}/` : place;
-  // Below itself a folder would grow while it is copied.
-  const isWithin = target === bucket && selection.folders.some((prefix) => end.startsWith(prefix));
-  const isSame = target === bucket && (isAlone ? end === all[0] : end === folder);
+  const [progress, setProgress] = useState("");
+  const isObject = isAlone && selection.keys.length === 1;
+  const place = !isObject && typed && !typed.endsWith("/") ? `${typed}/` : typed;
+  const uri = quoted(s3Uri(target, isObject ? destination(all[0], selection, place) : place));
+  const isWithin = target === bucket && selection.folders.some((prefix) => place.startsWith(prefix));
+  const isSame = target === bucket && all.every((key) => destination(key, selection, place) === key);
   const run = async () => {
     try {
-      const count = await carry(bucket, selection, { bucket: target, place: end, isMove: way === "move", onProgress: setDone });
-      say(t(way === "move" ? "moved" : "copied.count", { count }));
+      say(await carry(bucket, selection, { bucket: target, place, isMove: way === "move", onProgress: setProgress }));
     } finally {
+      setProgress("");
       changed();
     }
   };
@@ -94,18 +117,52 @@ function Form({ bucket, selection, folder, changed, close }) {
       action: t(way === "move" ? "move" : "copy"),
       close,
       run,
-      isReady: Boolean(target && (end || isFolder)) && !isSame && !isWithin,
+      isReady: Boolean(target) && !isSame && !isWithin,
     },
     h("p", null, isAlone ? quoted(all[0]) : t("selected", { count: all.length })),
     h(Choice, { label: t("move.way"), value: way, options: ways, onChange: setWay }),
     h(Field, { label: t("bucket"), value: target, onInput: setTarget }),
     h(Field, {
       label: t(isAlone ? "move.name" : "move.folder"),
-      value: place,
-      onInput: setPlace,
+      value: typed,
+      onInput: setTyped,
       autofocus: true,
+      hint: isAlone && !isObject ? t("move.contents", { name: quoted(all[0]), uri }) : t("move.result", { uri }),
       problem: isWithin && !isSame ? t("move.within") : "",
     }),
-    done > 0 && h("p", { class: "quiet", role: "status" }, t("copied.count", { count: done })),
+    progress && h("p", { class: "quiet", role: "status" }, progress),
+  );
+}
+
+/** @param {{bucket: string, selection: Selection, changed: (renamed?: string) => unknown, close: () => void}} props */
+function RenameForm({ bucket, selection, changed, close }) {
+  const [key] = [...selection.keys, ...selection.folders];
+  const [name, setName] = useState(baseName(key).replace(/\/$/, ""));
+  const [progress, setProgress] = useState("");
+  const place = key.slice(0, -baseName(key).length) + name + (selection.folders.length ? "/" : "");
+  const hasSlash = name.includes("/");
+  const run = async () => {
+    try {
+      await carry(bucket, selection, { bucket, place, isMove: true, onProgress: setProgress });
+    } catch (error) {
+      setProgress("");
+      changed();
+      throw error;
+    }
+    say(t("renamed", { name: quoted(name) }));
+    changed(place);
+  };
+  return h(
+    Dialog,
+    { title: t("rename.title"), action: t("rename.title"), close, run, isReady: Boolean(name) && !hasSlash && place !== key },
+    h("p", null, quoted(key)),
+    h(Field, {
+      label: t("rename.name"),
+      value: name,
+      onInput: setName,
+      autofocus: true,
+      problem: hasSlash ? t("rename.slash") : "",
+    }),
+    progress && h("p", { class: "quiet", role: "status" }, progress),
   );
 }

@@ -1,7 +1,9 @@
 // One object: what it looks like, what is known about it, and all its versions.
 
+import { s3Uri } from "../commands.js";
 import { baseName, formatBytes, formatFullTime, quoted } from "../format.js";
 import { Button, LinkButton } from "../parts/button.js";
+import { copy } from "../parts/clipboard.js";
 import { Name } from "../parts/name.js";
 import { Heading, showCurrent, showLoaded } from "../parts/page.js";
 import { h } from "../preact.js";
@@ -9,9 +11,10 @@ import { RequestError } from "../request.js";
 import { go, href } from "../router.js";
 import { address, headObject, readTags } from "../s3.js";
 import { useLoaded } from "../state/loading.js";
-import { may } from "../state/session.js";
+import { may, session } from "../state/session.js";
 import { useRights } from "../state/rights.js";
 import { t } from "../texts.js";
+import { openRename } from "./move.js";
 import { removeObjects } from "./object_deletion.js";
 import { Path } from "./path.js";
 import { Preview } from "./preview.js";
@@ -40,10 +43,12 @@ export function Page({ place: { bucket, key, query } }) {
   const { version } = query;
   const folder = key.slice(0, key.length - baseName(key).length);
   const loaded = useLoaded((signal) => headObject(bucket, key, version, signal), [bucket, key, version]);
-  const { mayDelete } = useRights(bucket, key);
+  const { mayDelete } = useRights(bucket, { key });
   const isThere = !loaded.error || loaded.data !== undefined;
   const back = () => go(href("browse", bucket, folder));
   const name = baseName(key);
+  const selection = { keys: [key], folders: [] };
+  const rename = () => openRename(bucket, selection, (to) => to && go(href("object", bucket, to), { replace: true }));
   return h(
     "div",
     { class: "page" },
@@ -61,8 +66,10 @@ export function Page({ place: { bucket, key, query } }) {
         h(Button, { icon: "link", onClick: () => void share(bucket, key, version) }, t("copy-link")),
       isThere &&
         !version &&
-        mayDelete &&
-        h(Button, { icon: "trash", onClick: () => void removeObjects(bucket, { keys: [key], folders: [] }, back) }, t("delete")),
+        mayDelete && [
+          h(Button, { onClick: rename }, t("rename")),
+          h(Button, { icon: "trash", onClick: () => void removeObjects(bucket, selection, back) }, t("delete")),
+        ],
     ),
     version &&
       h("p", { class: "note" }, t("old-version"), " ", h("a", { href: href("object", bucket, key) }, t("old-version.current"))),
@@ -75,8 +82,8 @@ export function Page({ place: { bucket, key, query } }) {
           name,
           keyName: key,
           version,
-          type: headers.get("content-type") ?? "",
           size: Number(headers.get("content-length")),
+          key: [bucket, key, version, headers.get("etag")].join("\n"),
         }),
         h(Facts, { headers, bucket, keyName: key, version }),
       ]),
@@ -91,6 +98,43 @@ function aboutOf(headers) {
   return `${formatBytes(Number(headers.get("content-length")))} · ${formatFullTime(modified)}`;
 }
 
+/**
+ * Decode a metadata value. S3 returns one that is not plain ASCII as an RFC 2047 encoded word.
+ *
+ * @param {string} value
+ */
+function decodeWord(value) {
+  const [, encoding, text] = value.match(/^=\?UTF-8\?([QB])\?([^?]*)\?=$/) ?? [];
+  if (!encoding) return value;
+  try {
+    if (encoding === "Q") return decodeURIComponent(text.replaceAll("%", "%25").replaceAll("_", " ").replaceAll("=", "%"));
+    return new TextDecoder("utf-8", { fatal: true }).decode(Uint8Array.from(atob(text), (byte) => byte.charCodeAt(0)));
+  } catch {
+    return value;
+  }
+}
+
+/** @param {{bucket: string, keyName: string, version?: string}} props */
+function Addresses({ bucket, keyName, version }) {
+  const segments = keyName.split("/").map(encodeURIComponent);
+  // Clients resolve `.` and `..` segments unless the slashes are encoded.
+  const path = segments.join(segments.some((one) => one === "." || one === "..") ? "%2F" : "/");
+  const query = version ? `?versionId=${encodeURIComponent(version)}` : "";
+  const rows = [
+    [t("fact.key"), keyName],
+    [t("fact.uri"), s3Uri(bucket, keyName)],
+    [t("fact.url"), `${session.get()?.server.s3_url}/${bucket}/${path}${query}`],
+  ];
+  return h(
+    "dl",
+    null,
+    rows.map(([name, value]) => {
+      const button = h(Button, { kind: "quiet", icon: "copy", label: t("copy.of", { name }), onClick: () => void copy(value) });
+      return h("div", { class: "copyable", key: name }, h("dt", null, name), h("dd", null, h(Name, null, value), button));
+    }),
+  );
+}
+
 /** @param {{headers: Headers, bucket: string, keyName: string, version?: string}} props */
 function Facts({ headers, bucket, keyName, version }) {
   const all = [...headers];
@@ -102,7 +146,7 @@ function Facts({ headers, bucket, keyName, version }) {
     .map(([name, value]) => /** @type {const} */ ([name.slice("x-amz-checksum-".length).toUpperCase(), value]));
   const metadata = all
     .filter(([name]) => name.startsWith(META))
-    .map(([name, value]) => /** @type {const} */ ([name.slice(META.length), value]));
+    .map(([name, value]) => /** @type {const} */ ([name.slice(META.length), decodeWord(value)]));
   const tags = useLoaded((signal) => readTags(bucket, keyName, version, signal), [bucket, keyName, version]);
   return h(
     "div",
@@ -111,6 +155,7 @@ function Facts({ headers, bucket, keyName, version }) {
       "section",
       null,
       h("h2", null, t("facts")),
+      h(Addresses, { bucket, keyName, version }),
       h(List, { rows: [...known, ...checksums] }),
       !version &&
         may("objstore:ExplainObject") &&

@@ -1,7 +1,7 @@
 // What a click on Delete does: at once and with a way back where the bucket keeps versions, after a question where it does not.
 
 import { search } from "../admin.js";
-import { deleteSelection, deleteVersions, PartlyDeletedError } from "../deletion.js";
+import { deleteSelection, deleteVersions, IncompleteError } from "../deletion.js";
 import { formatBytes, quoted } from "../format.js";
 import { Dialog, openDialog } from "../parts/dialog.js";
 import { explain } from "../parts/failure.js";
@@ -36,8 +36,12 @@ export async function removeObjects(bucket, selection, changed, { withVersions =
     await removeWithUndo(bucket, selection, changed);
     return;
   }
-  const { found, bytes } = await sumOf(bucket, selection);
-  openDialog((close) => h(Question, { bucket, selection, found, bytes, changed, close }));
+  try {
+    const { found, bytes } = await sumOf(bucket, selection);
+    openDialog((close) => h(Question, { bucket, selection, found, bytes, changed, close }));
+  } catch (error) {
+    say(explain(error), { isError: true }); // without a count, the question would understate what is deleted
+  }
 }
 
 /**
@@ -66,7 +70,7 @@ async function removeWithUndo(bucket, selection, changed) {
     });
     report(t("deleted", { count }), { action: undo(markers) });
   } catch (error) {
-    const markers = error instanceof PartlyDeletedError ? error.markers : [];
+    const markers = error instanceof IncompleteError ? error.markers : [];
     report(explain(error), { isError: true, action: markers.length ? undo(markers) : undefined });
   }
   changed();
@@ -76,10 +80,8 @@ async function removeWithUndo(bucket, selection, changed) {
  * @param {string} bucket
  * @param {Selection} selection
  */
-async function sumOf(bucket, { keys, folders }) {
-  const sums = await Promise.all(
-    folders.map((prefix) => search({ bucket, prefix, limit: 1 }).catch(() => ({ found: 0, bytes: 0 }))),
-  );
+async function sumOf(bucket, { keys, folders, contains }) {
+  const sums = await Promise.all(folders.map((prefix) => search({ bucket, prefix, contains, limit: 1 })));
   return {
     found: keys.length + sums.reduce((sum, one) => sum + one.found, 0),
     bytes: sums.reduce((sum, one) => sum + one.bytes, 0),

@@ -1,6 +1,6 @@
 // The rows of a folder, and what can be done with those that are selected.
 
-import { copyCommand, downloadCommand } from "../commands.js";
+import { copyCommand, copyUri, downloadCommand } from "../commands.js";
 import { deleteVersions } from "../deletion.js";
 import { baseName, formatBytes, formatFullTime, formatTime, quoted, visible } from "../format.js";
 import { onRowKey } from "../keys.js";
@@ -15,7 +15,7 @@ import { href } from "../router.js";
 import { address } from "../s3.js";
 import { t } from "../texts.js";
 import { Count } from "./count.js";
-import { openMove } from "./move.js";
+import { openMove, openRename } from "./move.js";
 import { removeObjects } from "./object_deletion.js";
 import { share } from "./share.js";
 import { downloadZip } from "./zip.js";
@@ -40,12 +40,14 @@ export function ObjectTable({ place, listing, mayDelete, reload }) {
   const { bucket, key: folder, query } = place;
   /** @type {RowData[]} */
   const rows = [...listing.folders.map((id) => ({ id })), ...listing.objects.map((entry) => ({ id: entry.key, entry }))];
-  const { chosen, isAll, toggle, toggleAll, extend, clear } = useSelection(rows, Boolean(listing.next));
+  const isCut = Boolean(listing.next || query.after);
+  const { chosen, isAll, toggle, toggleAll, extend, clear } = useSelection(rows, isCut);
   const selected = rows.filter(({ id }) => chosen.has(id));
-  const selection = isAll ? { keys: [], folders: [folder + (query.find ?? "")] } : selectionOf(selected);
+  const selection = isAll ? { keys: [], folders: [folder + (query.find ?? "")], contains: query.has } : selectionOf(selected);
   const changed = () => (clear(), reload());
   // Where deleted objects show, deleting means what is left of them, too.
-  const how = { withVersions: Boolean(query.deleted) };
+  const how = { withVersions: Boolean(query.deleted) && !query.has && !query.order };
+  const mayMove = mayDelete && !query.deleted;
   const remove = (/** @type {RowData[]} */ some) => mayDelete && void removeObjects(bucket, selectionOf(some), changed, how);
   return h(
     "div",
@@ -70,7 +72,9 @@ export function ObjectTable({ place, listing, mayDelete, reload }) {
             row,
             isChosen: chosen.has(row.id),
             toggle: (/** @type {boolean} */ isRange) => toggle(at, isRange),
-            move: mayDelete && !query.deleted ? () => openMove(bucket, selectionOf([row]), folder, changed) : undefined,
+            move: mayMove ? () => openMove(bucket, selectionOf([row]), folder, changed) : undefined,
+            rename: mayMove ? () => openRename(bucket, selectionOf([row]), changed) : undefined,
+            listing,
             remove: mayDelete ? () => remove([row]) : undefined,
             reload,
             key: row.id + (row.entry ? "" : "\n"),
@@ -86,8 +90,8 @@ export function ObjectTable({ place, listing, mayDelete, reload }) {
         selection,
         isAll,
         clear,
-        extend: listing.next && selected.length === rows.length ? extend : undefined,
-        move: mayDelete && !isAll && !query.deleted ? () => openMove(bucket, selection, folder, changed) : undefined,
+        extend: isCut && selected.length === rows.length ? extend : undefined,
+        move: mayMove && !isAll ? () => openMove(bucket, selection, folder, changed) : undefined,
         remove: mayDelete ? () => void removeObjects(bucket, selection, changed, how) : undefined,
       }),
   );
@@ -155,12 +159,12 @@ const Head = ({ isSome, isEvery, toggleAll }) =>
 
 /**
  * @param {{place: Place, row: RowData, isChosen: boolean, toggle: (isRange: boolean) => void, move?: () => void,
- *   remove?: () => void,
- *   reload: () => Promise<void>}} props
+ *   rename?: () => void, remove?: () => void, listing: import("../s3.js").Listing, reload: () => Promise<void>}} props
  */
-function Row({ place: { bucket, key: folder, query }, row: { id, entry }, isChosen, toggle, move, remove, reload }) {
+function Row({ place, row: { id, entry }, isChosen, toggle, move, rename, remove, listing, reload }) {
+  const { bucket, key: folder, query } = place;
   // A search finds objects anywhere below the folder: there their whole way is shown.
-  const name = query.has || query.order ? id.slice(folder.length) : baseName(id);
+  const name = ((query.has || query.order) && id.slice(folder.length)) || baseName(id);
   const to = entry
     ? href("object", bucket, id, { version: entry.isMarker ? entry.version : "" })
     : href("browse", bucket, id, { deleted: query.deleted });
@@ -189,9 +193,15 @@ function Row({ place: { bucket, key: folder, query }, row: { id, entry }, isChos
             h(Name, null, name),
             h("span", { class: "state" }, t("deleted.state")),
           )
-        : h("a", { class: "row-link", href: to }, h(Icon, { name: entry ? "file" : "folder" }), h(Name, null, name)),
+        : h(
+            "a",
+            { class: "row-link", href: to },
+            h(Icon, { name: entry ? "file" : "folder" }),
+            h(Name, null, name),
+            entry && entry.size > 0 && id.endsWith("/") && h("span", { class: "state wide-only" }, t("folder.object")),
+          ),
     ),
-    h("td", { class: "number" }, entry ? !isGone && formatBytes(entry.size) : h(Count, { bucket, folder: id })),
+    h("td", { class: "number" }, entry ? !isGone && formatBytes(entry.size) : h(Count, { bucket, folder: id, listing })),
     h(
       "td",
       { class: "time" },
@@ -201,21 +211,26 @@ function Row({ place: { bucket, key: folder, query }, row: { id, entry }, isChos
     h(
       "td",
       { class: "tools" },
-      isGone ? h(Restore, { bucket, entry, reload }) : h(RowMenu, { bucket, id, entry, name, move, remove }),
+      isGone ? h(Restore, { bucket, entry, reload }) : h(RowMenu, { bucket, id, entry, name, move, rename, remove }),
     ),
   );
 }
 
-/** @param {{bucket: string, id: string, entry?: Entry, name: string, move?: () => void, remove?: () => void}} props */
-const RowMenu = ({ bucket, id, entry, name, move, remove }) =>
+/**
+ * @param {{bucket: string, id: string, entry?: Entry, name: string, move?: () => void, rename?: () => void,
+ *   remove?: () => void}} props
+ */
+const RowMenu = ({ bucket, id, entry, name, move, rename, remove }) =>
   h(Menu, {
     label: t("actions-for", { name: visible(name) }),
     actions: [
       entry
         ? { text: t("download"), icon: "download", href: address(bucket, id), download: true }
-        : { text: t("download.zip"), icon: "download", run: () => downloadZip(bucket, id, []) },
+        : { text: t("download.zip"), icon: "download", run: () => void downloadZip(bucket, id, { keys: [], folders: [id] }) },
       entry && { text: t("copy-link"), icon: "link", run: () => void share(bucket, id) },
-      { ...copyCommand(downloadCommand(bucket, id)), text: t("copy-command"), icon: "copy" },
+      copyUri(bucket, id),
+      { ...copyCommand(downloadCommand(bucket, id, !entry)), text: t("copy-command"), icon: "copy" },
+      rename && { text: t("rename"), icon: "file", run: rename },
       move && { text: t("move.open"), icon: "folder", run: move },
       remove && { text: t("delete"), icon: "trash", isDanger: true, run: remove },
     ],
@@ -242,7 +257,8 @@ function Restore({ bucket, entry, reload }) {
 function SelectionBar({ bucket, folder, selected, selection, isAll, clear, extend, move, remove }) {
   const bytes = selected.reduce((sum, { entry }) => sum + (entry?.size ?? 0), 0);
   const [only] = selected;
-  const isOne = selected.length === 1 && only.entry;
+  const isOne = !isAll && selected.length === 1 && only.entry && !only.entry.isMarker;
+  const isFiltered = selection.contains || selection.folders[0] !== folder;
   return h(
     "div",
     { class: "selection", role: "toolbar", "aria-label": t("selection") },
@@ -250,7 +266,7 @@ function SelectionBar({ bucket, folder, selected, selection, isAll, clear, exten
     h(
       "p",
       { role: "status" },
-      isAll ? t("selected.everything") : t("selected", { count: selected.length }),
+      isAll ? t(isFiltered ? "selected.matching" : "selected.everything") : t("selected", { count: selected.length }),
       bytes > 0 && !isAll && h("span", { class: "quiet" }, ` ${formatBytes(bytes)}`),
     ),
     extend && !isAll && h(Button, { kind: "quiet", onClick: extend }, t("select.everything")),
@@ -267,7 +283,7 @@ function SelectionBar({ bucket, folder, selected, selection, isAll, clear, exten
             kind: "quiet",
             icon: "download",
             label: t("download"),
-            onClick: () => downloadZip(bucket, folder, isAll ? [] : [...selection.keys, ...selection.folders]),
+            onClick: () => void downloadZip(bucket, folder, selection),
           },
           t("download"),
         ),

@@ -1,8 +1,10 @@
 // What is in a folder of a bucket. The address holds folder, filter and order, so that Back, reload and a sent link work.
 
 import { search } from "../admin.js";
+import { s3Uri } from "../commands.js";
 import { quoted } from "../format.js";
 import { Button, LinkButton } from "../parts/button.js";
+import { copy } from "../parts/clipboard.js";
 import { Dialog, openDialog } from "../parts/dialog.js";
 import { Field } from "../parts/field.js";
 import { Menu } from "../parts/menu.js";
@@ -26,7 +28,7 @@ import { Unlisted } from "./unlisted.js";
 import { DropZone, UploadMenu } from "./upload.js";
 
 /** @typedef {import("../router.js").Place} Place */
-/** @typedef {import("../s3.js").Listing} Listing */
+/** @typedef {import("../s3.js").Listing & {total?: number}} Listing `total` counts all matches of a search */
 
 const PAGE_ROWS = 200;
 const ROWS_MAX = 1000;
@@ -44,33 +46,35 @@ const PAGES_PASSED = 10;
 async function load({ bucket, key: folder, query }, limit, signal) {
   const { find = "", has, order, deleted, after, at } = query;
   const prefix = folder + find;
-  if (at) return loadPast(bucket, new Date(at), { prefix, signal });
-  if (has || order) {
+  const start = Object.fromEntries(new URLSearchParams(after));
+  if (!at && (has || order)) {
     const wanted = /** @type {"name" | "newest" | "largest"} */ (order ?? "name");
-    const { objects, found } = await search({ bucket, prefix, contains: has, order: wanted, limit }, signal);
-    const next = found > objects.length ? {} : undefined;
-    return { folders: [], objects: objects.map((one) => ({ ...one, modified: new Date(one.modified) })), next };
+    const page = await search({ bucket, prefix, contains: has, order: wanted, limit, after: start.after }, signal);
+    const objects = page.objects.map((one) => ({ ...one, modified: new Date(one.modified) }));
+    return { folders: [], objects, next: page.next ? { after: page.next } : undefined, total: page.found };
   }
-  if (deleted) return loadLatest(bucket, prefix, limit, signal);
-  const page = await listObjects(bucket, { prefix, limit, after: after ? { "continuation-token": after } : {}, signal });
-  return { ...page, objects: page.objects.filter(({ key }) => key !== folder) };
+  const page = await (at
+    ? loadPast(bucket, new Date(at), { prefix, signal })
+    : deleted
+      ? loadLatest(bucket, { prefix, limit, after: start, signal })
+      : listObjects(bucket, { prefix, limit, after: start, signal }));
+  // An empty object named like the folder only marks it. One with content is listed.
+  return { ...page, objects: page.objects.filter(({ key, size }) => key !== folder || size > 0) };
 }
 
 /**
  * List current objects with those that are deleted. Old versions of the others come along, and are left out.
  *
  * @param {string} bucket
- * @param {string} prefix
- * @param {number} limit
- * @param {AbortSignal} signal
+ * @param {{prefix: string, limit: number, after: Record<string, string>, signal: AbortSignal}} asked
  */
-async function loadLatest(bucket, prefix, limit, signal) {
+async function loadLatest(bucket, { prefix, limit, after, signal }) {
   /** @type {Listing} */
-  const sum = { folders: [], objects: [], next: {} };
+  const sum = { folders: [], objects: [], next: after };
   for (let page = 0; page < PAGES_PASSED && sum.next && sum.folders.length + sum.objects.length < limit; page += 1) {
     const { folders, objects, next } = await listVersions(bucket, { prefix, limit: ROWS_MAX, after: sum.next, signal });
     sum.folders.push(...folders);
-    sum.objects.push(...objects.filter(({ key, isLatest }) => isLatest && key !== prefix));
+    sum.objects.push(...objects.filter(({ isLatest }) => isLatest));
     sum.next = next;
   }
   return sum;
@@ -89,7 +93,7 @@ async function loadPast(bucket, at, asked) {
   let pages = 0;
   for await (const { folders, objects, next } of pagesAt(bucket, at, asked)) {
     sum.folders.push(...folders);
-    sum.objects.push(...objects.filter(({ key }) => key !== asked.prefix));
+    sum.objects.push(...objects);
     sum.next = next;
     pages += 1;
     if (pages === PAGES_PASSED || sum.folders.length + sum.objects.length >= ROWS_MAX) break;
@@ -104,7 +108,7 @@ export function Page({ place }) {
   const question = [bucket, folder, ...["find", "has", "order", "deleted", "after", "at"].map((name) => query[name])];
   const loaded = useLoaded((signal) => load(place, limit, signal), [...question, limit]);
   useEffect(() => setLimit(PAGE_ROWS), question);
-  const { mayWrite, mayDelete, mayChange } = useRights(bucket, folder);
+  const { mayWrite, mayDelete, mayChange, mayCreateFolder } = useRights(bucket, { prefix: folder });
   // Whoever may not ask is offered what may be there.
   const versioning = useLoaded((signal) => readVersioning(bucket, signal).catch(() => "Enabled"), [bucket]).data;
   const hasVersions = versioning !== undefined && versioning !== "Off";
@@ -113,7 +117,7 @@ export function Page({ place }) {
   const isClosed = loaded.error instanceof RequestError && loaded.error.code === "AccessDenied";
   const isAbsent = isNowhere || isClosed;
   const readOnly = !mayWrite && t("read-only");
-  const isBare = !loaded.data?.folders.length && !loaded.data?.objects.length;
+  const isBare = !loaded.data?.folders.length && !loaded.data?.objects.length && !loaded.data?.next;
   return h(
     DropZone,
     { bucket, folder, changed: loaded.reload },
@@ -125,7 +129,8 @@ export function Page({ place }) {
         name,
         about: isAbsent ? "" : folder ? readOnly : [h(Contents, { bucket, at: loaded.at }), readOnly],
       },
-      mayWrite &&
+      h(Button, { kind: "quiet", icon: "copy", label: t("copy-uri"), onClick: () => void copy(s3Uri(bucket, folder)) }),
+      mayCreateFolder &&
         h(
           Button,
           { icon: "folderPlus", onClick: () => openDialog((close) => h(NewFolder, { bucket, folder, close })) },
@@ -134,7 +139,7 @@ export function Page({ place }) {
       !folder && mayChange && h(LinkButton, { icon: "settings", href: href("settings", bucket) }, t("settings")),
       mayWrite && h(UploadMenu, { bucket, folder }),
     ),
-    !isAbsent && h(Toolbar, { place, hasVersions }),
+    !isAbsent && h(Toolbar, { place, hasVersions, reload: loaded.reload }),
     isClosed
       ? h(Unlisted, { bucket, folder, mayWrite, key: folder })
       : showLoaded(loaded, (listing) =>
@@ -153,8 +158,8 @@ export function Page({ place }) {
   );
 }
 
-/** @param {{place: Place, hasVersions: boolean}} props */
-function Toolbar({ place, hasVersions }) {
+/** @param {{place: Place, hasVersions: boolean, reload: () => Promise<void>}} props */
+function Toolbar({ place, hasVersions, reload }) {
   const { bucket, key: folder, query } = place;
   const to = (/** @type {Record<string, string | undefined>} */ change) =>
     href("browse", bucket, folder, { ...query, after: undefined, ...change });
@@ -175,6 +180,7 @@ function Toolbar({ place, hasVersions }) {
     }),
     has && h("a", { class: "chip", href: to({ has: "" }), title: t("remove") }, t("contains", { name: quoted(has) }), " ×"),
     h("span", { class: "space" }),
+    h(Button, { kind: "quiet", icon: "retry", label: t("reload"), onClick: () => void reload() }),
     h(Menu, {
       label: t("order"),
       icon: "sort",
@@ -225,16 +231,17 @@ function Nothing({ place: { bucket, key: folder, query }, mayWrite }) {
 }
 
 /** @param {{place: Place, listing: Listing, limit: number, setLimit: (limit: number) => void}} props */
-function More({ place: { bucket, key, query }, listing: { next }, limit, setLimit }) {
-  const token = next?.["continuation-token"];
-  if (!next) return null;
-  if (limit < ROWS_MAX)
-    return h("div", { class: "more" }, h(Button, { onClick: () => setLimit(limit === PAGE_ROWS ? 600 : ROWS_MAX) }, t("more")));
-  if (!token) return h("p", { class: "more quiet" }, t("more.filter"));
+function More({ place: { bucket, key, query }, listing: { objects, next, total }, limit, setLimit }) {
+  if (!next && !query.after) return null;
+  const after = String(new URLSearchParams(Object.entries(next ?? {}).filter(([, value]) => value)));
   return h(
     "div",
     { class: "more" },
-    h("a", { class: "button plain", href: href("browse", bucket, key, { ...query, after: token }) }, t("more.next")),
+    total !== undefined && h("p", { class: "quiet", role: "status" }, t("search.shown", { count: objects.length, total })),
+    next &&
+      (limit < ROWS_MAX
+        ? h(Button, { onClick: () => setLimit(limit === PAGE_ROWS ? 600 : ROWS_MAX) }, t("more"))
+        : h("a", { class: "button plain", href: href("browse", bucket, key, { ...query, after }) }, t("more.next"))),
   );
 }
 

@@ -1,46 +1,66 @@
-// The object itself, where a browser can show it. The server decides what is safe, and no script of it runs.
+// Object previews. The server chooses a safe content type, and stored scripts never run.
 
-import { h, useEffect, useState } from "../preact.js";
+import { formatBytes, visible } from "../format.js";
 import { Icon } from "../parts/icon.js";
+import { showLoaded } from "../parts/page.js";
+import { h, useState } from "../preact.js";
+import { RequestError, send } from "../request.js";
 import { address } from "../s3.js";
-import { visible } from "../format.js";
+import { useLoaded } from "../state/loading.js";
 import { t } from "../texts.js";
 
-const TEXT_BYTES_MAX = 2_000_000;
+const TEXT_BYTES_MAX = 250_000;
+const HTML_BYTES_MAX = 2_000_000;
 
-/** @param {string} type */
-function elementFor(type) {
-  if (type.startsWith("image/")) return "img";
-  if (type.startsWith("video/")) return "video";
-  if (type.startsWith("audio/")) return "audio";
-  return /^(text\/|application\/(pdf|([\w.-]+\+)?(json|xml|javascript|x?-?yaml|toml|x-sh|x-ndjson|sql))\b)/.test(type)
-    ? "iframe"
-    : "";
+/**
+ * Return the element that displays an object, and the start of the object if it is shown as text.
+ *
+ * @param {string} path
+ * @param {number} size
+ * @param {AbortSignal} signal
+ * @returns {Promise<{element: string, text?: string}>} `element` is empty if there is no preview
+ */
+async function load(path, size, signal) {
+  if (size === 0) return { element: "" };
+  try {
+    const type = (await send({ method: "HEAD", path, signal })).getResponseHeader("content-type")?.toLowerCase() ?? "";
+    const [family] = type.split("/");
+    if (family === "image") return { element: "img" };
+    if (family === "video" || family === "audio") return { element: family };
+    if (family !== "text" || (type.startsWith("text/html") && size <= HTML_BYTES_MAX)) return { element: "iframe" };
+    /** @type {Record<string, string>} */
+    const headers = size > TEXT_BYTES_MAX ? { Range: `bytes=0-${TEXT_BYTES_MAX - 1}` } : {};
+    return { element: "pre", text: (await send({ method: "GET", path, headers, signal })).responseText };
+  } catch (error) {
+    if (error instanceof RequestError && error.code === "NoPreview") return { element: "" };
+    throw error;
+  }
 }
 
-/** @param {{bucket: string, keyName: string, name: string, version?: string, type: string, size: number}} props */
-export function Preview({ bucket, keyName, name, version, type, size }) {
+/** @param {{bucket: string, keyName: string, name: string, version?: string, size: number}} props */
+export function Preview({ bucket, keyName, name, version, size }) {
   const [hasFailed, setFailed] = useState(false);
-  const source = address(bucket, keyName, { versionId: version }, "view");
-  useEffect(() => setFailed(false), [source]);
-  const element = elementFor(type);
-  const isLarge = element === "iframe" && type !== "application/pdf" && size > TEXT_BYTES_MAX;
-  if (!element || hasFailed || isLarge || size === 0) {
-    return h(
-      "div",
-      { class: "preview none" },
-      h(Icon, { name: "file" }),
-      h("p", null, t(size === 0 ? "preview.empty" : "preview.none")),
-    );
-  }
+  const src = address(bucket, keyName, { versionId: version }, "view");
+  const loaded = useLoaded((signal) => load(src, size, signal), [src, size]);
   const onError = () => setFailed(true);
   const label = t("preview", { name: visible(name) });
-  if (element === "iframe")
-    return h("div", { class: "preview page-preview" }, h("iframe", { src: source, title: label, key: source }));
-  if (element === "img") return h("div", { class: "preview" }, h("img", { src: source, alt: label, onError, key: source }));
-  return h(
-    "div",
-    { class: "preview" },
-    h(element, { src: source, controls: true, preload: "metadata", "aria-label": label, onError, key: source }),
-  );
+  if (!loaded.data) return h("div", { class: "preview" }, showLoaded(loaded, () => null));
+  const { element, text = "" } = loaded.data;
+  if (!element || hasFailed) {
+    const why = t(size === 0 ? "preview.empty" : "preview.none");
+    return h("div", { class: "preview none" }, h(Icon, { name: "file" }), h("p", null, why));
+  }
+  if (element === "pre") {
+    // A compressed object expands beyond its stored size.
+    const isPartial = Math.max(size, text.length) > TEXT_BYTES_MAX;
+    return h(
+      "div",
+      { class: "preview text" },
+      h("pre", { role: "region", tabIndex: 0, "aria-label": label }, text.slice(0, TEXT_BYTES_MAX)),
+      isPartial && h("p", { class: "quiet" }, t("preview.partial", { size: formatBytes(TEXT_BYTES_MAX) })),
+    );
+  }
+  if (element === "iframe") return h("div", { class: "preview page-preview" }, h("iframe", { src, title: label }));
+  if (element === "img") return h("div", { class: "preview" }, h("img", { src, alt: label, onError }));
+  return h("div", { class: "preview" }, h(element, { src, controls: true, preload: "metadata", "aria-label": label, onError }));
 }

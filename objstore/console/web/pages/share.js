@@ -1,4 +1,4 @@
-// A link to one object, copied at once, with the way back beside it.
+// Share links. A link is created and copied with one click, and can then be replaced by one with another expiration.
 
 import { createShare, revokeShare } from "../admin.js";
 import { formatFullTime, quoted } from "../format.js";
@@ -19,39 +19,47 @@ const SPANS = /** @type {const} */ ([
   ["week", WEEK_S],
 ]);
 
+/** @typedef {import("../admin.js").Share} Share */
+
 /**
- * Make a link and copy it.
+ * Create a link and copy it.
  *
  * @param {string} bucket
  * @param {string} key
  * @param {string} [version]
- * @param {number} [seconds]
  */
-export async function share(bucket, key, version, seconds = WEEK_S) {
+export async function share(bucket, key, version) {
   try {
-    const link = await createShare({ bucket, key, expires_s: seconds, ...(version ? { version_id: version } : {}) });
-    const change = async () => {
-      await revokeShare(link.id);
-      openDialog((close) => h(Duration, { bucket, keyName: key, version, close }));
-    };
-    const time = formatFullTime(new Date(link.expires));
-    await copy(link.url, t("share.copied", { time }), { label: t("share.change"), run: () => void change().catch(tell) });
+    await copyLink(await createShare({ bucket, key, expires_s: WEEK_S, version_id: version }));
   } catch (error) {
-    tell(error);
+    say(explain(error), { isError: true });
   }
 }
 
-/** @param {unknown} error */
-const tell = (error) => void say(explain(error), { isError: true });
+/** @param {Share} link */
+function copyLink(link) {
+  const time = formatFullTime(new Date(link.expires));
+  const text = `${t("share.copied", { time })} ${t("share.address", { url: new URL(link.url).origin })}`;
+  return copy(link.url, text, { label: t("share.change"), run: () => openDialog((close) => h(Change, { link, close })) });
+}
 
-/** @param {{bucket: string, keyName: string, version?: string, close: () => void}} props */
-function Duration({ bucket, keyName, version, close }) {
+/** @param {{link: Share, close: () => void}} props a link of temporary credentials has no ID */
+function Change({ link, close }) {
+  const { id, bucket, key, url } = link;
   const [seconds, setSeconds] = useState(String(DAY_S));
   const options = SPANS.map(([name, length]) => /** @type {[string, string]} */ ([String(length), t(`span.${name}`)]));
+  const run = async () => {
+    const next = await createShare({ bucket, key, expires_s: Number(seconds), version_id: link.version_id ?? undefined });
+    if (id) await revokeShare(id);
+    await copyLink(next);
+  };
   return h(
     Dialog,
-    { title: t("share"), action: t("copy-link"), close, run: () => share(bucket, keyName, version, Number(seconds)) },
-    h("p", null, t("share.about", { name: quoted(keyName) })),
+    { title: t("share"), action: t("copy-link"), close, run },
+    h("p", null, t("share.about", { name: quoted(key) })),
+    h("p", { class: "command share-link" }, h("code", { tabIndex: 0 }, url)),
+    h("p", { class: "quiet" }, t("share.public-url")),
     h(Choice, { label: t("share.for"), value: seconds, options, onChange: setSeconds }),
+    h("p", { class: "quiet" }, t(id ? "share.replaces" : "share.temporary")),
   );
 }

@@ -11,12 +11,14 @@ import { say } from "../parts/toast.js";
 import { h } from "../preact.js";
 import { href } from "../router.js";
 import { useLoaded } from "../state/loading.js";
+import { session } from "../state/session.js";
 import { t } from "../texts.js";
 
 /** @typedef {import("../admin.js").Share} Share */
 
 export function Page() {
   const loaded = useLoaded((signal) => listShares(signal), []);
+  const about = t(session.get()?.user?.is_temporary ? "share.temporary" : "share.none.about");
   return h(
     "div",
     { class: "page" },
@@ -24,7 +26,7 @@ export function Page() {
     showLoaded(loaded, ({ shares }) =>
       shares.length
         ? h(Table, { shares, reload: loaded.reload })
-        : h(Empty, { icon: "link", title: t("share.none") }, h("p", null, t("share.none.about"))),
+        : h(Empty, { icon: "link", title: t("share.none") }, h("p", null, about)),
     ),
   );
 }
@@ -56,12 +58,14 @@ const Table = ({ shares, reload }) =>
   );
 
 /** @param {{share: Share, reload: () => Promise<void>}} props */
-function Row({ share: { id, bucket, key, url, by, expires, fetched, last_fetched: lastFetched }, reload }) {
+function Row({ share, reload }) {
+  const { id, bucket, key, url, by, expires, fetched, last_fetched: lastFetched } = share;
+  const version = share.version_id ?? undefined;
   const until = new Date(expires);
   const last = lastFetched ? new Date(lastFetched) : undefined;
   const again = async () => {
     const left = Math.max(60, Math.round((until.getTime() - Date.now()) / 1000));
-    const link = await createShare({ bucket, key, expires_s: left });
+    const link = await createShare({ bucket, key, expires_s: left, version_id: version });
     await copy(link.url, t("share.anew"));
     await reload();
   };
@@ -77,7 +81,7 @@ function Row({ share: { id, bucket, key, url, by, expires, fetched, last_fetched
     h(
       "th",
       { scope: "row" },
-      h("a", { class: "row-link", href: href("object", bucket, key) }, h(Name, null, `${bucket}/${key}`)),
+      h("a", { class: "row-link", href: href("object", bucket, key, { version }) }, h(Name, null, `${bucket}/${key}`)),
     ),
     h("td", null, h(Name, null, by)),
     h("td", { class: "time", title: formatFullTime(until) }, formatTime(until)),

@@ -1,17 +1,20 @@
 // Signing in: as a page, and over the page when a session has ended.
 
 import { visible } from "../format.js";
-import { Button, LinkButton } from "../parts/button.js";
+import { Button } from "../parts/button.js";
 import { explain } from "../parts/failure.js";
 import { Field } from "../parts/field.js";
 import { Mark } from "../parts/icon.js";
 import { h, useEffect, useId, useRef, useState } from "../preact.js";
 import { RequestError } from "../request.js";
 import { usePlace } from "../router.js";
-import { signIn, useSession } from "../state/session.js";
+import { useRepeated } from "../state/repeated.js";
+import { resumeSession, signIn, useSession } from "../state/session.js";
 import { LANGUAGES, speak, t } from "../texts.js";
+import { allTransfers } from "../transfers/queue.js";
 
 const LOOPBACK = /^(localhost|127\.\d+\.\d+\.\d+|\[::1\])$/;
+const RESUME_MS = 5000;
 
 export function SignIn() {
   const { server, issuers = [] } = useSession() ?? {};
@@ -56,18 +59,19 @@ export function SignIn() {
 }
 
 /**
- * Accounts that others keep. The server sends the browser there, and lets in who comes back.
+ * A sign-in button for each OIDC provider.
  *
- * @param {{issuers: import("../state/session.js").Issuer[]}} props
+ * @param {{issuers: import("../state/session.js").Issuer[], target?: string}} props
  */
-const Issuers = ({ issuers }) =>
+const Issuers = ({ issuers, target }) =>
   h(
     "div",
     { class: "issuers" },
     issuers.map(({ id, name }) => {
       const page = location.href.replace(/[?#].*$/, "").replace(/[^/]*$/, "");
       const query = new URLSearchParams({ issuer: id, page, place: location.hash.replace(/\?problem=.*/, "") });
-      return h(LinkButton, { key: id, href: `session/openid/start?${query}` }, t("sign-in.with", { name: visible(name) }));
+      const href = `session/openid/start?${query}`;
+      return h("a", { class: "button plain", key: id, href, target }, t("sign-in.with", { name: visible(name) }));
     }),
   );
 
@@ -112,15 +116,29 @@ function Form() {
   );
 }
 
-/** Asks again over the page, which stays as it is; transfers go on afterwards. */
+const resume = () => resumeSession().catch(() => undefined);
+
+/** The sign-in dialog for an expired session. The page keeps its state, and uploads resume afterward. */
 export function EndedSession() {
   const element = useRef(/** @type {HTMLDialogElement | null} */ (null));
   const heading = useId();
   useEffect(() => element.current?.showModal(), []);
+  useRepeated(resume, RESUME_MS);
+  const { issuers = [] } = useSession() ?? {};
+  const isUploading = allTransfers().some(({ state }) => state !== "done");
   return h(
     "dialog",
     { ref: element, "aria-labelledby": heading, onCancel: (/** @type {Event} */ event) => event.preventDefault() },
     h("header", null, h("h2", { id: heading }, t("session-ended"))),
-    h("div", { class: "dialog-body" }, h("p", null, t("session-ended.about")), h(Form, null)),
+    h(
+      "div",
+      { class: "dialog-body" },
+      h("p", null, t("session-ended.about")),
+      h(Form, null),
+      issuers.length > 0 && [
+        h(Issuers, { issuers, target: isUploading ? "_blank" : undefined }),
+        isUploading && h("p", { class: "quiet" }, t("session-ended.new-tab")),
+      ],
+    ),
   );
 }

@@ -1,23 +1,22 @@
-// What one may do with a bucket: pages offer nothing that would only be refused.
+// Permission checks that let pages hide the actions that would be denied.
 
 import { mayI } from "../admin.js";
 import { useLoaded } from "./loading.js";
 
 /**
- * Say what one may do here. Until the answer is there everything is offered: most people may.
+ * Return the user's permissions. Until the server responds, all actions are offered.
  *
  * @param {string} bucket
- * @param {string} key a folder, or an object
+ * @param {{key: string} | {prefix: string}} target an object, or a folder in which some key must be allowed
  */
-export function useRights(bucket, key) {
-  // At the top there is no name to ask about; most policies speak of `BUCKET/*`, and not of the bucket.
-  const inside = { bucket, key: key || "*" };
+export function useRights(bucket, target) {
   const questions = [
-    { action: "s3:PutObject", ...inside },
-    { action: "s3:DeleteObject", ...inside },
+    { action: "s3:PutObject", bucket, ...target },
+    { action: "s3:DeleteObject", bucket, ...target },
     { action: "s3:PutBucketPolicy", bucket },
+    { action: "s3:PutObject", bucket, key: "prefix" in target ? `${target.prefix}*/` : target.key },
   ];
-  const { data = [true, true, true] } = useLoaded((signal) => mayI(questions, signal), [bucket, key]);
-  const [mayWrite, mayDelete, mayChange] = data;
-  return { mayWrite, mayDelete, mayChange };
+  const { data = [true, true, true, true] } = useLoaded((signal) => mayI(questions, signal), [bucket, JSON.stringify(target)]);
+  const [mayWrite, mayDelete, mayChange, mayCreateFolder] = data;
+  return { mayWrite, mayDelete, mayChange, mayCreateFolder };
 }

@@ -10,6 +10,7 @@ import { createStore, useStore } from "./store.js";
  * @property {string} account_id
  * @property {boolean} is_root
  * @property {boolean} is_account
+ * @property {boolean} is_temporary signed in with temporary credentials, through OIDC
  */
 
 /**
@@ -49,6 +50,14 @@ export async function readSession() {
 export async function signIn(accessKey, secretKey) {
   const answer = await ask("POST", "session", { access_key: accessKey, secret_key: secretKey });
   session.set(/** @type {Session} */ (answer));
+  hasEnded.set(false);
+}
+
+/** Continue after a sign-in in another tab, which shares the cookie. */
+export async function resumeSession() {
+  const found = /** @type {Session} */ (await ask("GET", "session"));
+  if (!found.signed_in) return;
+  session.set(found);
   hasEnded.set(false);
 }
 
