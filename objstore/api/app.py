@@ -20,6 +20,12 @@ __all__ = ["Asgi", "NodeApp"]
 Asgi = Callable[[MutableMapping[str, Any], Receive, Send], Awaitable[None]]
 
 _READY: Final = "/_/health/ready"
+_MINIO_HEALTH: Final = {
+    b"/minio/health/live": "/_/health/live",
+    b"/minio/health/ready": _READY,
+    b"/minio/health/cluster": _READY,
+    b"/minio/health/cluster/read": _READY,
+}
 
 
 class NodeApp:
@@ -43,8 +49,9 @@ class NodeApp:
         elif raw_path == b"/" and is_query_request(scope) and not self._has_bucket(scope):
             await self._queries(scope, receive, send)
         elif raw_path == b"/" and _is_health_check(scope) and not self._has_bucket(scope):
-            ready = {"method": "GET", "path": _READY, "raw_path": _READY.encode()}
-            await self._endpoints({**scope, **ready}, receive, send)
+            await self._endpoints({**_at(scope, _READY), "method": "GET"}, receive, send)
+        elif raw_path in _MINIO_HEALTH and _is_probe(scope) and not self._has_bucket(scope):
+            await self._endpoints(_at(scope, _MINIO_HEALTH[raw_path]), receive, send)
         else:
             await self.s3(scope, receive, send)
 
@@ -52,6 +59,22 @@ class NodeApp:
         """Tell whether the host names a bucket (s3 rule 1.1.2): then the whole path is a key."""
         host = dict(scope["headers"]).get(b"host", b"").decode("latin-1")
         return read_host(host, self._names).bucket is not None
+
+
+def _at(scope: MutableMapping[str, Any], path: str) -> dict[str, Any]:
+    return {**scope, "path": path, "raw_path": path.encode()}
+
+
+def _is_probe(scope: MutableMapping[str, Any]) -> bool:
+    """Return whether a request for one of MinIO's health routes is a probe. A signed one addresses the bucket `minio`.
+
+    `maintenance=true` asks whether the node may be stopped, which readiness does not answer.
+    """
+    query = scope["query_string"]
+    if scope["method"] not in {"GET", "HEAD"} or b"Signature=" in query:
+        return False
+    is_signed = any(name == b"authorization" for name, _ in scope["headers"])
+    return not is_signed and b"maintenance=true" not in query
 
 
 def _is_health_check(scope: MutableMapping[str, Any]) -> bool:

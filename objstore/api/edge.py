@@ -59,3 +59,6 @@ class Edge(Struct, frozen=True):
     """Host names below which buckets are addressed as hosts."""
     console_url: str = ""
     """Where browsers find the web console; `{host}` in it is what they call this server."""
+    default_cors: bytes = b""
+    """The CORS configuration of buckets that have none."""
+    ignores_canned_acls: bool = False

@@ -99,6 +99,7 @@ class FastPath:
         self._clock = edge.clock
         self._observer = edge.observer
         self._names = edge.names
+        self._default_cors = edge.default_cors
         self._shared: dict[tuple[object, ...], RepeatedHead] = {}
         """Clients of one kind send heads of one shape: the processor's caches hold one of them, not one for each connection."""
         self.taken_count = 0
@@ -247,9 +248,9 @@ class FastPath:
         self.taken_count += 1
         length = len(content) if reply.content_length is None else reply.content_length
         headers = [*reply.headers, *self._pipeline.envelope(request_id)]
-        if case.bucket.cors:
+        if rules := case.bucket.cors or self._default_cors:
             request = case.meaning.request
-            headers += shared_headers(case.bucket.cors, request.method, request.headers)
+            headers += shared_headers(rules, request.method, request.headers)
         headers.append((b"Content-Length", b"%d" % length))
         if not exchange.is_disconnected:
             try:

@@ -44,6 +44,7 @@ from objstore.model.limits import PART_BYTES_MAX
 from objstore.model.objects import BucketRecord
 from objstore.policy.caller import Caller
 from objstore.s3 import xml
+from objstore.s3.acl import without_canned_acl
 from objstore.s3.auth_context import AuthorizationContext, Signed
 from objstore.s3.bodies.aws_chunked import AwsChunkedDecoder
 from objstore.s3.checksums import expected_checksums, require_digest
@@ -120,6 +121,8 @@ class Pipeline:
         self._hash_pool = hash_pool
         self._public_url = public_url.rstrip("/")
         self._console_url = edge.console_url
+        self._default_cors = edge.default_cors
+        self._ignores_canned_acls = edge.ignores_canned_acls
         self._host_id = base64.b64encode(host_id)
         self.host_id = self._host_id.decode("ascii")
         self._request_prefix = host_id[:4].hex().upper()
@@ -146,6 +149,14 @@ class Pipeline:
     def drain(self) -> None:
         """Refuse new requests from now on; the ones in flight finish."""
         self.is_draining = True
+
+    def effective_request(
+        self, request: S3Request, operation: Operation, bucket: BucketRecord | None
+    ) -> S3Request:
+        """Return the authenticated request without the headers that the settings ignore."""
+        if self._ignores_canned_acls:
+            return without_canned_acl(request, operation.name, bucket)
+        return request
 
     def next_request_id(self) -> str:
         """Return 16 upper-case hex digits, unique in this process and practically everywhere."""
@@ -237,6 +248,7 @@ class _Exchange:
         if app.is_draining:
             raise Draining
         bucket = await self._bucket(request, operation)
+        request = app.effective_request(request, operation, bucket)
         permits = Permits(
             self._asked(request, operation, caller, bucket, proof, now), app._find_version
         )
@@ -292,13 +304,18 @@ class _Exchange:
                 if await self._app._registry.find(name) is not None:
                     raise in_doubt(request, operation, f"the bucket {name}")
         if operation.scope is Scope.SERVICE or operation.name in _WITHOUT_BUCKET_LOOKUP:
+            if operation.access is not Access.PUBLIC:
+                self._allow_origin(request, None)
             return None
         bucket = await self._app._registry.find(request.bucket or "")
         if bucket is None:
             raise missing_bucket(request, self._app._names)
-        if bucket.cors:
-            self._for_pages = shared_headers(bucket.cors, request.method, request.headers)
+        self._allow_origin(request, bucket)
         return bucket
+
+    def _allow_origin(self, request: S3Request, bucket: BucketRecord | None) -> None:
+        if rules := (b"" if bucket is None else bucket.cors) or self._app._default_cors:
+            self._for_pages = shared_headers(rules, request.method, request.headers)
 
     def _asked(
         self,
@@ -438,9 +455,7 @@ class _Exchange:
         if self._operation is not None and self._operation.access is Access.PUBLIC:
             return  # a preflight: its refusal is the answer
         with suppress(ObjstoreError):
-            bucket = await self._app._registry.find(request.bucket)
-            if bucket is not None:
-                self._for_pages = shared_headers(bucket.cors, request.method, request.headers)
+            self._allow_origin(request, await self._app._registry.find(request.bucket))
 
     def _envelope(self) -> HeaderPairs:
         headers = self._app.envelope(self.request_id) + self._for_pages

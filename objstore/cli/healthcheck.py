@@ -1,7 +1,8 @@
-"""The readiness probe for a running server. It uses only the standard library, because a probe has to be cheap."""
+"""The readiness probe for a running server. It imports little, because a probe has to be cheap."""
 
 from __future__ import annotations
 
+import argparse
 import http.client
 import ssl
 from collections.abc import Mapping
@@ -9,6 +10,8 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from objstore.config.addresses import parse_address
+from objstore.config.minio.certificates import tls_settings
+from objstore.config.minio.variables import MinioVariables
 from objstore.config.sources import load_settings
 
 __all__ = ["ask_readiness", "own_url"]
@@ -18,13 +21,28 @@ READY_PATH = "/_/health/ready"
 
 def own_url(environ: Mapping[str, str], config_file: Path | None = None) -> str:
     """Return the URL of the server with the same settings; raise `StartupError`, or ValueError for its address."""
+    defaults = _minio_defaults(MinioVariables(environ))
+    wanted = ("address", "tls_cert")
     settings = load_settings(
-        flags={}, environ=environ, config_file=config_file, only=("address", "tls_cert")
+        flags={}, environ=environ, config_file=config_file, only=wanted, defaults=defaults
     )
     address = parse_address(settings.listen.address)
     host = "127.0.0.1" if address.host in {"", "0.0.0.0", "::"} else address.host  # noqa: S104 - compared, not bound
     scheme = "http" if settings.listen.tls_cert is None else "https"
     return f"{scheme}://{address._replace(host=host)}"
+
+
+def _minio_defaults(variables: MinioVariables) -> dict[str, object]:
+    """Return the address and certificate that `server` takes from MinIO's variables, if there are any."""
+    if not variables:
+        return {}
+    parser = argparse.ArgumentParser("MINIO_OPTS", add_help=False, allow_abbrev=False)
+    parser.add_argument("--address")
+    parser.add_argument("--certs-dir", "-S", type=Path)
+    parser.add_argument("--config-dir", "-C", type=Path)
+    options, _ = parser.parse_known_args(variables.words("MINIO_OPTS"))
+    address = options.address or variables.address()
+    return {"address": address, **tls_settings(options.certs_dir, options.config_dir)}
 
 
 def ask_readiness(url: str, *, timeout_s: float) -> tuple[bool, str]:

@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable, Mapping
 from importlib import import_module
 from pathlib import Path
-from typing import Any, NoReturn
+from typing import TYPE_CHECKING, Any, NoReturn
 
 import click
 
@@ -23,7 +23,19 @@ from objstore.cli.output import echo
 from objstore.config.settings import Kind, SettingRow, Settings, setting_rows
 from objstore.model.startup import StartupError
 
-__all__ = ["announce", "cli", "main", "read_settings", "run_command", "serve_command"]
+if TYPE_CHECKING:
+    from objstore.server.serve import OpenNode
+
+__all__ = [
+    "announce",
+    "cli",
+    "main",
+    "prepare_start",
+    "read_settings",
+    "run_command",
+    "run_node",
+    "serve_command",
+]
 
 _STARTED_S = time.monotonic()
 
@@ -86,6 +98,11 @@ Examples:
 """
 
 
+_MINIO_KEYS = (
+    *("MINIO_ROOT_USER", "MINIO_ROOT_USER_FILE", "MINIO_ACCESS_KEY", "MINIO_ACCESS_KEY_FILE"),
+    *("MINIO_VOLUMES", "MINIO_OPTS", "MINIO_CONFIG_ENV_FILE", "MINIO_DEFAULT_BUCKETS"),
+)
+"""Variables that show that the operator expects MinIO's behavior."""
 _ELSEWHERE = {
     **dict.fromkeys(
         ("access", "account", "bucket", "key", "policy", "user"),
@@ -97,6 +114,7 @@ _ELSEWHERE = {
     **dict.fromkeys(("backup", "restore"), "objstore.cli.backup"),
     "bench": "objstore.cli.bench.command",
     "cluster": "objstore.cli.cluster.commands",
+    "server": "objstore.cli.server",
 }
 """Commands that stand in modules of their own, and in which: `serve` starts without loading them."""
 
@@ -144,6 +162,19 @@ def cli() -> None:
 
 def _serve(dirs: tuple[Path, ...], config: Path | None, **options: Any) -> int:
     settings = read_settings(dirs, config, options)
+    if unread := [name for name in _MINIO_KEYS if os.environ.get(name)]:
+        import structlog  # noqa: PLC0415 - see the module docstring
+
+        structlog.get_logger("objstore.serve").warning(
+            "minio_variables_ignored",
+            variables=unread,
+            hint="`serve` ignores MINIO_* variables; `objstore-node server` reads them",
+        )
+    return run_node(settings)
+
+
+def run_node(settings: Settings, open_with: OpenNode | None = None) -> int:
+    """Serve until a signal arrives, and return the exit code. `open_with` replaces the default way to open the node."""
     if settings.storage.dirs and not machine.is_linux():
         import platform  # noqa: PLC0415 - see the module docstring
 
@@ -158,7 +189,7 @@ def _serve(dirs: tuple[Path, ...], config: Path | None, **options: Any) -> int:
     from objstore.server.node import open_node  # noqa: PLC0415
     from objstore.server.serve import run  # noqa: PLC0415
 
-    open_here = partial(open_node, clock=SystemClock())
+    open_here = open_with or partial(open_node, clock=SystemClock())
     with startup_errors_logged(settings.log):
         return run(settings, open_here, announce=announce, started_s=_STARTED_S)
 
@@ -168,14 +199,21 @@ def read_settings(
 ) -> Settings:
     """Return the settings of a server that is about to start, with its log open. Raises `StartupError`."""
     from objstore.config.sources import load_settings  # noqa: PLC0415
-    from objstore.config.validation import check  # noqa: PLC0415
-    from objstore.observability.logs import configure_logs, startup_errors_logged  # noqa: PLC0415 - see the module docstring
-    from objstore.server.process.terminal import append_always  # noqa: PLC0415
 
     flags = {name: value for name, value in options.items() if value not in (None, ())}
     if dirs:
         flags["dirs"] = dirs
     settings = load_settings(flags=flags, environ=os.environ, config_file=config)
+    prepare_start(settings)
+    return settings
+
+
+def prepare_start(settings: Settings) -> None:
+    """Open the log and validate the settings. Raises `StartupError`."""
+    from objstore.config.validation import check  # noqa: PLC0415 - see the module docstring
+    from objstore.observability.logs import configure_logs, startup_errors_logged  # noqa: PLC0415
+    from objstore.server.process.terminal import append_always  # noqa: PLC0415
+
     for stream in filter(None, (sys.stdout, sys.stderr)):
         append_always(stream)
     configure_logs(settings.log)
@@ -184,7 +222,6 @@ def read_settings(
             raise StartupError(
                 *problems, next_step="see `objstore-node serve --help` and docs/settings.md"
             )
-    return settings
 
 
 def announce(text: str) -> None:

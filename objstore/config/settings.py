@@ -248,6 +248,19 @@ class S3Settings:
         "that store with `public-read`. AWS refuses such lists.",
         default=False,
     )
+    ignore_canned_acls: bool = _setting(
+        Kind.FLAG,
+        "Ignore a public `x-amz-acl` header where ACLs are disabled, as MinIO does. The object stays private. "
+        "AWS rejects the request.",
+        default=False,
+    )
+    default_cors_origins: tuple[str, ...] = _setting(
+        Kind.TEXTS,
+        "Origins that CORS allows for buckets without CORS rules, with all methods and headers. Each may contain one `*`.",
+        default=(),
+        flag="--default-cors-origin",
+        danger="Web pages of these origins can use public buckets from any browser that reaches the server.",
+    )
     default_storage_class: str = _setting(
         Kind.CHOICE,
         "Storage class of what is uploaded without one. `REDUCED_REDUNDANCY` survives the loss of one directory or machine, for "
@@ -279,6 +292,11 @@ class StorageSettings:
         "Id of the only store to open (`cluster_id` of `/_/health/cluster`). Where the directories hold another one, or none "
         "because nothing is mounted, the start is refused; without it empty directories may become a new store.",
         default="",
+    )
+    bucket_directories: bool = _setting(
+        Kind.FLAG,
+        "Create a bucket for each empty subdirectory of a data directory, as MinIO does after `mkdir`.",
+        default=False,
     )
     inline_limit_bytes: int | None = _setting(
         Kind.BYTES,
@@ -347,6 +365,12 @@ class AccessSettings:
         "Users known at start: tables with `name`, `access_key` and `secret_key` or `secret_key_file`. TOML only.",
         default=(),
         flag="",
+    )
+    ignore_unknown_roles: bool = _setting(
+        Kind.FLAG,
+        "While the caller's account has no roles, `AssumeRole` ignores an unknown `RoleArn` and grants the caller's own "
+        "permissions, as MinIO does.",
+        default=False,
     )
     issuer_key_hosts: tuple[str, ...] = _setting(
         Kind.TEXTS,

@@ -28,7 +28,14 @@ from objstore.config.settings import (
 from objstore.config.text import decode, name_odd_character, plain, unquoted
 from objstore.model.startup import StartupError
 
-__all__ = ["CONFIG_ENV", "load_settings", "parse_bytes", "parse_seconds"]
+__all__ = [
+    "CONFIG_ENV",
+    "first_line",
+    "is_service_link",
+    "load_settings",
+    "parse_bytes",
+    "parse_seconds",
+]
 
 CONFIG_ENV = "OBJSTORE_CONFIG"
 """Names the TOML file where `--config` does not."""
@@ -58,10 +65,10 @@ _QUANTITY = re.compile(r"([0-9]+(?:\.[0-9]+)?)\s*([A-Za-z]*)", re.ASCII)
 _TRUE = frozenset({"1", "true", "yes", "on"})
 _FALSE = frozenset({"0", "false", "no", "off", ""})
 _SERVICE_LINK = re.compile(
-    r"OBJSTORE_(?:\w+_)?(?:SERVICE_HOST|SERVICE_PORT(?:_\w+)?|PORT_\d+_(?:TCP|UDP|SCTP)(?:_\w+)?)",
+    r"\w+_(?:SERVICE_HOST|SERVICE_PORT(?:_\w+)?|PORT_\d+_(?:TCP|UDP|SCTP)(?:_\w+)?)",
     re.ASCII,
 )
-"""What Kubernetes puts into every container beside a Service whose name begins with `objstore`."""
+"""What Kubernetes puts into every container for each Service of its namespace."""
 _SERVICE_URL = re.compile(r"(?:tcp|udp|sctp)://")
 """Begins the value of the last of those names, `OBJSTORE_PORT`."""
 _TOML_LINE = re.compile(r"\(at line (\d+)")
@@ -74,10 +81,12 @@ def load_settings(
     environ: Mapping[str, str],
     config_file: Path | None = None,
     only: Collection[str] = (),
+    defaults: Mapping[str, Any] | None = None,
 ) -> Settings:
     """Build the settings; flags are by name of setting and hold only what was given.
 
     With `only` no other settings of file and environment are looked at: whoever asks may not read everything that they name.
+    `defaults` are parsed values that every source overrides.
     Raises `StartupError` with every fault found in any source.
     """
     faults: list[str] = []
@@ -89,7 +98,7 @@ def load_settings(
     if only:
         document = {name: document[name] for name in only if name in document}
         given = {row.env: given[row.env] for row in wanted if row.env in given}
-    values: dict[str, Any] = {}
+    values = dict(defaults or {})
     values.update(_read_named(document, {row.name: row for row in wanted}, f"{file}: ", faults))
     values.update(_read_named(given, {row.env: row for row in wanted if row.env}, "", faults))
     rows = {row.name: row for row in setting_rows()}
@@ -211,7 +220,7 @@ def _user(entry: object, number: int) -> UserSettings:
     if ("secret_key" in entry) == ("secret_key_file" in entry):
         msg = f"{where} needs either `secret_key` or `secret_key_file`"
         raise ValueError(msg)
-    secret = entry.get("secret_key") or _first_line(entry.get("secret_key_file", ""))
+    secret = entry.get("secret_key") or first_line(entry.get("secret_key_file", ""))
     return UserSettings(
         name=plain(entry["name"]),
         access_key=plain(entry["access_key"]),
@@ -272,11 +281,12 @@ def _read_environment(environ: Mapping[str, str]) -> dict[str, str]:
     return {
         name: text
         for name, text in environ.items()
-        if name.startswith("OBJSTORE_") and name != CONFIG_ENV and not _is_of_kubernetes(name, text)
+        if name.startswith("OBJSTORE_") and name != CONFIG_ENV and not is_service_link(name, text)
     }
 
 
-def _is_of_kubernetes(name: str, text: str) -> bool:
+def is_service_link(name: str, text: str) -> bool:
+    """Return whether Kubernetes set this variable for a Service."""
     if name.endswith("_PORT") and _SERVICE_URL.match(text):
         return True
     return _SERVICE_LINK.fullmatch(name) is not None
@@ -308,13 +318,14 @@ def _put_from_file(
     values: dict[str, Any], row: SettingRow, file: str, source: str, faults: list[str]
 ) -> None:
     try:
-        line = _first_line(file)
+        line = first_line(file)
         values[row.name] = Secret(line) if row.kind is Kind.SECRET else line
     except ValueError as error:
         faults.append(f"{source}: {error}")
 
 
-def _first_line(file: str) -> str:
+def first_line(file: str) -> str:
+    """Return the first line of a file with a secret. Raises `ValueError`."""
     path = Path(unquoted(plain(file))).expanduser()
     try:
         text = decode(path.read_bytes())

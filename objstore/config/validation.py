@@ -10,6 +10,8 @@ import os
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from itertools import islice
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -18,12 +20,19 @@ from objstore.config.nodes import cluster_problems
 from objstore.config.settings import Secret, Settings, setting_rows
 from objstore.model.limits import INLINE_BYTES_MAX, KIB, MIB
 from objstore.model.names import is_bucket_name
+from objstore.s3.public_policies import ACCESS_LEVELS
+from objstore.storage.layout import IDENTITY_NAME, foreign_directories
 
 __all__ = ["check"]
 
 _BLOCK_BYTES_MIN = 64 * KIB
 _BLOCK_BYTES_MAX = 64 * MIB
 _ACCESS_KEY = re.compile(r"[A-Za-z0-9._-]{3,128}", re.ASCII)
+_ROOT_ACCESS_KEY = re.compile(r"(?:(?![/,=])[!-~]){3,128}")
+"""MinIO's root user is often an email address. The excluded characters separate the fields of a signature."""
+_COMMAND_WORDS = frozenset(
+    {"minio", "server", "gateway", "serve", "objstore-node", "&&", "||", "|", "&", ";"}
+)
 _SECRET_KEY_MIN = 8
 _WORKERS_MAX = 64
 _REGION = re.compile(r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?", re.ASCII)
@@ -99,7 +108,16 @@ def _names(settings: Settings) -> Iterator[str]:
             yield f"issuer_key_hosts: {host!r} is not HOST or HOST:PORT"
     if not _REGION.fullmatch(settings.s3.region):
         yield f"region: {settings.s3.region!r} may hold a-z, 0-9 and -, 63 characters at most"
-    for bucket in settings.s3.buckets:
+
+
+def _buckets(settings: Settings) -> Iterator[str]:
+    for origin in settings.s3.default_cors_origins:
+        if origin.count("*") > 1 or not (origin.isascii() and origin.isprintable()):
+            yield f"default_cors_origins: {origin!r} is not an origin with at most one `*`"
+    for entry in settings.s3.buckets:
+        bucket, _, level = entry.partition(":")
+        if level and level not in ACCESS_LEVELS:
+            yield f"buckets: the access level in {entry!r} is not one of {', '.join(ACCESS_LEVELS)}"
         if not is_bucket_name(bucket):
             yield f"buckets: {bucket!r} is not a bucket name (3 to 63 of a-z, 0-9, `.` and `-`)"
 
@@ -153,6 +171,52 @@ def _directories(settings: Settings) -> Iterator[str]:
             yield f"dirs: {str(path)!r} {wrong}"
 
 
+def _volumes(settings: Settings) -> Iterator[str]:
+    """Yield the reasons not to format the directories. Checking all of them first keeps a failed start from formatting some."""
+    dirs = [path for path in settings.storage.dirs if not _unreachable(path)]
+    blank = [path for path in dirs if not os.access(path / IDENTITY_NAME, os.F_OK)]
+    for path in blank:
+        if os.access(path / ".minio.sys", os.F_OK):
+            yield (
+                f"dirs: {path} contains MinIO data, which objstore cannot read and has not changed. To migrate, start objstore "
+                "on an empty volume next to MinIO, and copy the buckets with `mc mirror` or `rclone sync`"
+            )
+        elif len(dirs) > 1 and str(path) in _COMMAND_WORDS and not path.exists():
+            yield (
+                f"dirs: {str(path)!r} looks like part of a command, not a directory. For MinIO's command line, run "
+                "`objstore-node server DIR`; to use it as a directory, create it first"
+            )
+        elif len(blank) == len(dirs):
+            yield from _new_volume(path, has_buckets=settings.storage.bucket_directories)
+
+
+def _new_volume(path: Path, *, has_buckets: bool) -> Iterator[str]:
+    existing = next(place for place in (path, *path.absolute().parents) if place.exists())
+    if existing.is_dir() and not os.access(existing, os.W_OK | os.X_OK):
+        found = existing.stat()
+        is_read_only = os.statvfs(existing).f_flag & os.ST_RDONLY
+        cause = (
+            "its filesystem is read-only. Mount a writable volume there"
+            if is_read_only
+            else f"it belongs to user {found.st_uid} and has mode {found.st_mode & 0o7777:04o}. Change its owner"
+        )
+        action = "write" if existing == path else f"create {path} in"
+        yield f"dirs: user {os.geteuid()} cannot {action} {existing}: {cause}"
+        return
+    with suppress(OSError):  # Opening the directory reports it.
+        for folder, has_files in islice(foreign_directories(path).items(), 3):
+            if has_buckets and has_files:
+                yield (
+                    f"dirs: {folder} contains files, which objstore would not serve. Move them out of {path}, "
+                    "start the server, and upload them with `mc mirror` or `aws s3 sync`"
+                )
+            elif not (has_buckets or has_files):
+                yield (
+                    f"dirs: {path} is not empty: it contains the directory {folder.name}. "
+                    "Name an empty directory, or add --bucket-directories to make that a bucket"
+                )
+
+
 def _unreachable(path: Path) -> str:
     """Tell why nobody can say whether there is such a path: a folder on the way is closed to this user, most often."""
     try:
@@ -187,17 +251,19 @@ def _keys(settings: Settings) -> Iterator[str]:
     if bool(access.root_access_key) != bool(access.root_secret_key):
         yield "root_access_key and root_secret_key belong together: give both or neither"
     if access.root_access_key:
-        yield from _pair("root", access.root_access_key, access.root_secret_key)
+        if not _ROOT_ACCESS_KEY.fullmatch(access.root_access_key):
+            yield "root: an access key has 3 to 128 ASCII characters, without spaces, `/`, `,` or `=`"
+        yield from _secret_key("root", access.root_secret_key)
     for user in access.users:
-        yield from _pair(f"users: {user.name}", user.access_key, user.secret_key)
+        if not _ACCESS_KEY.fullmatch(user.access_key):
+            yield f"users: {user.name}: an access key has 3 to 128 of A-Z, a-z, 0-9, `.`, `_` and `-`"
+        yield from _secret_key(f"users: {user.name}", user.secret_key)
     yield from _repeated("name", (user.name for user in access.users))
     keys = [user.access_key for user in access.users]
     yield from _repeated("access_key", [*keys, access.root_access_key] if keys else [])
 
 
-def _pair(who: str, access_key: str, secret_key: Secret) -> Iterator[str]:
-    if not _ACCESS_KEY.fullmatch(access_key):
-        yield f"{who}: an access key has 3 to 128 of A-Z, a-z, 0-9, `.`, `_` and `-`"
+def _secret_key(who: str, secret_key: Secret) -> Iterator[str]:
     if len(secret_key.reveal()) < _SECRET_KEY_MIN:
         yield f"{who}: a secret key has at least {_SECRET_KEY_MIN} characters"
     elif not secret_key.reveal().isprintable():
@@ -212,10 +278,12 @@ def _repeated(what: str, values: Iterable[str]) -> Iterator[str]:
 
 _RULES = (
     _directories,
+    _volumes,
     _addresses,
     _proxies,
     _tls,
     _names,
+    _buckets,
     _limits,
     _choices,
     _keys,

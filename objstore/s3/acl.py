@@ -13,6 +13,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from functools import lru_cache
 from typing import Final
 
+import msgspec
+
 from objstore.model.errors import (
     AccessControlListNotSupported,
     AccessDenied,
@@ -23,6 +25,7 @@ from objstore.model.objects import BucketRecord, ObjectVersion
 from objstore.policy.document import compile_bucket_policy
 from objstore.policy.statement import Policy
 from objstore.s3.arguments import invalid_argument
+from objstore.s3.request import S3Request
 
 __all__ = [
     "CANNED",
@@ -41,6 +44,7 @@ __all__ = [
     "lists_of",
     "owner_of",
     "takes_acls",
+    "without_canned_acl",
 ]
 
 WITH_LISTS: Final = frozenset({"BucketOwnerPreferred", "ObjectWriter"})
@@ -128,6 +132,23 @@ def judge_headers(headers: Mapping[str, str], bucket: BucketRecord) -> None:
         judge_list(acl_of(headers), bucket)
     elif name is not None or for_others(acl_of(headers), bucket.owner):
         raise AccessControlListNotSupported("The bucket does not allow ACLs")
+
+
+def without_canned_acl(
+    request: S3Request, operation: str, bucket: BucketRecord | None
+) -> S3Request:
+    """Drop a public canned ACL that would be rejected because ACLs are disabled (the setting `ignore_canned_acls`).
+
+    PutBucketAcl and PutObjectAcl keep it: they must not report success without effect.
+    """
+    headers = request.headers
+    if not CANNED.get(headers.get("x-amz-acl", "")) or operation.endswith("Acl"):
+        return request
+    ownership = headers.get("x-amz-object-ownership") if bucket is None else bucket.ownership
+    if ownership in WITH_LISTS:
+        return request
+    kept = {name: value for name, value in headers.items() if name != "x-amz-acl"}
+    return msgspec.structs.replace(request, headers=kept)
 
 
 def judge_list(acl: str, bucket: BucketRecord) -> None:

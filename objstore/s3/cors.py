@@ -9,6 +9,7 @@ the response from the page.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import lru_cache
 from typing import Final
 
@@ -23,6 +24,7 @@ __all__ = [
     "Question",
     "asked_names",
     "configuration_of",
+    "default_configuration",
     "grant_headers",
     "grant_of",
     "shared_headers",
@@ -36,6 +38,12 @@ _VARY: Final = (
 """For caches: what the answer depends on. Also where nobody named an origin, or a page would get a copy without the headers."""
 _NAMES_MAX: Final = 100
 """Headers that a question may name: a browser lists what a script has set. Each is held against every rule."""
+_METHODS: Final = ("GET", "HEAD", "PUT", "POST", "DELETE")
+_EXPOSED: Final = (
+    *("ETag", "Date", "Accept-Ranges", "Content-Range", "Content-Encoding", "Content-Disposition"),
+    *("Location", "x-amz-request-id", "x-amz-version-id", "x-amz-delete-marker", _WILDCARD),
+)
+"""Browsers ignore the wildcard in requests with credentials, so the common headers are also named."""
 
 
 class Question(msgspec.Struct, frozen=True, gc=False):
@@ -54,6 +62,17 @@ class Grant(msgspec.Struct, frozen=True, gc=False):
     """`*` where the rule is for everybody; else the one that asked, which may then send its cookies, too."""
     names: tuple[str, ...]
     rule: CorsRule
+
+
+def default_configuration(origins: Sequence[str]) -> bytes:
+    """Return the record of a rule that allows everything to these origins; empty without origins."""
+    if not origins:
+        return b""
+    if _WILDCARD in origins:
+        # A pattern echoes the origin, which requests with credentials need.
+        origins = ("http://*", "https://*", _WILDCARD)
+    rule = CorsRule(tuple(origins), _METHODS, (_WILDCARD,), _EXPOSED)
+    return CORS_CODEC.encode(CorsConfiguration((rule,)))
 
 
 def asked_names(headers: Headers) -> tuple[str, ...]:

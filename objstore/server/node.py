@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import AsyncIterator, Iterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -25,18 +25,16 @@ from objstore.jobs.runner import JobRunner
 from objstore.metadata.metrics import register_catalog_metrics
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Clock
-from objstore.model.names import BucketName
 from objstore.model.startup import StartupError
 from objstore.observability.health import Readiness, health_app
 from objstore.observability.metrics import Gauge, Metrics
-from objstore.s3.inputs import CreateBucketInput
 from objstore.s3.operations import require_sound_table
 from objstore.server.backends.interface import Backend, in_service
 from objstore.server.console.lazy import AdminApiRouter, ConsoleApps, LazyConsole
 from objstore.server.http.listener import AsgiApp
+from objstore.server.initial_buckets import BucketDirectories, create_configured_buckets
 from objstore.server.jobs import node_jobs
 from objstore.server.request_path import Process, RequestPath, new_ids, open_request_path
-from objstore.service.ports import Call
 
 if TYPE_CHECKING:
     from objstore.server.workers.group import WorkerGroup
@@ -58,6 +56,8 @@ class Node(Struct, frozen=True):
     metrics: Metrics
     console: LazyConsole
     workers: WorkerGroup | None
+    offline_count: int
+    """Directories that were offline at the start."""
 
 
 @asynccontextmanager
@@ -83,12 +83,8 @@ async def open_node(
             process, backend, ids=ids, on_damage=repairer.report_damage, host_id=os.urandom(24)
         )
         repairer.serve(path.data)
-        readiness.step = "making sure of buckets"
-        if (
-            backend.peers is None
-        ):  # No deletion is in progress yet. In a cluster, `BucketRecovery` waits to be sure.
-            await path.gateway.registry.recover(clock.now())
-        await _create_buckets(path)
+        readiness.step = "creating buckets"
+        folders = await _prepare_buckets(path, backend)
 
         console = LazyConsole()
         endpoints, workers = await _open_endpoints(process, backend, path, repairer, console)
@@ -98,8 +94,9 @@ async def open_node(
         history = History(
             metrics, clock, backend.control, backend.directories.node_id, gather=gather
         )
+        jobs = node_jobs(backend, path, repairer, started_at=started_at)
         runner = JobRunner(
-            [*node_jobs(backend, path, repairer, started_at=started_at), history],
+            [*jobs, history, *([folders] if folders else [])],
             None if backend.peers is None else backend.is_coordinator,
         )
         metrics.add(*runner.gauges())
@@ -111,7 +108,7 @@ async def open_node(
         app = path.gateway.application(backend.settings, endpoints)
         console.make = partial(_make_console, backend, path, app, readiness, activity, history)
         readiness.become_ready()
-        notices = tuple(_notices(backend))
+        notices = tuple(_notices(backend, folders))
         yield Node(
             app,
             path.gateway.fast_path,
@@ -121,6 +118,7 @@ async def open_node(
             metrics,
             console,
             workers,
+            len(backend.directories.away),
         )
 
 
@@ -148,18 +146,18 @@ async def _open_backend(process: Process, settings: Settings) -> Backend:
     return await open_single(process, settings, directories)
 
 
-async def _create_buckets(path: RequestPath) -> None:
-    """Create the buckets of the setting `buckets`. An existing bucket is accepted, whatever its owner and region."""
-    parts, gateway = path.parts, path.gateway
-    identity = gateway.identities.identity_of(parts.root_keys.access_key)
-    for name in parts.settings.s3.buckets:
-        if await gateway.registry.find(name) is not None:
-            continue
-        call = Call(identity=identity, now=parts.clock.now())
-        try:
-            await gateway.services.buckets.create_bucket(call, CreateBucketInput(BucketName(name)))
-        except ObjstoreError as error:
-            raise StartupError(f"bucket {name} cannot be made: {error}") from error
+async def _prepare_buckets(path: RequestPath, backend: Backend) -> BucketDirectories | None:
+    """Create the initial buckets. Return the job that watches for bucket directories, if that is enabled."""
+    if backend.peers is None:
+        # No deletion is in progress yet. In a cluster, `BucketRecovery` waits to be sure.
+        await path.gateway.registry.recover(path.parts.clock.now())
+    await create_configured_buckets(path)
+    if not backend.settings.storage.bucket_directories:
+        return None
+    job = BucketDirectories(path, backend.settings.storage.dirs)
+    with suppress(ObjstoreError):  # The job runner retries and logs the error.
+        await job.work()
+    return job
 
 
 async def _open_endpoints(
@@ -214,7 +212,7 @@ def _make_console(
     return mount_console(path.parts, path.gateway, app, operations)
 
 
-def _notices(backend: Backend) -> Iterator[str]:
+def _notices(backend: Backend, folders: BucketDirectories | None) -> Iterator[str]:
     settings = backend.settings
     yield f"Durability    {backend.describe_durability()}"
     yield from backend.notices
@@ -226,3 +224,5 @@ def _notices(backend: Backend) -> Iterator[str]:
             yield f"TEMPORARY     {directory} {cause}"
     for name, cause in backend.directories.away.items():
         yield f"OFFLINE       {name}: {cause}"
+    for folder, cause in folders.rejected.items() if folders else ():
+        yield f"NOT SERVED    {folder} {cause}"

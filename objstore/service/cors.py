@@ -19,17 +19,20 @@ _REFUSED = (
 class CorsService:
     """Evaluates preflight requests against the bucket's CORS rules."""
 
-    def __init__(self, registry: BucketRegistry) -> None:
+    def __init__(self, registry: BucketRegistry, default: bytes = b"") -> None:
+        """`default` is the configuration for buckets that have none or do not exist yet."""
         self._registry = registry
+        self._default = default
 
     async def preflight_request(self, _: Call, request: PreflightInput) -> Grant:
         """Tell what a page may do. Raises `CorsForbidden` where no rule allows what it wants (s3 rule 6.5.2)."""
         bucket = await self._registry.find(request.bucket)
-        if bucket is None:
+        rules = (b"" if bucket is None else bucket.cors) or self._default
+        if bucket is None and not rules:
             raise _forbidden(request, "Bucket not found")
-        if not bucket.cors:
+        if not rules:
             raise _forbidden(request, "CORS is not enabled for this bucket.")
-        grant = grant_of(configuration_of(bucket.cors), request.question)
+        grant = grant_of(configuration_of(rules), request.question)
         if grant is None:
             raise _forbidden(
                 request, _REFUSED, resource="OBJECT" if request.is_object else "BUCKET"

@@ -4,12 +4,13 @@
     objstore-store.json    the drives that it was last served with, and when (`store_mark`)
     objstore-node.json     the node that serves it (`node_mark`)
     objstore-founding      exists only from the creation of a store until its first startup completes
+    cluster-secret         only in a cluster that `objstore-node server` started: the secret derived from the root keys
     shards/00 .. ff/       shard files under their names
     tmp/                   incomplete files on filesystems without O_TMPFILE; emptied at startup
     trash/                 deleted shards; the modification time is the time of the delete
     quarantine/            damaged shards that were replaced, and damaged catalogs; kept for an operator
 
-A directory is formatted only if it is empty or holds nothing but an interrupted format, never if it has foreign content. A
+A directory is formatted only if it holds at most empty subdirectories or an interrupted format, never foreign files. A
 missing mount looks like an empty directory on another filesystem, so the caller must decide whether an empty directory may be
 formatted (`read_identity` returns None for it).
 """
@@ -32,6 +33,7 @@ from objstore.storage.publish import create_directory, create_file, replace_file
 from objstore.storage.system import SYSTEM, System
 
 __all__ = [
+    "CLUSTER_SECRET_NAME",
     "FOUNDING_NAME",
     "IDENTITY_NAME",
     "MARK_NAME",
@@ -41,6 +43,7 @@ __all__ = [
     "TMP_NAME",
     "TRASH_NAME",
     "complete_drive",
+    "foreign_directories",
     "format_drive",
     "read_identity",
     "remove_files",
@@ -53,6 +56,7 @@ IDENTITY_NAME: Final = "objstore-drive.json"
 MARK_NAME: Final = "objstore-store.json"
 NODE_NAME: Final = "objstore-node.json"
 FOUNDING_NAME: Final = "objstore-founding"
+CLUSTER_SECRET_NAME: Final = "cluster-secret"  # noqa: S105 - a file name
 SHARDS_NAME: Final = "shards"
 TMP_NAME: Final = "tmp"
 TRASH_NAME: Final = "trash"
@@ -74,6 +78,8 @@ _IGNORED_NAMES: Final = (
     "System Volume Information",
     *(f".{name}.tmp" for name in _FILES_WITHOUT_DATA),
     *_FILES_WITHOUT_DATA[1:],
+    CLUSTER_SECRET_NAME,
+    f".{CLUSTER_SECRET_NAME}.tmp",
     "cluster",  # what a node knows of the others, which it has to ask before it formats anything
 )
 
@@ -207,12 +213,6 @@ def _check_blank(directory: Path) -> None:
         return
     except OSError as error:
         raise _unavailable("drive directory cannot be read", directory, error) from error
-    if ".minio.sys" in foreign:
-        raise DriveUnavailable(
-            "this is a MinIO data directory, whose format objstore cannot read: use an empty directory, and copy the objects "
-            "over S3, for example with rclone or `mc mirror`",
-            drive=str(directory),
-        )
     if foreign:
         raise DriveUnavailable(
             "directory is not empty and is not an objstore data directory",
@@ -226,10 +226,27 @@ def _foreign_names(directory: Path) -> Iterable[str]:
     for entry in directory.iterdir():
         if entry.name in _IGNORED_NAMES:
             continue
-        if entry.name not in _OWN_DIRECTORIES or not entry.is_dir():
+        if entry.name in _OWN_DIRECTORIES and entry.is_dir():
+            yield from (f"{entry.name}/{p.name}" for p in entry.rglob("*") if not p.is_dir())
+        elif _has_files(entry):
             yield entry.name
-            continue
-        yield from (f"{entry.name}/{path.name}" for path in entry.rglob("*") if not path.is_dir())
+
+
+def foreign_directories(directory: Path) -> dict[Path, bool]:
+    """Return the subdirectories that are not part of the layout, and whether each contains files. Raises `OSError`."""
+    return {
+        entry: _has_files(entry)
+        for entry in sorted(directory.iterdir())
+        if entry.name not in (*_OWN_DIRECTORIES, *_IGNORED_NAMES) and entry.is_dir()
+    }
+
+
+def _has_files(path: Path) -> bool:
+    """Return False only for a readable tree of directories without files or links."""
+    try:
+        return path.is_symlink() or any(map(_has_files, path.iterdir()))
+    except OSError:
+        return True
 
 
 def _encode_identity(identity: DriveIdentity) -> bytes:

@@ -30,6 +30,7 @@ from objstore.machine import ThreadPool
 from objstore.metadata.catalog import Catalog
 from objstore.model.instant import Clock
 from objstore.observability.metrics import Metrics
+from objstore.s3.cors import default_configuration
 from objstore.s3.hosts import HostNames
 from objstore.s3.signature import Authenticator, RegionPolicy, SigningKeyCache
 from objstore.server.gateway.query_actions import Actions, query_actions
@@ -136,6 +137,8 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
         region=settings.s3.region,
         names=names,
         console_url=_console_url(settings.listen),
+        default_cors=default_configuration(settings.s3.default_cors_origins),
+        ignores_canned_acls=settings.s3.ignore_canned_acls and not settings.s3.takes_acls,
     )
     fetches = ShareCounters(parts.control, directory)
     pipeline = _pipeline(parts, edge, services, quotas, fetches, hash_pool)
@@ -147,7 +150,7 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
             identities,
             quotas=quotas,
             refused=refused,
-            key_hosts=settings.access.issuer_key_hosts,
+            access=settings.access,
             find_version=services.lists.find_version,
         )
         queries = QueryApi(edge, pipeline, actions, directory)

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from typing import TypeAlias
 
+from objstore.config.settings import AccessSettings
 from objstore.server.gateway.issuer_documents import fetch_document
 from objstore.service.account_quota import AccountQuotas
 from objstore.service.iam.accounts import AccountActions
@@ -32,10 +33,10 @@ def query_actions(  # noqa: PLR0913 - what the actions are wired to
     *,
     quotas: AccountQuotas,
     refused: DenialLog,
-    key_hosts: Collection[str],
+    access: AccessSettings,
     find_version: FindVersion,
 ) -> Actions:
-    """Return the handlers of each service by the names of their actions; `key_hosts` may have keys of issuers of tokens."""
+    """Return the handlers of each service by the names of their actions."""
     simulation = SimulationActions(directory, registry.find, identities.account_named, find_version)
     accounts = AccountActions(
         directory,
@@ -50,5 +51,10 @@ def query_actions(  # noqa: PLR0913 - what the actions are wired to
             **accounts.actions(),
             "ListRefusedRequests": refused.list_refused_requests,
         },
-        "sts": actions_of_sts(directory, sessions, IssuerKeys(fetch_document, key_hosts)),
+        "sts": actions_of_sts(
+            directory,
+            sessions,
+            IssuerKeys(fetch_document, access.issuer_key_hosts),
+            ignores_unknown_roles=access.ignore_unknown_roles,
+        ),
     }

@@ -13,6 +13,7 @@ from objstore.config.settings import Settings
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.partitioning import CLUSTER_SPREAD
 from objstore.model.errors import check
+from objstore.s3.cors import default_configuration
 from objstore.s3.operations import OPERATIONS
 from objstore.s3.signature.outcome import RegionPolicy
 from objstore.service.acl import AclService
@@ -82,7 +83,7 @@ class Services:
             TaggingService(catalog, updater),
             self.lists,
             self.configurations,
-            CorsService(registry),
+            CorsService(registry, default_configuration(settings.s3.default_cors_origins)),
             QuotaService(registry, catalog),
             UnsetService(catalog),
         )

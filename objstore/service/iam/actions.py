@@ -76,10 +76,19 @@ def actions_of_iam(
 
 
 def actions_of_sts(
-    directory: Directory, sessions: Sessions, keys: IssuerKeys
+    directory: Directory,
+    sessions: Sessions,
+    keys: IssuerKeys,
+    *,
+    ignores_unknown_roles: bool = False,
 ) -> Mapping[str, Handler]:
     """Return the handlers of STS."""
-    tokens = TokenActions(directory, sessions, WebIdentities(directory, keys))
+    tokens = TokenActions(
+        directory,
+        sessions,
+        WebIdentities(directory, keys),
+        ignores_unknown_roles=ignores_unknown_roles,
+    )
     named: list[Handler] = [
         *(tokens.get_caller_identity, tokens.get_session_token),
         *(tokens.assume_role, tokens.assume_role_with_web_identity),

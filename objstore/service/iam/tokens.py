@@ -19,7 +19,7 @@ from objstore.service.iam.directory import Directory, Role
 from objstore.service.iam.documents import identity_policy_text
 from objstore.service.iam.errors import Denied, PackedPolicyTooLarge, ValidationError
 from objstore.service.iam.permission import question_of
-from objstore.service.iam.records import account_id_of
+from objstore.service.iam.records import Kind, account_id_of
 from objstore.service.iam.resources import Resource
 from objstore.service.iam.roles import HOUR_S, duration_s
 from objstore.service.iam.sessions import Session, Sessions
@@ -43,11 +43,17 @@ class TokenActions:
     """The STS actions. All but AssumeRoleWithWebIdentity need a signature."""
 
     def __init__(
-        self, directory: Directory, sessions: Sessions, web_identities: WebIdentities
+        self,
+        directory: Directory,
+        sessions: Sessions,
+        web_identities: WebIdentities,
+        *,
+        ignores_unknown_roles: bool = False,
     ) -> None:
         self._directory = directory
         self._sessions = sessions
         self._web_identities = web_identities
+        self._ignores_unknown_roles = ignores_unknown_roles
 
     async def get_caller_identity(self, call: IamCall) -> Answer:
         """Return the caller's ARN, account and user ID; needs no permission."""
@@ -68,7 +74,7 @@ class TokenActions:
         """Issue credentials of a role. Without a role they have the caller's permissions, limited by the session policy."""
         arn = call.parameters.get("RoleArn")
         name = _session_name(call) if arn else "session"
-        if not arn or _PLACEHOLDER.fullmatch(arn):
+        if not arn or _PLACEHOLDER.fullmatch(arn) or await self._is_made_up(call, arn):
             return self._assume_own_permissions(call, name)
         role, tags = self._role(arn), call.parameters.tags()
         if role is None or not trusts_caller(call, role, "sts:AssumeRole"):
@@ -117,6 +123,12 @@ class TokenActions:
         session = replace(self._limited(call, session), parent=call.caller.identity.access_key)
         user = {"AssumedRoleId": f"{call.account_id}:{name}", "Arn": call.caller.arn}
         return {**self._credentials(session), "AssumedRoleUser": user}
+
+    async def _is_made_up(self, call: IamCall, arn: str) -> bool:
+        """Return whether to ignore this ARN. Once the account has roles, a typo must not grant the caller's permissions."""
+        if not self._ignores_unknown_roles or (_ROLE.fullmatch(arn) and self._role(arn)):
+            return False
+        return not list(await self._directory.list(call.caller.identity.canonical_id, Kind.ROLE))
 
     def _role(self, arn: str) -> Role | None:
         """Return the role with this ARN. As in IAM, the case of its name does not matter, but its path does."""

@@ -37,9 +37,11 @@ def test_a_directory_that_was_emptied_under_a_node_is_blank(tmp_path, identity):
     format_drive(tmp_path, identity)
 
 
-def test_a_minio_directory_is_identified(tmp_path):
-    (tmp_path / ".minio.sys").mkdir()
-    with pytest.raises(DriveUnavailable, match=r"MinIO data directory.*rclone"):
+def test_subdirectories_are_content_only_if_they_contain_files(tmp_path):
+    (tmp_path / "photos" / "2026").mkdir(parents=True)
+    assert read_identity(tmp_path) is None
+    (tmp_path / "photos" / "2026" / "a.jpg").touch()
+    with pytest.raises(DriveUnavailable, match="not empty"):
         read_identity(tmp_path)
 
 

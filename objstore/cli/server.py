@@ -1,0 +1,188 @@
+"""`objstore-node server`: translates MinIO's command line and variables into settings, then runs like `serve`."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from objstore.cli.main import prepare_start, run_node
+from objstore.config.addresses import Address, parse_address
+from objstore.config.minio.certificates import tls_settings
+from objstore.config.minio.variables import MinioVariables
+from objstore.config.minio.volumes import Volumes, parse_volumes, peer_addresses
+from objstore.config.settings import Settings
+from objstore.config.sources import load_settings
+from objstore.model.startup import StartupError
+
+if TYPE_CHECKING:
+    from objstore.observability.health import Readiness
+    from objstore.server.node import Node
+
+__all__ = ["server", "translate"]
+
+_HELP = """Serve S3 with MinIO's command line, MINIO_* variables and defaults.
+
+A VOLUME is a directory, or a URL for a cluster. {1...4} expands to a range. Without arguments, MINIO_VOLUMES is used.
+MINIO_ROOT_USER and MINIO_ROOT_PASSWORD set the root keys; without them, the first start generates random ones.
+
+Unlike `serve`, this listens on all addresses, allows all origins in buckets without CORS rules, ignores canned ACLs, and creates
+a bucket for each empty directory in a volume. OBJSTORE_* variables take precedence over MINIO_* variables. The startup banner
+lists the variables that were ignored. Data written by MinIO cannot be read: copy it with `mc mirror` or `rclone sync`.
+
+\b
+Examples:
+  objstore-node server /data --console-address :9001
+  objstore-node server '/mnt/disk{1...4}'
+  objstore-node server 'http://node{1...4}/data{1...2}'
+"""
+_DIRECTORY = click.Path(path_type=Path, readable=False)
+
+
+class _Command(click.Command):
+    """A command that also takes options from `MINIO_OPTS`."""
+
+    def parse_args(self, context: click.Context, arguments: list[str]) -> list[str]:
+        options = MinioVariables(os.environ).words("MINIO_OPTS")
+        return super().parse_args(context, [*options, *arguments])
+
+
+@click.command(cls=_Command, help=_HELP, short_help="Serve S3 as a replacement for `minio server`.")
+@click.argument("volumes", metavar="VOLUME...", nargs=-1)
+@click.option("--address", metavar="HOST:PORT", help="S3 address.  [default: :9000]")
+@click.option("--console-address", metavar="HOST:PORT", help="Console address.  [default: :9001]")
+@click.option(
+    "-S",
+    "--certs-dir",
+    type=_DIRECTORY,
+    help="Serve HTTPS if this directory has public.crt and private.key.  [default: ~/.minio/certs]",
+)
+@click.option("-C", "--config-dir", type=_DIRECTORY, help="Look for certificates in PATH/certs.")
+@click.option("-q", "--quiet", is_flag=True, help="Log only warnings and errors.")
+@click.option("--json", is_flag=True, help="Log in JSON.")
+@click.option("--anonymous", is_flag=True, help="No effect: logs never contain secrets.")
+@click.option("--compat", "--no-compat", is_flag=True, hidden=True, help="No effect.")
+@click.option("--idle-timeout", metavar="DURATION", help="Close idle connections after this time.")
+@click.option("--read-header-timeout", metavar="DURATION", help="Time limit for request headers.")
+@click.option("--shutdown-timeout", metavar="DURATION", help="Time limit for a graceful shutdown.")
+def server(volumes: tuple[str, ...], **options: Any) -> int:
+    settings, ignored, is_secret_derived = translate(volumes, options, os.environ)
+    prepare_start(settings)
+    on_ready = _share_secret(settings) if is_secret_derived else None
+    return run_node(settings, partial(_open_node, ignored, on_ready))
+
+
+def translate(
+    volumes: Sequence[str], options: Mapping[str, Any], environ: Mapping[str, str]
+) -> tuple[Settings, list[str], bool]:
+    """Return the settings, the ignored variables, and whether the cluster secret has to be derived. Writes nothing."""
+    variables = MinioVariables(environ)
+    variables.require_supported()
+    variables.text("MINIO_OPTS")  # `_Command` has parsed it.
+    defaults = variables.settings() | tls_settings(
+        options.get("certs_dir"), options.get("config_dir")
+    )
+    load = partial(load_settings, flags=_flags(options), environ=environ)
+    given = load(defaults=defaults)
+    arguments = volumes or variables.words("MINIO_VOLUMES")
+    if not (arguments or given.storage.dirs or given.cluster.join or given.dev):
+        raise StartupError(
+            "no volume is given",
+            next_step="name a directory, as in `objstore-node server /data`, or set MINIO_VOLUMES",
+        )
+    try:
+        listen = parse_address(given.listen.address)
+        parsed = parse_volumes(arguments, listen.port)
+    except ValueError as error:
+        raise StartupError(str(error), next_step="see `objstore-node server --help`") from error
+    if parsed.is_https and given.listen.tls_cert is None:
+        raise StartupError(
+            "the volume URLs use https, but there is no certificate",
+            next_step="put public.crt and private.key into the directory of --certs-dir",
+        )
+    dirs, cluster = _place(parsed, listen) if parsed.nodes else (parsed.local, {})
+    settings = load(defaults=defaults | cluster)
+    if dirs:
+        settings = replace(settings, storage=replace(settings.storage, dirs=dirs))
+    is_secret_derived = bool(cluster) and given.cluster.cluster_secret_file is None
+    return settings, variables.ignored(), is_secret_derived
+
+
+def _flags(options: Mapping[str, Any]) -> dict[str, str]:
+    flags = {
+        "address": options.get("address"),
+        "console_address": options.get("console_address"),
+        "idle_timeout_s": options.get("idle_timeout"),
+        "head_timeout_s": options.get("read_header_timeout"),
+        "drain_deadline_s": options.get("shutdown_timeout"),
+        "log_level": options.get("quiet") and "warning",
+        "log_format": options.get("json") and "json",
+    }
+    return {name: value for name, value in flags.items() if value}
+
+
+def _place(volumes: Volumes, listen: Address) -> tuple[tuple[Path, ...], dict[str, Any]]:
+    """Return this node's directories, and the cluster settings if the URLs name several nodes."""
+    from objstore.config.minio.cluster import find_local_node  # noqa: PLC0415 - for clusters only
+    from objstore.storage.layout import CLUSTER_SECRET_NAME  # noqa: PLC0415
+
+    def on_wait(hosts: Sequence[str]) -> None:
+        click.echo(f"Waiting for DNS to find this node among {', '.join(hosts)}", err=True)
+
+    local = find_local_node(list(volumes.nodes), listen, on_wait)
+    dirs, peers = volumes.nodes[local], peer_addresses(list(volumes.nodes))
+    if len(peers) == 1:
+        return dirs, {}
+    return dirs, {
+        "peer_address": str(peers[local]),
+        "join": tuple(map(str, peers.values())),
+        "cluster_secret_file": dirs[0] / CLUSTER_SECRET_NAME,
+    }
+
+
+def _share_secret(settings: Settings) -> Callable[[], None]:
+    """Store the derived cluster secret. Return the function that drops the previous one."""
+    from objstore.config.minio.cluster import derive_secret, store_secret  # noqa: PLC0415 - for clusters only
+    from objstore.storage.layout import CLUSTER_SECRET_NAME  # noqa: PLC0415
+
+    file = settings.storage.dirs[0] / CLUSTER_SECRET_NAME
+    store = partial(store_secret, file, derive_secret(settings.access))
+    store(keep_previous=True)
+    return partial(store, keep_previous=False)
+
+
+@asynccontextmanager
+async def _open_node(
+    ignored: Sequence[str],
+    on_ready: Callable[[], None] | None,
+    settings: Settings,
+    readiness: Readiness,
+) -> AsyncIterator[Node]:
+    from msgspec import structs  # noqa: PLC0415 - keeps `--help` fast
+
+    from objstore.clock import SystemClock  # noqa: PLC0415
+    from objstore.server.node import open_node  # noqa: PLC0415
+
+    async with open_node(settings, readiness, clock=SystemClock()) as node:
+        if on_ready is not None:
+            on_ready()
+        lines = _banner_lines(settings, ignored, node.offline_count)
+        yield structs.replace(node, notices=(*node.notices, *lines))
+
+
+def _banner_lines(settings: Settings, ignored: Sequence[str], offline: int) -> Iterator[str]:
+    """Yield the ignored variables, and lines in the exact form that Testcontainers modules and scripts wait for."""
+    from objstore.server.banner import endpoint_url  # noqa: PLC0415 - keeps `--help` fast
+
+    if ignored:
+        yield f"IGNORED       {', '.join(ignored)}"
+    listen = settings.listen
+    yield f"API: {endpoint_url(parse_address(listen.address), is_tls=listen.tls_cert is not None)}"
+    online = max(0, len(settings.storage.dirs) - offline)
+    yield f"Status:         {online} Online, {offline} Offline."

@@ -1,0 +1,1 @@
+"""Translation of MinIO's variables and volume arguments into settings, for `objstore-node server`."""

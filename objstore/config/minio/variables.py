@@ -1,0 +1,192 @@
+"""MinIO's environment variables: reads them, and sorts them into translated, ignored and unsupported ones."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any, Final
+
+from objstore.config.settings import Secret
+from objstore.config.sources import first_line, is_service_link
+from objstore.config.text import decode, plain, unquoted
+from objstore.model.startup import StartupError
+
+__all__ = ["MinioVariables", "parse_env_file"]
+
+_SECRETS: Final = Path("/run/secrets")
+"""A relative name in a `_FILE` variable refers to a Docker secret."""
+_IMAGE_DEFAULTS: Final = frozenset({"access_key", "secret_key", "kms_master_key", "config.env"})
+"""MinIO's image sets `_FILE` variables to these names, which mean nothing unless the file exists."""
+_KEY_PAIRS: Final = (
+    ("MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"),
+    ("MINIO_ACCESS_KEY", "MINIO_SECRET_KEY"),
+)
+_ON: Final = frozenset({"on", "true", "yes", "1", "enabled"})
+_OFF: Final = frozenset({"off", "false", "no", "0", "disabled"})
+_ASSIGNMENT: Final = re.compile(r"(?:export\s+)?([A-Za-z_][A-Za-z0-9_]*)\s*=(.*)")
+_PROTECTIONS: Final = {
+    "MINIO_KMS_": "objstore has no server-side encryption; encrypt the volume instead",
+    "MINIO_SSE_": "objstore has no server-side encryption; encrypt the volume instead",
+    "MINIO_IDENTITY_OPENID_": "register the OIDC provider through the IAM API instead",
+    "MINIO_IDENTITY_LDAP_": "objstore has no LDAP support",
+    "MINIO_IDENTITY_TLS_": "objstore has no client certificate authentication",
+    "MINIO_IDENTITY_PLUGIN_": "objstore has no authentication plugins",
+    "MINIO_POLICY_": "objstore has no authorization plugins",
+    "MINIO_IAM_": "objstore has no authorization plugins",
+    "MINIO_AUDIT_": "objstore has no audit targets; set OBJSTORE_AUDIT_LOG to a file or `-` instead",
+    "MINIO_WORM": "objstore has no WORM mode",
+}
+"""By name prefix: protection that objstore would not provide, and the alternative."""
+
+
+def parse_env_file(text: str) -> dict[str, str]:
+    """Parse `NAME=value` lines, with optional `export` and quotes. Raises `ValueError`, which never shows a value."""
+    variables = {}
+    for number, line in enumerate(map(plain, text.split("\n")), 1):
+        if not line or line.startswith("#"):
+            continue
+        found = _ASSIGNMENT.fullmatch(line)
+        if found is None:
+            raise ValueError(f"line {number} is not NAME=value")
+        variables[found[1]] = unquoted(plain(found[2]))
+    return variables
+
+
+class MinioVariables:
+    """The `MINIO_*` variables of a process. All methods raise `StartupError` for invalid values."""
+
+    def __init__(self, environ: Mapping[str, str]) -> None:
+        self._used = {"MINIO_CONFIG_ENV_FILE"}
+        self._given = _relevant(environ)
+        if name := self._given.get("MINIO_CONFIG_ENV_FILE"):
+            try:
+                stored = parse_env_file(decode(Path(name).read_bytes()))
+            except (OSError, ValueError) as error:
+                cause = error.strerror if isinstance(error, OSError) else error
+                raise StartupError(f"MINIO_CONFIG_ENV_FILE: cannot read {name}: {cause}") from error
+            self._given = _relevant({**environ, **stored})
+
+    def __bool__(self) -> bool:
+        return bool(self._given)
+
+    def text(self, *names: str) -> str:
+        """Return the value of the first of these variables that is set, without surrounding quotes."""
+        return unquoted(next(filter(None, [self._value(name) for name in names]), ""))
+
+    def words(self, name: str) -> list[str]:
+        """Split a variable as a shell would."""
+        try:
+            return shlex.split(self.text(name))
+        except ValueError as error:
+            raise StartupError(f"{name}: {str(error).lower()}") from error
+
+    def address(self) -> str:
+        return self.text("MINIO_ADDRESS") or f":{self.text('MINIO_API_PORT_NUMBER') or 9000}"
+
+    def settings(self) -> dict[str, Any]:
+        """Return the settings that the variables and MinIO's defaults stand for, by name."""
+        port = self.text("MINIO_CONSOLE_PORT_NUMBER") or 9001
+        console = self.text("MINIO_CONSOLE_ADDRESS") or f":{port}"
+        optional = {
+            "region": self.text("MINIO_SITE_REGION", "MINIO_REGION_NAME", "MINIO_REGION"),
+            "public_url": self.text("MINIO_SERVER_URL"),
+            "domains": _items(self.text("MINIO_DOMAIN").lower()),
+            "buckets": _items(self.text("MINIO_DEFAULT_BUCKETS")),
+        }
+        return {
+            "address": self.address(),
+            "console_address": console if self._is_on("MINIO_BROWSER") else "",
+            "default_cors_origins": _items(self.text("MINIO_API_CORS_ALLOW_ORIGIN") or "*"),
+            "ignore_canned_acls": True,
+            "ignore_unknown_roles": True,
+            "bucket_directories": True,
+            **{name: value for name, value in optional.items() if value},
+            **self._root_keys(),
+        }
+
+    def require_supported(self) -> None:
+        """Stop the start if a variable asks for protection that objstore would not provide."""
+        if causes := list(self._unsupported()):
+            raise StartupError(*causes, next_step="unset these variables to run without them")
+
+    def ignored(self) -> list[str]:
+        """Return the variables that nothing has read so far."""
+        return sorted(self._given.keys() - self._used)
+
+    def _unsupported(self) -> Iterator[str]:
+        for name, value in sorted(self._given.items()):
+            prefix = next(filter(name.startswith, _PROTECTIONS), None)
+            if prefix and unquoted(value).lower() not in _OFF and not self._is_disabled(name):
+                yield f"{name} is not supported: {_PROTECTIONS[prefix]}"
+        if not self._is_on("MINIO_API_ROOT_ACCESS"):
+            yield "MINIO_API_ROOT_ACCESS=off is not supported: the root keys cannot be disabled"
+        if self.text("MINIO_PROMETHEUS_AUTH_TYPE").lower() not in {"", "public"}:
+            yield "MINIO_PROMETHEUS_AUTH_TYPE must be `public`: /_/metrics needs no authentication"
+
+    def _is_disabled(self, name: str) -> bool:
+        """Return whether `GROUP_ENABLE[_TARGET]=off` turns off the group of this variable."""
+        switches = {
+            other.partition("_ENABLE")[::2]: unquoted(value).lower()
+            for other, value in self._given.items()
+            if "_ENABLE" in other
+        }
+        matching = [key for key in switches if name.startswith(key[0]) and name.endswith(key[1])]
+        return bool(matching) and switches[max(matching, key=lambda key: len(key[1]))] in _OFF
+
+    def _root_keys(self) -> dict[str, Any]:
+        for names in _KEY_PAIRS:
+            user, password = map(self._value, names)
+            if user and password:
+                return {"root_access_key": user, "root_secret_key": Secret(password)}
+            if user or password:
+                given, missing = names if user else names[::-1]
+                raise StartupError(
+                    f"{given} is set, but {missing} is not",
+                    next_step="set both, or neither to get random keys; there are no default keys",
+                )
+        return {}
+
+    def _is_on(self, name: str) -> bool:
+        word = self.text(name).lower() or "on"
+        if word not in _ON | _OFF:
+            raise StartupError(f"{name}: {word!r} is neither `on` nor `off`")
+        return word in _ON
+
+    def _value(self, name: str) -> str:
+        """Return the value of a variable. Its `_FILE` form takes precedence, as in MinIO."""
+        self._used |= {name, f"{name}_FILE"}
+        if not (file := self._given.get(f"{name}_FILE")):
+            return self._given.get(name, "")
+        try:
+            return first_line(str(_secret_file(file)))
+        except ValueError as error:
+            raise StartupError(f"{name}_FILE: {error}") from error
+
+
+def _relevant(environ: Mapping[str, str]) -> dict[str, str]:
+    """Return MinIO's variables, without empty ones, those that Kubernetes adds, and the defaults of MinIO's image."""
+    given = {name: plain(value) for name, value in environ.items() if name.startswith("MINIO_")}
+    return {
+        name: value
+        for name, value in given.items()
+        if unquoted(value)
+        and not is_service_link(name, value)
+        and not _is_image_default(name, value)
+    }
+
+
+def _is_image_default(name: str, value: str) -> bool:
+    is_default = name.endswith("_FILE") and value in _IMAGE_DEFAULTS
+    return is_default and not os.access(_secret_file(value), os.F_OK)
+
+
+def _secret_file(name: str) -> Path:
+    path = Path(unquoted(name))
+    return _SECRETS / path if os.access(_SECRETS / path, os.F_OK) else path
+
+
+def _items(text: str) -> tuple[str, ...]:
+    return tuple(filter(None, re.split(r"[,;\s]+", text)))

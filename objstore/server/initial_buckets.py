@@ -1,0 +1,104 @@
+"""Buckets that the node creates itself: those of the setting `buckets`, and those requested with `mkdir` in a data directory."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+
+import structlog
+
+from objstore.jobs.job import Job, JobState, Scope
+from objstore.model.errors import ObjstoreError
+from objstore.model.names import BucketName, is_bucket_name
+from objstore.model.startup import StartupError
+from objstore.s3.inputs import CreateBucketInput, PutBucketPolicyInput
+from objstore.s3.public_policies import public_policy
+from objstore.server.request_path import RequestPath
+from objstore.service.bucket_access import BucketAccessService
+from objstore.service.iam.principals import PrincipalIds
+from objstore.service.ports import Call
+from objstore.storage.layout import foreign_directories
+
+__all__ = ["BucketDirectories", "create_configured_buckets"]
+
+_log = structlog.get_logger("objstore.node")
+
+
+async def create_configured_buckets(path: RequestPath) -> None:
+    """Create the buckets of the setting `buckets`. An existing bucket is left unchanged, whatever its owner and policy."""
+    for entry in path.parts.settings.s3.buckets:
+        name, _, level = entry.partition(":")
+        try:
+            await _create(path, name, public_policy(name, level or "none"))
+        except ObjstoreError as error:
+            raise StartupError(f"cannot create bucket {name}: {error}") from error
+
+
+async def _create(path: RequestPath, name: str, policy: bytes = b"") -> None:
+    parts, gateway = path.parts, path.gateway
+    if await gateway.registry.find(name) is not None:
+        return
+    root, now = gateway.identities.identity_of(parts.root_keys.access_key), parts.clock.now()
+    await gateway.services.buckets.create_bucket(
+        Call(identity=root, now=now), CreateBucketInput(BucketName(name))
+    )
+    if policy and (bucket := await gateway.registry.find(name)) is not None:
+        access = BucketAccessService(gateway.registry, PrincipalIds(gateway.directory))
+        await access.put_bucket_policy(
+            Call(identity=root, now=now, bucket=bucket),
+            PutBucketPolicyInput(BucketName(name), policy, confirms_removal=True),
+        )
+
+
+class BucketDirectories(Job):
+    """Creates a bucket for each empty subdirectory of a data directory, and reports those that cannot become one.
+
+    The subdirectory stays until its bucket is deleted. Objects are never stored in it.
+    """
+
+    name = "bucket_directories"
+    scope = Scope.NODE
+    interval_s = 0.5
+
+    def __init__(self, path: RequestPath, directories: Sequence[Path]) -> None:
+        super().__init__()
+        self._path = path
+        self._directories = directories
+        self._created: set[Path] = set()
+        self.rejected: dict[Path, str] = {}
+        """The subdirectories that are not served, with the reason."""
+
+    async def work(self) -> JobState:
+        found = await asyncio.to_thread(self._scan)
+        self._created &= found.keys()
+        rejected = {}
+        for folder, has_files in found.items():
+            if has_files:
+                rejected[folder] = "contains files, which are not served: upload them through S3"
+            elif not is_bucket_name(folder.name):
+                rejected[folder] = "is not a valid bucket name"
+            elif folder not in self._created:
+                await _create(self._path, folder.name)
+                self._created.add(folder)
+            elif await self._path.gateway.registry.find(folder.name) is None:
+                await asyncio.to_thread(_remove_empty, folder)
+        for folder, cause in rejected.items() - self.rejected.items():
+            _log.warning("bucket_directory_not_served", directory=str(folder), cause=cause)
+        self.rejected = rejected
+        return JobState.IDLE
+
+    def _scan(self) -> dict[Path, bool]:
+        found: dict[Path, bool] = {}
+        for directory in self._directories:
+            with suppress(OSError):  # The drive monitor reports offline directories.
+                found |= foreign_directories(directory)
+        return found
+
+
+def _remove_empty(folder: Path) -> None:
+    """Remove the directory of a deleted bucket, so that the next start does not create it again. Never removes a file."""
+    with suppress(OSError):
+        for path in (*sorted(folder.rglob("*"), reverse=True), folder):
+            path.rmdir()
