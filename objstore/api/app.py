@@ -1,4 +1,4 @@
-"""The ASGI application of the S3 port: dispatches to S3, to IAM and STS, or to the node's endpoints below `/_/`.
+"""The ASGI application of the S3 port: dispatches to S3, IAM and STS, the MinIO admin API, or the endpoints below `/_/`.
 
 `_` is not a valid bucket name, so the path prefix decides, unless the Host header names a bucket. This is not a Starlette router
 because it is on the S3 hot path. `OPTIONS /` without an Origin header is HAProxy's default health check and not an S3 request, so
@@ -26,17 +26,24 @@ _MINIO_HEALTH: Final = {
     b"/minio/health/cluster": _READY,
     b"/minio/health/cluster/read": _READY,
 }
+_MINIO_APIS: Final = (b"/minio/admin/v", b"/minio/kms/v")
 
 
 class NodeApp:
     """Dispatches each request by its raw path."""
 
     def __init__(
-        self, s3: Asgi, endpoints: Asgi, names: HostNames, queries: Asgi | None = None
+        self,
+        s3: Asgi,
+        endpoints: Asgi,
+        names: HostNames,
+        queries: Asgi | None = None,
+        minio: Asgi | None = None,
     ) -> None:
         self.s3 = s3
         """The S3 pipeline alone, for callers that have already routed the request."""
         self._queries = queries or s3
+        self._minio = minio or s3
         self._endpoints = endpoints
         self._names = names
 
@@ -52,6 +59,8 @@ class NodeApp:
             await self._endpoints({**_at(scope, _READY), "method": "GET"}, receive, send)
         elif raw_path in _MINIO_HEALTH and _is_probe(scope) and not self._has_bucket(scope):
             await self._endpoints(_at(scope, _MINIO_HEALTH[raw_path]), receive, send)
+        elif raw_path.startswith(_MINIO_APIS) and not self._has_bucket(scope):
+            await self._minio(scope, receive, send)
         else:
             await self.s3(scope, receive, send)
 

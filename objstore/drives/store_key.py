@@ -35,6 +35,7 @@ from objstore.service.iam.records import (
     ACCOUNTS,
     ENTITIES,
     PREFIX,
+    SERVICE_ACCOUNTS,
     SHARES,
     AccessKey,
     Kind,
@@ -64,6 +65,7 @@ _CODECS: Final[dict[Kind | None, RecordCodec[Any]]] = {
     Kind.USER: ENTITIES,
     Kind.ACCOUNT: ACCOUNTS,
     Kind.SHARE: SHARES,
+    Kind.SERVICE_ACCOUNT: SERVICE_ACCOUNTS,
 }
 """The records that have access keys."""
 

@@ -36,7 +36,7 @@ class Feature(NamedTuple):
     """Shown to clients whose request is rejected."""
     level: int
     formats: tuple[str, ...]
-    """`Command` for a catalog command, `Record.field` for a field, `?subresource` for a bucket configuration."""
+    """`Name` for a catalog command or IAM record, `Record.field` for a field, `?subresource` for a bucket configuration."""
 
 
 BASE_LEVEL: Final = 1
@@ -53,6 +53,8 @@ FEATURES: Final = (
     SPREAD_BUCKETS,
     Feature("object attribute updates", 2, ("UpdateAttributes",)),
     Feature("separately stored bucket configurations", 2, ("BucketRecord.configurations",)),
+    Feature("service accounts", 2, ("ServiceAccount",)),
+    Feature("disabled groups", 2, ("Entity.is_disabled",)),
 )
 
 SUPPORTED_LEVEL: Final = max(feature.level for feature in FEATURES)

@@ -35,6 +35,8 @@ class Temporary:
     anchors: tuple[str, ...] = ()
     """The access key, roles and policies that they depend on (`objstore.service.iam.anchors`)."""
     transitive_tags: Tags = ()
+    is_service_account: bool = False
+    """The key is stored and has no session token. It has the same restrictions as a session."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

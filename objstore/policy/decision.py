@@ -147,7 +147,7 @@ def _ask(policies: Iterable[Policy], question: Question) -> _Opinion:
     allow: Statement | None = None
     closest = Reach.NOT
     for policy in policies:
-        for statement in policy.on(question.action):
+        for statement in policy.on(question.action, question.alias):
             reach = statement.reach(question)
             if not reach:
                 continue

@@ -18,6 +18,7 @@ from objstore.model.errors import MalformedPolicy
 from objstore.model.limits import BUCKET_POLICY_BYTES_MAX
 from objstore.policy.conditions import Condition, UnknownOperator, compile_condition
 from objstore.policy.enforceability import actions_matching, fits, listed, unenforceable_parts
+from objstore.policy.minio import is_admin_action
 from objstore.policy.patterns import Patterns, no_values
 from objstore.policy.public import is_public
 from objstore.policy.statement import ANYBODY, Policy, Statement
@@ -182,6 +183,7 @@ class _StatementReader:
         self._judge_resources(resources)
         if not (excludes_actions or excludes_resources):
             self._judge_together(actions, resources)
+        aliases = [] if excludes_actions else list(filter(is_admin_action, actions))
         return Statement(
             number=self._number,
             sid=sid,
@@ -193,6 +195,7 @@ class _StatementReader:
             resources=Patterns(resources, has_variables=self._has_variables),
             excludes_resources=excludes_resources,
             conditions=tuple(self._conditions()),
+            aliases=Patterns(aliases, folds_case=True) if aliases else None,
         )
 
     def unsupported(self, statement: Statement) -> Iterable[str]:

@@ -23,6 +23,8 @@ __all__ = ["actions_matching", "fits", "listed", "unenforceable_parts"]
 _Finding: TypeAlias = tuple[str, str]
 _S3_ARN: Final = "arn:aws:s3:::"
 _STORAGE_ACTIONS: Final = BUCKET_ACTIONS | OBJECT_ACTIONS
+_ALIASED_ACTIONS: Final = frozenset(one for one in SERVED_ACTIONS if one.startswith("iam:"))
+"""The actions whose condition keys a statement on MinIO's `admin:` actions can use."""
 _SERVICES: Final = ("s3:", "iam:", "sts:", "objstore:")
 _NAMED_PRINCIPAL: Final = re.compile(
     r"arn:aws:(?:iam::[0-9]{12}:(?:root|(?:user|role)/[^*?$]+)|sts::[0-9]{12}:assumed-role/[^*?$/]+/[^*?$/]+)"
@@ -60,6 +62,8 @@ def unenforceable_parts(
     yield from _actions(written, statement)
     named = frozenset().union(*map(actions_matching, _texts(written, "Action")))
     actions = SERVED_ACTIONS - named if statement.excludes_actions else SERVED_ACTIONS & named
+    if statement.aliases is not None:
+        actions |= _ALIASED_ACTIONS
     if not actions:
         return  # about other services, such as KMS, which have their own keys
     element = "NotResource" if statement.excludes_resources else "Resource"

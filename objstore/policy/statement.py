@@ -65,6 +65,8 @@ class Question(NamedTuple):
     """Its ARN."""
     lookup: Lookup
     """What conditions ask about the request."""
+    alias: str = ""
+    """MinIO's name for the request, such as `admin:createuser`. A statement that names it applies like one on `action`."""
 
 
 class Statement(Struct, frozen=True, kw_only=True):
@@ -82,9 +84,13 @@ class Statement(Struct, frozen=True, kw_only=True):
     resources: Patterns
     excludes_resources: bool
     conditions: tuple[Condition, ...]
+    aliases: Patterns | None = None
+    """The `admin:` patterns in `Action`. `NotAction` has none: excluding `iam:*` must not leave its aliases allowed."""
 
-    def is_on(self, action: str) -> bool:
-        """Tell whether it speaks of an action, given in lower case."""
+    def is_on(self, action: str, alias: str = "") -> bool:
+        """Tell whether it applies to an action or its alias, given in lower case."""
+        if alias and self.aliases is not None and self.aliases.matches(alias, no_values):
+            return True
         return self.actions.matches(action, no_values) != self.excludes_actions
 
     def reach(self, question: Question) -> Reach:
@@ -131,11 +137,12 @@ class Policy:
         default_factory=dict, init=False, repr=False, compare=False
     )
 
-    def on(self, action: str) -> tuple[Statement, ...]:
+    def on(self, action: str, alias: str = "") -> tuple[Statement, ...]:
         """Return the statements on an action, given in lower case: the same few are asked about again and again."""
-        found = self._by_action.get(action)
+        key = action + alias
+        found = self._by_action.get(key)
         if found is None:
-            found = tuple(one for one in self.statements if one.is_on(action))
+            found = tuple(one for one in self.statements if one.is_on(action, alias))
             if len(self._by_action) < _ACTIONS_MAX:
-                self._by_action[action] = found
+                self._by_action[key] = found
         return found

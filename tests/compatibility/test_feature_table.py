@@ -94,7 +94,8 @@ def test_new_commands_and_stored_fields_belong_to_a_feature():
 def test_gate_sees_every_format_in_the_table():
     """The gate cannot see a misspelled name, a nested record's field, or a record that is written around it."""
     commands = set(get_args(AnyCommand))
-    seen = {kind.__name__ for kind in commands if feature_of(kind.__name__)} | ITEM_KINDS.keys()
+    whole = commands | set(get_args(IamRecord))
+    seen = {kind.__name__ for kind in whole if feature_of(kind.__name__)} | ITEM_KINDS.keys()
     for kind in commands | GATED_RECORDS:
         seen |= {f"{kind.__name__}.{field.name}" for field in gated_fields(kind)}
     assert sorted(name for feature in FEATURES for name in feature.formats) == sorted(seen)

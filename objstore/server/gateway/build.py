@@ -11,6 +11,7 @@ import random
 import socket
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import Final
 from urllib.parse import urlsplit
 
@@ -19,6 +20,7 @@ from msgspec import Struct
 from objstore.api.app import Asgi, NodeApp
 from objstore.api.edge import Edge
 from objstore.api.fast_path import FastPath
+from objstore.api.minio_router import MinioRouter
 from objstore.api.pipeline import Pipeline
 from objstore.api.query_api import QueryApi
 from objstore.cluster.control.store import ControlStore
@@ -33,6 +35,7 @@ from objstore.observability.metrics import Metrics
 from objstore.s3.cors import default_configuration
 from objstore.s3.hosts import HostNames
 from objstore.s3.signature import Authenticator, RegionPolicy, SigningKeyCache
+from objstore.server.gateway.node_status import read_status
 from objstore.server.gateway.query_actions import Actions, query_actions
 from objstore.server.gateway.request_log import RequestLog
 from objstore.server.gateway.services import Services
@@ -94,11 +97,32 @@ class Gateway(Struct, frozen=True):
     """Below which a host names a bucket."""
     catalog: Catalog
     """`GatewayParts.catalog` behind the feature gate. All code that submits commands must use this one."""
+    parts: GatewayParts
 
     def application(self, settings: Settings, pages: Asgi) -> NodeApp:
         """Return what the server runs, with the node's own pages."""
         s3 = limit_uploads(self.pipeline, settings)
-        return NodeApp(s3, pages, self.names, self.queries)
+        minio = MinioRouter(
+            s3, self.registry, partial(self._minio_admin, pages, self.parts.clock.monotonic_s())
+        )
+        return NodeApp(s3, pages, self.names, self.queries, minio)
+
+    def _minio_admin(self, pages: Asgi, started_s: float) -> Asgi:
+        from objstore.api.minio.app import MinioAdminApi  # noqa: PLC0415 - loaded on first use
+        from objstore.api.minio.request import Backend  # noqa: PLC0415 - likewise
+
+        parts = self.parts
+        status = partial(read_status, pages, parts.root_keys, parts.clock, self.edge.region)
+        public_host = urlsplit(parts.settings.listen.public_url).netloc
+        backend = Backend(
+            self.directory,
+            self.actions["iam"],
+            self.registry,
+            self.catalog,
+            status,
+            lambda: int(parts.clock.monotonic_s() - started_s),
+        )
+        return MinioAdminApi(self.edge, self.pipeline, backend, public_host=public_host)
 
 
 @contextmanager
@@ -113,6 +137,7 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
     identities = _identities(settings, parts.root_keys, directory)
     directory.fixed_account = identities.account_named
     directory.fixed_secret = identities.fixed_secret
+    directory.now = parts.clock.now
     identities.sessions = Sessions(sealer, directory, identities.caller_of)
     quotas = AccountQuotas(directory.quota_of, registry, parts.catalog, parts.clock)
     catalog = with_spread_writes(catalog, parts.ids, lambda: quotas.under_way)
@@ -169,6 +194,7 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
             queries,
             names,
             catalog,
+            parts,
         )
     finally:
         hash_pool.shutdown(wait=False)

@@ -86,12 +86,17 @@ class AccountActions:
             raise DeleteConflict(
                 "Cannot delete entity, must delete buckets, users, groups, roles and policies first."
             )
+        await self._directory.remove_service_accounts(account, "")
         await self._directory.remove(account, Kind.ACCOUNT, held.record.name, held.revision)
         return {}
 
     async def _create_key(self, call: IamCall) -> Answer:
         """Make another key pair, to change the first."""
         held = await self._held(call)
+        if call.caller.temporary is not None and account_named(held.record.name) == call.account:
+            raise Denied(
+                "Temporary credentials and service accounts cannot create a key for their own account."
+            )
         if len(held.record.keys) >= KEYS_MAX:
             raise LimitExceeded(f"Cannot exceed quota for AccessKeysPerAccount: {KEYS_MAX}")
         key, secret = new_key(self._directory, call.now)
@@ -147,7 +152,7 @@ class AccountActions:
 def _for_root(handler: Handler) -> Handler:
     async def judged(call: IamCall) -> Answer:
         if not call.caller.principal.is_administrator:
-            raise Denied("Only root manages accounts.")
+            raise Denied("Only root can manage accounts.")
         return await handler(call)
 
     return judged

@@ -25,6 +25,9 @@ READY_MADE: Final[Mapping[str, str]] = {
         "AmazonS3FullAccess": _allowing("s3:*"),
         "AmazonS3ReadOnlyAccess": _allowing("s3:Get*", "s3:List*"),
         "consoleAdmin": _allowing("s3:*", "iam:*", "sts:*", "objstore:*"),
+        "diagnostics": _allowing(
+            "objstore:GetCluster", "objstore:GetActivity", "objstore:GetMetrics"
+        ),
         "readwrite": _allowing("s3:*"),
         "readonly": _allowing("s3:GetBucketLocation", "s3:GetObject"),
         "writeonly": _allowing("s3:PutObject"),

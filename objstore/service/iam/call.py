@@ -72,6 +72,10 @@ class IamCall(Struct, frozen=True):
     origin: Origin = _NOWHERE
     resolved: dict[tuple[Kind, str], LoadedEntity[Any] | None] = field(default_factory=dict)
     """Records that this request has looked up. Authorization and the action use the same ones (`lookup.py`)."""
+    alias: str = ""
+    """The lower-case `admin:` action of a request to the MinIO admin API (`Question.alias`)."""
+    is_self_service: bool = False
+    """The request needs no Allow. An explicit Deny still applies."""
 
     @property
     def account(self) -> CanonicalId:

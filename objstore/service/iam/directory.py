@@ -21,6 +21,7 @@ from objstore.cluster.control.store import VALUE_BYTES_MAX, Change, ControlStore
 from objstore.cluster.control.view import ControlView, Write
 from objstore.cluster.feature_level import FeatureGate
 from objstore.model.errors import CorruptRecord
+from objstore.model.instant import Instant
 from objstore.model.names import AccountId, CanonicalId
 from objstore.model.objects import Identity, Quota
 from objstore.model.versioned import RecordCodec
@@ -42,6 +43,7 @@ from objstore.service.iam.records import (
     POLICIES,
     PREFIX,
     PROVIDERS,
+    SERVICE_ACCOUNTS,
     SHARES,
     AccessKey,
     Account,
@@ -49,6 +51,7 @@ from objstore.service.iam.records import (
     Kind,
     ManagedPolicy,
     Provider,
+    ServiceAccount,
     Share,
     account_id_of,
     account_named,
@@ -59,18 +62,22 @@ from objstore.service.iam.sealing import Sealer
 
 __all__ = ["Directory", "LoadedEntity", "PolicyUses", "Role", "compiled_policy", "link_caller"]
 
-Record: TypeAlias = Entity | ManagedPolicy | Provider | Account | Share
-Thing = TypeVar("Thing", Entity, ManagedPolicy, Provider, Account, Share)
+Record: TypeAlias = Entity | ManagedPolicy | Provider | Account | Share | ServiceAccount
+_KeyRecord: TypeAlias = Entity | Account | Share | ServiceAccount
+Thing = TypeVar("Thing", Entity, ManagedPolicy, Provider, Account, Share, ServiceAccount)
 
 
 _ARN_PARTS: Final = 6
 _FINGERPRINT_DIGITS: Final = 16
+_NEVER: Final = Instant(253_402_300_799_000)
+"""The end of the year 9999."""
 _CODECS: Final[Mapping[Kind, RecordCodec[Any]]] = {
     **dict.fromkeys((Kind.USER, Kind.GROUP, Kind.ROLE), ENTITIES),
     Kind.POLICY: POLICIES,
     Kind.PROVIDER: PROVIDERS,
     Kind.ACCOUNT: ACCOUNTS,
     Kind.SHARE: SHARES,
+    Kind.SERVICE_ACCOUNT: SERVICE_ACCOUNTS,
 }
 
 
@@ -85,7 +92,7 @@ class _Holder(NamedTuple):
     """Whose an access key is."""
 
     account: CanonicalId
-    record: Entity | Account | Share
+    record: _KeyRecord
     key: AccessKey
 
 
@@ -127,6 +134,8 @@ class Directory:
         """Returns root or a user of the settings by name; set where they are known."""
         self.fixed_secret: Callable[[str], str | None] = lambda _: None
         """Returns the secret of one of their access keys; set in the same place."""
+        self.now: Callable[[], Instant] = lambda: _NEVER
+        """The clock by which service accounts expire; set in the same place."""
         self.propagate: Callable[[Write], Awaitable[None]] | None = None
         """Waits until all processes of this node have applied a write. Set on nodes with workers."""
 
@@ -154,14 +163,20 @@ class Directory:
     def caller_of(self, access_key: str) -> Caller | None:
         """Return the owner of a key with its policies, or None for a key that may not be used now."""
         caller = self._callers.get(access_key)
-        if caller is None and access_key in self._holders:
-            holder = self._holders[access_key]
-            if not self._is_usable(holder):
-                return None
-            if isinstance(holder.record, Share):
-                return self._sharer(holder.account, holder.record)
+        if caller is not None and caller.temporary is None:
+            return caller
+        holder = self._holders.get(access_key)
+        if holder is None or not self._is_usable(holder):
+            return None
+        if isinstance(holder.record, Share):
+            return self._sharer(holder.account, holder.record)
+        if caller is None:
             caller = self._callers[access_key] = self._caller(holder)
         return caller
+
+    def is_key_taken(self, access_key: str) -> bool:
+        """Tell whether any account has an access key with this ID, active or not."""
+        return access_key in self._holders or self.fixed_secret(access_key) is not None
 
     def binding(self, access_key: str) -> str | None:
         """Return what console sessions are bound to: it changes when a key is replaced or deactivated. None if unusable."""
@@ -192,9 +207,27 @@ class Directory:
         record = holder.record
         if isinstance(record, Share) and record.parent:
             return self.fingerprint(record.parent) == record.parent_fingerprint
+        if isinstance(record, ServiceAccount):
+            is_expired = record.expires is not None and self.now() >= record.expires
+            return (
+                holder.key.is_active
+                and not is_expired
+                and self._has_active_owner(holder.account, record)
+            )
         if isinstance(record, Account) and record.is_of_settings:
             return holder.key.is_active and self.fixed_account(record.name) is not None
         return holder.key.is_active
+
+    def _has_active_owner(self, account: CanonicalId, record: ServiceAccount) -> bool:
+        if record.owner_id:
+            user = self._by_id.get(record.owner_id)
+            return user is not None and user.has_active_key
+        if self.fixed_account(record.owner) is not None:
+            return True
+        owner = self._records.get(item_key(account, Kind.ACCOUNT, record.owner))
+        if not isinstance(owner, Account) or owner.is_of_settings:
+            return False
+        return any(key.is_active for key in owner.keys)
 
     def policy_text(self, arn: str) -> str | None:
         """Return the text in force of a managed policy, ready-made or of an account."""
@@ -304,7 +337,8 @@ class Directory:
     def is_empty(self, account: CanonicalId) -> bool:
         """Tell whether an account has no users, groups, roles, policies or providers."""
         return not any(
-            name.startswith(f"{PREFIX}{account}/") and not isinstance(record, Account | Share)
+            name.startswith(f"{PREFIX}{account}/")
+            and not isinstance(record, Account | Share | ServiceAccount)
             for name, record in self._records.items()
         )
 
@@ -346,7 +380,7 @@ class Directory:
             return  # of a newer version
         self._accounts[account_id_of(account)] = account
         before = self._records.pop(change.key, None)
-        if isinstance(before, Entity | Account | Share):
+        if isinstance(before, _KeyRecord):
             self._forget(before)
         self._callers.clear()
         if kind is Kind.ACCOUNT:
@@ -359,16 +393,25 @@ class Directory:
             self._by_id[record.entity_id] = record
         if isinstance(record, Account) and record.quota is not None:
             self._quotas[account] = record.quota
-        if isinstance(record, Entity | Account | Share):
+        if isinstance(record, _KeyRecord):
             for key in record.keys:
-                self._holders[key.access_key] = _Holder(account, record, key)
+                self._remember(_Holder(account, record, key))
 
-    def _forget(self, record: Entity | Account | Share) -> None:
+    def _remember(self, holder: _Holder) -> None:
+        """Index a key. If concurrent requests chose the same ID for different owners, the earlier key wins."""
+        access_key = holder.key.access_key
+        other = self._holders.get(access_key)
+        if other is None or holder.key.created <= other.key.created:
+            self._holders[access_key] = holder
+            self._secrets.pop(access_key, None)
+
+    def _forget(self, record: _KeyRecord) -> None:
         """Drop what was remembered of a record; one that has got another name since keeps its keys."""
         if isinstance(record, Entity) and self._by_id.get(record.entity_id) is record:
             del self._by_id[record.entity_id]
         for key in record.keys:
-            if self._holders[key.access_key].record is record:
+            holder = self._holders.get(key.access_key)
+            if holder is not None and holder.record is record:
                 del self._holders[key.access_key]
                 self._secrets.pop(key.access_key, None)
 
@@ -389,6 +432,8 @@ class Directory:
 
     def _caller(self, holder: _Holder) -> Caller:
         account, user, key = holder
+        if isinstance(user, ServiceAccount):
+            return self._service_caller(account, user)
         identity = Identity(user.name, key.access_key, account, account_id_of(account))
         if isinstance(user, Account | Share):
             fixed = self.fixed_account(user.name) if isinstance(user, Account) else None
@@ -403,6 +448,20 @@ class Directory:
             boundary=self._boundary(user),
         )
 
+    def _service_caller(self, account: CanonicalId, record: ServiceAccount) -> Caller:
+        """Return the owner of a usable service account, in a session that the account's policy limits."""
+        owner = (
+            self._by_id[record.owner_id]
+            if record.owner_id
+            else Account(record.owner, record.created)
+        )
+        return in_session(
+            self._caller(_Holder(account, owner, record.keys[0])),
+            access_key=record.name,
+            temporary=Temporary(record.created, record.expires or _NEVER, is_service_account=True),
+            policies=(compiled_policy(record.policy),) if record.policy else None,
+        )
+
     def _boundary(self, holder: Entity) -> Policy | None:
         if not holder.boundary:
             return None
@@ -414,7 +473,7 @@ class Directory:
     def _policies(self, user: Entity) -> Iterator[tuple[str, str]]:
         """Yield names and texts of all policies of a user and his groups, or of a role."""
         for holder in (user, *map(self._by_id.get, user.groups)):
-            if holder is None:
+            if holder is None or holder.is_disabled:
                 continue
             yield from holder.inline
             for arn in holder.attached:
@@ -452,6 +511,28 @@ class Directory:
         """Return a share as it is now."""
         item = await self._control.get(item_key(account, Kind.SHARE, name))
         return None if item is None else LoadedEntity(SHARES.decode(item.value), item.revision)
+
+    async def load_service_account(
+        self, account: CanonicalId, access_key: str
+    ) -> LoadedEntity[ServiceAccount] | None:
+        """Return a service account as it is now, ignoring the case of its access key."""
+        item = await self._control.get(item_key(account, Kind.SERVICE_ACCOUNT, access_key))
+        if item is None:
+            return None
+        return LoadedEntity(SERVICE_ACCOUNTS.decode(item.value), item.revision)
+
+    async def list_service_accounts(
+        self, account: CanonicalId
+    ) -> Sequence[LoadedEntity[ServiceAccount]]:
+        """Return all service accounts of an account and its users."""
+        items = await self._items(account, Kind.SERVICE_ACCOUNT)
+        return [LoadedEntity(SERVICE_ACCOUNTS.decode(one.value), one.revision) for one in items]
+
+    async def remove_service_accounts(self, account: CanonicalId, owner_id: str) -> None:
+        """Remove the service accounts of a user, or of the account itself if `owner_id` is empty."""
+        for record, revision in await self.list_service_accounts(account):
+            if record.owner_id == owner_id:
+                await self.remove(account, Kind.SERVICE_ACCOUNT, record.name, revision)
 
     async def list(self, account: CanonicalId, kind: Kind) -> Iterable[Entity]:
         """Return all users or groups of an account, in order of name."""

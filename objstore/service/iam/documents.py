@@ -7,6 +7,7 @@ from contextlib import contextmanager
 
 from objstore.model.errors import MalformedPolicy
 from objstore.policy.document import compile_identity_policy, require_supported
+from objstore.policy.minio import with_admin_resources
 from objstore.service.iam.call import IamCall
 from objstore.service.iam.errors import MalformedPolicyDocument
 
@@ -24,7 +25,7 @@ def as_iam_error() -> Iterator[None]:
 
 def identity_policy_text(call: IamCall, parameter: str = "PolicyDocument") -> str:
     """Return the policy in a parameter. Raises `MalformedPolicyDocument` unless it can be enforced as written."""
-    text = call.parameters.text(parameter)
+    text = with_admin_resources(call.parameters.text(parameter))
     with as_iam_error():
         require_supported(compile_identity_policy(text.encode()))
     return text

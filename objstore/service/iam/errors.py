@@ -12,6 +12,7 @@ __all__ = [
     "Denied",
     "EntityAlreadyExists",
     "InvalidInput",
+    "InvalidSecretKey",
     "LimitExceeded",
     "MalformedPolicyDocument",
     "NoSuchEntity",
@@ -32,6 +33,10 @@ class ValidationError(QueryRefusal):
     """A parameter is missing or cannot be."""
 
     code = "ValidationError"
+
+
+class InvalidSecretKey(ValidationError):
+    """A secret key that the caller chose is too short or too long."""
 
 
 class InvalidInput(QueryRefusal):

@@ -24,7 +24,7 @@ from objstore.service.iam.paging import page_of
 from objstore.service.iam.records import Entity, Kind, ManagedPolicy, PolicyVersion
 from objstore.service.iam.users import new_id
 
-__all__ = ["CHARACTERS_MAX", "VERSIONS_MAX", "PolicyActions"]
+__all__ = ["CHARACTERS_MAX", "VERSIONS_MAX", "PolicyActions", "managed_policy_text"]
 
 VERSIONS_MAX: Final = 5
 CHARACTERS_MAX: Final = 6144
@@ -52,7 +52,7 @@ class PolicyActions:
             name=name,
             policy_id=new_id("ANPA"),
             created=call.now,
-            versions=(PolicyVersion(1, _judged(call), call.now),),
+            versions=(PolicyVersion(1, managed_policy_text(call), call.now),),
             path=call.parameters.path(),
             description=call.parameters.get("Description") or "",
             tags=call.parameters.tags(),
@@ -138,7 +138,7 @@ class PolicyActions:
     async def create_policy_version(self, call: IamCall) -> Answer:
         """Add a text, and put it in force if the request says so."""
         held = await find_policy(self._directory, call)
-        policy, text = held.record, _judged(call)
+        policy, text = held.record, managed_policy_text(call)
         if len(policy.versions) >= VERSIONS_MAX:
             raise LimitExceeded(
                 f"A managed policy can have up to {VERSIONS_MAX} versions. Before you create a new version, you must delete an "
@@ -230,7 +230,8 @@ def _shown(call: IamCall, policy: ManagedPolicy, uses: PolicyUses) -> Answer:
     }
 
 
-def _judged(call: IamCall) -> str:
+def managed_policy_text(call: IamCall) -> str:
+    """Return the validated `PolicyDocument` of a request."""
     text = identity_policy_text(call)
     if size_of(text) > CHARACTERS_MAX:
         raise LimitExceeded(f"Cannot exceed quota for PolicySize: {CHARACTERS_MAX}")

@@ -17,7 +17,7 @@ from objstore.service.iam.directory import Directory
 from objstore.service.iam.errors import Denied, ValidationError
 from objstore.service.iam.resources import ANY_RESOURCE, RESOLVERS, Resource
 
-__all__ = ["question_of", "require"]
+__all__ = ["question_of", "require", "require_on"]
 
 _TAGGING_AT_CREATION: Final = {
     f"iam:Create{word}": f"iam:Tag{word}"
@@ -35,17 +35,19 @@ async def require(call: IamCall, directory: Directory, action: str) -> None:
     try:
         resources = await RESOLVERS[name](directory, call)
     except ValidationError:
-        _require_on(call, action, ANY_RESOURCE)
+        require_on(call, action, ANY_RESOURCE)
         raise
     for resource in resources:
-        _require_on(call, action, resource)
+        require_on(call, action, resource)
         if action in _TAGGING_AT_CREATION and call.parameters.tags():
-            _require_on(call, _TAGGING_AT_CREATION[action], resource)
+            require_on(call, _TAGGING_AT_CREATION[action], resource)
 
 
-def _require_on(call: IamCall, action: str, resource: Resource) -> None:
+def require_on(call: IamCall, action: str, resource: Resource) -> None:
+    """Raise `Denied` unless the caller may perform an action on one resource of its account."""
     caller = call.caller
-    if not decide(question_of(call, action, resource), caller.rights(call.account)).is_allowed:
+    decision = decide(question_of(call, action, resource), caller.rights(call.account))
+    if not (decision.is_allowed or (call.is_self_service and decision.statement is None)):
         raise Denied(
             f"User: {caller.arn} is not authorized to perform: {action} on resource: {resource.shown} because no "
             f"identity-based policy allows the {action} action"
@@ -56,7 +58,7 @@ def question_of(call: IamCall, action: str, resource: Resource) -> Question:
     """Return the question whether a request may perform an action on a resource."""
     action = action.lower()
     lookup = partial(_values, call, action, resource)
-    return Question(call.caller.principal, action, resource.arn, lookup)
+    return Question(call.caller.principal, action, resource.arn, lookup, call.alias)
 
 
 def _values(call: IamCall, action: str, resource: Resource, key: str) -> tuple[str, ...] | None:
@@ -73,7 +75,7 @@ def _values(call: IamCall, action: str, resource: Resource, key: str) -> tuple[s
     group, slash, tag = key.partition("/")
     if slash:
         tags: Tags = parameters.tags() if group == "aws:requesttag" else ()
-        if group in {"aws:resourcetag", "iam:resourcetag"}:
+        if group in {"aws:resourcetag", "iam:resourcetag", "s3:buckettag"}:
             tags = resource.tags
         return tuple(value for name, value in tags if name.lower() == tag) or None
     if key == "iam:permissionsboundary":

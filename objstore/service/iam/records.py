@@ -23,6 +23,7 @@ __all__ = [
     "POLICIES",
     "PREFIX",
     "PROVIDERS",
+    "SERVICE_ACCOUNTS",
     "SHARES",
     "AccessKey",
     "Account",
@@ -31,6 +32,7 @@ __all__ = [
     "ManagedPolicy",
     "PolicyVersion",
     "Provider",
+    "ServiceAccount",
     "Share",
     "account_id_of",
     "account_named",
@@ -53,6 +55,7 @@ class Kind(Enum):
     PROVIDER = "oidc-provider"
     ACCOUNT = "account"
     SHARE = "share"
+    SERVICE_ACCOUNT = "service-account"
 
 
 class AccessKey(msgspec.Struct, frozen=True, array_like=True):
@@ -89,6 +92,13 @@ class Entity(msgspec.Struct, frozen=True, array_like=True):
     session_s_max: int = 3600
     trust_ids: tuple[tuple[str, str], ...] = ()
     """Users and roles that `trust` names, with the ids that they had when it came."""
+    is_disabled: bool = False
+    """Of a group: its policies do not apply to its members."""
+
+    @property
+    def has_active_key(self) -> bool:
+        """A user without one counts as disabled, and its service accounts do not work."""
+        return any(key.is_active for key in self.keys)
 
 
 class PolicyVersion(msgspec.Struct, frozen=True, array_like=True):
@@ -173,11 +183,31 @@ class Share(msgspec.Struct, frozen=True, array_like=True):
     """The account that owned the bucket. Another tenant may get its name later."""
 
 
+class ServiceAccount(msgspec.Struct, frozen=True, array_like=True):
+    """An additional access key of a user or an account, optionally limited by a policy and an expiry time."""
+
+    name: str
+    """The access key ID."""
+    created: Instant
+    owner: str
+    """The name of the user or account at the time of creation."""
+    owner_id: str
+    """The ID of that user; empty for the account itself."""
+    keys: tuple[AccessKey, ...]
+    """Exactly one."""
+    policy: str = ""
+    """A session policy; empty for all permissions of the owner."""
+    expires: Instant | None = None
+    label: str = ""
+    description: str = ""
+
+
 ENTITIES: Final = RecordCodec(Entity, version=1)
 POLICIES: Final = RecordCodec(ManagedPolicy, version=1)
 PROVIDERS: Final = RecordCodec(Provider, version=1)
 ACCOUNTS: Final = RecordCodec(Account, version=1)
 SHARES: Final = RecordCodec(Share, version=1)
+SERVICE_ACCOUNTS: Final = RecordCodec(ServiceAccount, version=1)
 
 
 def item_key(account: CanonicalId, kind: Kind, name: str = "") -> str:

@@ -142,7 +142,9 @@ class TokenActions:
         """Return a session that cannot outlast the credentials that signed the request."""
         expires, caller = Instant(call.now + length_s * MS_PER_SECOND), call.caller
         if caller.temporary is not None:
-            expires, anchors = min(expires, caller.temporary.expires), caller.temporary.anchors
+            expires = min(expires, caller.temporary.expires)
+        if caller.temporary is not None and not caller.temporary.is_service_account:
+            anchors = caller.temporary.anchors
         elif caller.identity.access_key:
             anchors = (anchor(self._directory, "key", caller.identity.access_key),)
         else:

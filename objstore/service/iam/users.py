@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import hmac
+import re
 import secrets
 import string
 from typing import Final
@@ -16,6 +18,7 @@ from objstore.service.iam.errors import (
     DeleteConflict,
     Denied,
     EntityAlreadyExists,
+    InvalidSecretKey,
     LimitExceeded,
     NoSuchEntity,
     ValidationError,
@@ -24,13 +27,26 @@ from objstore.service.iam.lookup import find_user, load_entity, own_user_name
 from objstore.service.iam.paging import entities_of, page_of
 from objstore.service.iam.records import AccessKey, Account, Entity, Kind
 
-__all__ = ["GROUPS_MAX", "KEYS_MAX", "UserActions", "new_id", "new_key"]
+__all__ = [
+    "GROUPS_MAX",
+    "KEYS_MAX",
+    "UserActions",
+    "chosen_key",
+    "new_id",
+    "new_key",
+    "new_secret",
+    "with_secret",
+    "with_status",
+]
 
 KEYS_MAX: Final = 2
 """Of a user: the second one is there to change the first."""
 GROUPS_MAX: Final = 10
 _ID_LETTERS: Final = string.ascii_uppercase + "234567"
 _SECRET_LETTERS: Final = string.ascii_letters + string.digits
+_CHOSEN_KEY: Final = re.compile(r"[\w+=.@-]{3,128}", re.ASCII)
+_SESSION_KEY: Final = re.compile(r"ASIA[A-Z2-7]{16}")
+_SECRET_LENGTHS: Final = range(8, 129)
 _STATUS: Final = {"Active": True, "Inactive": False}
 
 
@@ -42,8 +58,48 @@ def new_id(prefix: str, length: int = 17) -> str:
 def new_key(directory: Directory, now: Instant) -> tuple[AccessKey, str]:
     """Return a fresh key, and the secret that is shown this once."""
     access_key = new_id("AKIA", 16)
-    secret = "".join(secrets.choice(_SECRET_LETTERS) for _ in range(40))
+    secret = new_secret()
     return AccessKey(access_key, directory.sealer.seal(secret, access_key), now), secret
+
+
+def new_secret() -> str:
+    """Return a random secret key."""
+    return "".join(secrets.choice(_SECRET_LETTERS) for _ in range(40))
+
+
+def chosen_key(directory: Directory, access_key: str, secret: str, now: Instant) -> AccessKey:
+    """Return a new key with the caller's ID and secret. Raises `ValidationError` or `EntityAlreadyExists`."""
+    if _CHOSEN_KEY.fullmatch(access_key) is None:
+        raise ValidationError("An access key must have 3 to 128 letters, digits or +=.@_-")
+    if _SESSION_KEY.fullmatch(access_key):
+        raise ValidationError("Access keys of this form are reserved for temporary credentials.")
+    if directory.is_key_taken(access_key):
+        raise EntityAlreadyExists(f"The access key {access_key} is already in use.")
+    return with_secret(directory, AccessKey(access_key, b"", now), secret)
+
+
+def with_secret(directory: Directory, key: AccessKey, secret: str) -> AccessKey:
+    """Return a key with this secret. Another secret ends the key's sessions; the same one changes nothing."""
+    if len(secret) not in _SECRET_LENGTHS or not secret.isprintable():
+        raise InvalidSecretKey("A secret key must have 8 to 128 printable characters.")
+    if hmac.compare_digest((directory.unsealed(key) or "").encode(), secret.encode()):
+        return key
+    return msgspec.structs.replace(key, secret=directory.sealer.seal(secret, key.access_key))
+
+
+def with_status(directory: Directory, key: AccessKey, *, is_active: bool) -> AccessKey:
+    """Return a key that is activated or deactivated."""
+    secret = directory.unsealed(key)
+    if is_active and secret is None:
+        raise ValidationError(
+            "The secret of this access key was lost with the store key. Delete the key and create a new one."
+        )
+    deactivations = key.deactivations + (not is_active)
+    changed = msgspec.structs.replace(key, is_active=is_active, deactivations=deactivations)
+    if secret is None or is_active == key.is_active:
+        return changed
+    # This changes the key's fingerprint. Doing it on activation too covers a deactivation by an older release.
+    return msgspec.structs.replace(changed, secret=directory.sealer.seal(secret, key.access_key))
 
 
 class UserActions:
@@ -108,6 +164,7 @@ class UserActions:
         }.items():
             if left:
                 raise DeleteConflict(f"Cannot delete entity, must remove {what} first.")
+        await self._directory.remove_service_accounts(call.account, user.entity_id)
         await self._directory.remove(call.account, Kind.USER, name, held.revision)
         return {}
 
@@ -144,10 +201,18 @@ class UserActions:
             )
         if len(held.record.keys) >= KEYS_MAX:
             raise LimitExceeded(f"Cannot exceed quota for AccessKeysPerUser: {KEYS_MAX}")
-        key, secret = new_key(self._directory, call.now)
+        key, secret = self._new_key(call)
         await self._save_keys(call, held, (*held.record.keys, key))
         shown = _key_element(held.record, key)
         return {"AccessKey": {**shown, "SecretAccessKey": secret}}
+
+    def _new_key(self, call: IamCall) -> tuple[AccessKey, str]:
+        """Return a random key pair, or the one in `AccessKeyId` and `SecretAccessKey`, which AWS does not have."""
+        parameters = call.parameters
+        if parameters.get("AccessKeyId") is None and parameters.get("SecretAccessKey") is None:
+            return new_key(self._directory, call.now)
+        access_key, secret = parameters.text("AccessKeyId"), parameters.text("SecretAccessKey")
+        return chosen_key(self._directory, access_key, secret, call.now), secret
 
     async def list_access_keys(self, call: IamCall) -> Answer:
         """List the keys of a user, without their secrets."""
@@ -171,18 +236,7 @@ class UserActions:
         if status not in _STATUS:
             raise ValidationError("Status must be Active or Inactive.")
         wanted = self._named_key(call, held.record)
-        is_active = _STATUS[status]
-        secret = self._directory.unsealed(wanted)
-        if is_active and secret is None:
-            raise ValidationError(
-                "The secret of this access key was lost with the store key. Delete the key and create a new one."
-            )
-        deactivations = wanted.deactivations + (not is_active)
-        changed = msgspec.structs.replace(wanted, is_active=is_active, deactivations=deactivations)
-        if secret is not None and is_active != wanted.is_active:
-            # This changes the key's fingerprint. Doing it on activation too covers a deactivation by an older release.
-            sealed = self._directory.sealer.seal(secret, wanted.access_key)
-            changed = msgspec.structs.replace(changed, secret=sealed)
+        changed = with_status(self._directory, wanted, is_active=_STATUS[status])
         keys = tuple(changed if key is wanted else key for key in held.record.keys)
         await self._save_keys(call, held, keys)
         return {}
@@ -201,7 +255,7 @@ class UserActions:
         if call.parameters.get("UserName") or not caller.principal.is_account:
             return await find_user(self._directory, call)
         if caller.temporary is not None:
-            raise Denied("The keys of an account are not managed with session credentials.")
+            raise Denied("Temporary credentials cannot manage the access keys of an account.")
         name = caller.identity.name
         return await self._directory.load_account(name) or LoadedEntity(Account(name, call.now), 0)
 

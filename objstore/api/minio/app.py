@@ -1,0 +1,186 @@
+"""The ASGI application of the MinIO admin API: authenticate, decrypt, run the route, encrypt, and report errors as JSON."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import MutableMapping
+from dataclasses import replace
+from typing import Any, Final
+from urllib.parse import parse_qs
+
+import msgspec
+
+from objstore.api.body import Receive
+from objstore.api.edge import Edge
+from objstore.api.minio import groups, policies, service_accounts, store, users
+from objstore.api.minio.encryption import BodyKey, decrypt, derive_key, encrypt, salt_of
+from objstore.api.minio.request import AdminError, AdminRequest, Backend, Route
+from objstore.api.pipeline import Pipeline
+from objstore.api.query_api import _read as read_body
+from objstore.api.respond import Send, send_reply
+from objstore.model.errors import AccessDenied, Draining, InvariantError, ObjstoreError
+from objstore.policy.caller import Caller
+from objstore.s3.errors import error_code
+from objstore.s3.reply import Reply
+from objstore.s3.signature import Authenticator, RegionPolicy, SignedParts, SigningKeyCache
+from objstore.service.iam.call import IamCall, Origin
+from objstore.service.iam.errors import (
+    ConcurrentModification,
+    Denied,
+    InvalidSecretKey,
+    MalformedPolicyDocument,
+    QueryRefusal,
+    ValidationError,
+)
+from objstore.service.iam.parameters import Parameters
+
+__all__ = ["ROUTES", "MinioAdminApi"]
+
+_PREFIX: Final = "/minio/admin/v3/"
+ROUTES: Final = {
+    (route.method, _PREFIX + route.path): route
+    for module in (users, groups, policies, service_accounts, store)
+    for route in module.ROUTES
+}
+_ATTEMPTS: Final = 8
+_RETRY_S: Final = 0.05
+_CODES: Final[dict[type[ObjstoreError], str]] = {
+    InvalidSecretKey: "XMinioAdminInvalidSecretKey",
+    MalformedPolicyDocument: "XMinioMalformedIAMPolicy",
+    ValidationError: "XMinioAdminInvalidArgument",
+}
+_JSON: Final = (b"Content-Type", b"application/json")
+
+
+class MinioAdminApi:
+    """Serves the routes in `ROUTES`, and "not implemented" for all others."""
+
+    def __init__(
+        self, edge: Edge, pipeline: Pipeline, backend: Backend, *, public_host: str
+    ) -> None:
+        self._edge = edge
+        self._pipeline = pipeline
+        self._backend = backend
+        # Admin clients sign for an empty region, so a strict region setting does not apply.
+        self._authenticator = Authenticator(
+            edge.identities, SigningKeyCache(), RegionPolicy(edge.region), public_host=public_host
+        )
+        self._deriving = asyncio.Lock()
+        """One Argon2id derivation at a time, because each takes 64 MiB."""
+
+    async def __call__(self, scope: MutableMapping[str, Any], receive: Receive, send: Send) -> None:
+        clock, observer = self._edge.clock, self._edge.observer
+        started_s, request_id = clock.monotonic_s(), self._pipeline.next_request_id()
+        route = ROUTES.get((scope["method"], scope["path"]))
+        name, body = "Unknown" if route is None else f"Minio{route.action}", b""
+        try:
+            body = await read_body(receive)
+            reply = await self._respond(scope, route, body)
+        except ObjstoreError as error:
+            reply = self._error_reply(error, scope, request_id)
+            observer.request_refused(name, request_id, reply.status, error)
+        except Exception as error:  # noqa: BLE001 - becomes a response, as in the S3 pipeline
+            observer.request_failed(name, request_id, error)
+            reply = self._error_reply(InvariantError("internal error"), scope, request_id)
+        envelope = self._pipeline.envelope(request_id)
+        sent = await send_reply(send, reply, envelope, is_head=scope["method"] == "HEAD")
+        observer.request_done(
+            name,
+            reply.status,
+            seconds=clock.monotonic_s() - started_s,
+            bytes_in=len(body),
+            bytes_out=sent,
+            request_id=request_id,
+        )
+
+    async def _respond(
+        self, scope: MutableMapping[str, Any], route: Route | None, body: bytes
+    ) -> Reply:
+        caller, secret = self._authenticate(scope, body)
+        if route is None:
+            raise _not_implemented(scope)
+        key = None
+        if route.decrypts:
+            key = await self._derive(secret, salt_of(body))
+            caller, _ = self._authenticate(
+                scope, body
+            )  # the key may have been revoked during the wait
+            body = decrypt(key, body)
+        origin = Origin.of(scope, self._edge.region)
+        request = AdminRequest(
+            self._backend,
+            IamCall(caller, Parameters({}), self._edge.clock.now(), origin),
+            parse_qs(scope["query_string"].decode("latin-1")),
+            body,
+            host=dict(scope["headers"]).get(b"host", b"").decode("latin-1"),
+        )
+        result = await _serve(route, request.named(route.action))
+        if result is None:
+            return Reply(route.status, [])
+        content = msgspec.json.encode(result)
+        if route.encrypts:
+            content = encrypt(key or await self._derive(secret, None), content)
+        return Reply(route.status, [_JSON], content)
+
+    def _authenticate(self, scope: MutableMapping[str, Any], body: bytes) -> tuple[Caller, str]:
+        """Return the caller and its secret key."""
+        self._pipeline.require_current()
+        now, identities = self._edge.clock.now(), self._edge.identities
+        parts = SignedParts(
+            scope["method"], scope["raw_path"], scope["query_string"], scope["headers"]
+        )
+        proof = self._authenticator.authenticate_read(parts, body, now=now)
+        secret = None if proof is None else identities.secret_of(proof.access_key)
+        if proof is None or secret is None:
+            raise AccessDenied
+        if self._backend.directory.share_with(proof.access_key) is not None:
+            raise AccessDenied
+        if self._pipeline.is_draining:
+            raise Draining
+        if proof.session_token is None:
+            return identities.caller_of(proof.access_key), secret
+        return identities.session_of(proof.access_key, proof.session_token, now), secret
+
+    async def _derive(self, secret: str, salt: bytes | None) -> BodyKey:
+        async with self._deriving:
+            return await asyncio.to_thread(derive_key, secret, salt)
+
+    def _error_reply(
+        self, error: ObjstoreError, scope: MutableMapping[str, Any], request_id: str
+    ) -> Reply:
+        if isinstance(error, Denied):
+            # `mc admin accesskey ls` falls back to the caller's own keys only after exactly this message.
+            status, code, message = 403, "AccessDenied", "Access Denied."
+        elif isinstance(error, AdminError | QueryRefusal):
+            status, code, message = error.status, _CODES.get(type(error), error.code), error.message
+        else:
+            row = error_code(error)
+            message = row.message if row.is_internal else error.message or row.message
+            status, code = row.status, row.code
+        document = {
+            "Code": code,
+            "Message": message,
+            "Resource": scope["raw_path"].decode("latin-1"),
+            "RequestId": request_id,
+            "HostId": self._pipeline.host_id,
+        }
+        return Reply(status, [_JSON], msgspec.json.encode(document))
+
+
+async def _serve(route: Route, request: AdminRequest) -> Any:
+    """Run a route, and repeat it with fresh records after a concurrent change: init scripts often run in parallel."""
+    for attempt in range(_ATTEMPTS - 1):
+        try:
+            return await route.serve(request)
+        except ConcurrentModification:
+            await asyncio.sleep(_RETRY_S * attempt)
+            request = replace(request, call=msgspec.structs.replace(request.call, resolved={}))
+    return await route.serve(request)
+
+
+def _not_implemented(scope: MutableMapping[str, Any]) -> AdminError:
+    path = scope["raw_path"].decode("latin-1")
+    message = f"The MinIO admin operation {scope['method']} {path} is not implemented by objstore."
+    if path.startswith("/minio/admin/v4/"):
+        return AdminError(426, "XMinioAdminVersionMismatch", f"{message} Use version 3 of the API.")
+    return AdminError(501, "NotImplemented", message)

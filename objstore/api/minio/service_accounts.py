@@ -1,0 +1,302 @@
+"""Routes for service accounts, which `mc` also calls access keys. They are authorized like the access keys of their owner."""
+
+from __future__ import annotations
+
+import json
+from datetime import UTC, datetime
+from typing import Any, Final, NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from objstore.api.minio.request import AdminError, AdminRequest, Route, is_enabled
+from objstore.model.instant import MS_PER_SECOND, Instant
+from objstore.s3.dates import iso_date
+from objstore.service.iam.directory import LoadedEntity
+from objstore.service.iam.errors import Denied, EntityAlreadyExists, LimitExceeded, ValidationError
+from objstore.service.iam.lookup import own_user_name
+from objstore.service.iam.managed import managed_policy_text
+from objstore.service.iam.permission import require_on
+from objstore.service.iam.records import Kind, ServiceAccount
+from objstore.service.iam.resources import Resource
+from objstore.service.iam.users import chosen_key, new_id, new_secret, with_secret, with_status
+
+__all__ = ["ROUTES"]
+
+_PER_OWNER_MAX: Final = 1000
+_LABEL_CHARACTERS_MAX: Final = 256
+_EVERYTHING: Final = {"Effect": "Allow", "Action": ["*"], "Resource": ["*"]}
+
+
+class _Creation(msgspec.Struct, rename="camel"):
+    target_user: str | None = None
+    access_key: str | None = None
+    secret_key: str | None = None
+    policy: msgspec.Raw = msgspec.Raw()
+    name: str | None = None
+    description: str | None = None
+    expiration: datetime | None = None
+    status: str | None = None
+
+
+class _Update(msgspec.Struct, rename="camel"):
+    """An absent or empty member keeps its value."""
+
+    new_secret_key: str | None = None
+    new_policy: msgspec.Raw = msgspec.Raw()
+    new_name: str | None = None
+    new_description: str | None = None
+    new_expiration: datetime | None = None
+    new_status: str | None = None
+
+
+class _Owner(NamedTuple):
+    """A user, or the account itself if `user_id` is empty."""
+
+    name: str
+    user_id: str
+
+
+def _account_name(request: AdminRequest) -> str:
+    """Return the name under which a calling account knows itself: its access key in the settings, or else its name."""
+    name = request.call.caller.identity.name
+    fixed = request.directory.fixed_account(name)
+    return name if fixed is None else fixed.identity.access_key
+
+
+async def _require(request: AdminRequest, action: str, user: str | None) -> None:
+    """Authorize an action on the keys of a user, or of the account itself for None."""
+    if user is not None:
+        await request.require(action, UserName=user)
+        return
+    arn = f"arn:aws:iam::{request.call.account_id}:root"
+    require_on(request.call, f"iam:{action}", Resource(arn, arn))
+    if not request.call.caller.principal.is_account:
+        raise Denied("Only the account itself can manage its own service accounts.")
+
+
+async def _owner(request: AdminRequest, name: str | None, action: str) -> _Owner:
+    """Authorize an action on the service accounts of the named owner, by default the caller."""
+    caller = request.call.caller
+    own_names = {_account_name(request), caller.identity.access_key}
+    is_own_account = caller.principal.is_account and name in own_names
+    user = None if is_own_account else name or own_user_name(request.call)
+    await _require(request.as_self_service(user or ""), action, user)
+    if user is None:
+        return _Owner(caller.identity.name, "")
+    return _Owner(user, (await request.load(Kind.USER, user)).record.entity_id)
+
+
+def _user_of(request: AdminRequest, record: ServiceAccount) -> str | None:
+    """Return the owner's current name, or None for the account itself."""
+    if not record.owner_id:
+        return None
+    user = request.directory.entity_with(record.owner_id)
+    return record.owner if user is None else user.name
+
+
+def _refuse_escalation(request: AdminRequest, user: str | None) -> None:
+    """A session or service account must not obtain a key of its owner that lacks its own policy and expiry."""
+    if request.call.caller.temporary is not None and (user is None or request.is_own_user(user)):
+        raise Denied(
+            "Temporary credentials and service accounts cannot create or change keys of their owner."
+        )
+
+
+async def _load(request: AdminRequest) -> LoadedEntity[ServiceAccount]:
+    name = request.required("accessKey")
+    held = await request.directory.load_service_account(request.call.account, name)
+    if held is None or held.record.name != name:
+        message = "The specified service account is not found."
+        raise AdminError(404, "XMinioInvalidIAMCredentials", message)
+    return held
+
+
+async def _add(request: AdminRequest) -> dict[str, Any]:
+    wanted, directory, call = request.document(_Creation), request.directory, request.call
+    owner = await _owner(request, wanted.target_user, "CreateAccessKey")
+    _refuse_escalation(request, owner.name if owner.user_id else None)
+    if owner.user_id and not (await request.load(Kind.USER, owner.name)).record.has_active_key:
+        raise _not_allowed(f"The user {owner.name} is disabled: it has no active access key.")
+    present = [one.record for one in await directory.list_service_accounts(call.account)]
+    if sum(one.owner_id == owner.user_id for one in present) >= _PER_OWNER_MAX:
+        raise LimitExceeded(f"A user can have at most {_PER_OWNER_MAX} service accounts.")
+    name, secret = wanted.access_key or new_id("AKIA", 16), wanted.secret_key or new_secret()
+    taken = _not_allowed(f"The service account access key is already taken: {name}")
+    if any(one.name.lower() == name.lower() for one in present):
+        raise taken
+    try:
+        key = chosen_key(directory, name, secret, call.now)
+    except EntityAlreadyExists as error:
+        raise taken from error
+    if wanted.policy and _is_empty(bytes(wanted.policy).decode(errors="replace")):
+        raise ValidationError(
+            "The policy has no statements. Omit it to grant all permissions of the user."
+        )
+    settings = _Update(
+        None, wanted.policy, wanted.name, wanted.description, wanted.expiration, wanted.status
+    )
+    record = ServiceAccount(name, call.now, owner.name, owner.user_id, (key,))
+    record = _updated(request, record, settings)
+    await directory.save(call.account, Kind.SERVICE_ACCOUNT, record, 0)
+    return {
+        "credentials": {"accessKey": name, "secretKey": secret, "expiration": _expiration(record)}
+    }
+
+
+def _not_allowed(message: str) -> AdminError:
+    return AdminError(400, "XMinioIAMServiceAccountNotAllowed", message)
+
+
+async def _update(request: AdminRequest) -> None:
+    change, (record, revision) = request.document(_Update), await _load(request)
+    user = _user_of(request, record)
+    await _require(request, "UpdateAccessKey", user)
+    if change.new_secret_key or change.new_policy or change.new_expiration:
+        await _require(request, "CreateAccessKey", user)  # the result amounts to a new key
+    _refuse_escalation(request, user)
+    changed = _updated(request, record, change)
+    await request.directory.save(request.call.account, Kind.SERVICE_ACCOUNT, changed, revision)
+
+
+def _updated(request: AdminRequest, record: ServiceAccount, change: _Update) -> ServiceAccount:
+    key = record.keys[0]
+    if change.new_secret_key:
+        key = with_secret(request.directory, key, change.new_secret_key)
+    if change.new_status:
+        key = with_status(request.directory, key, is_active=is_enabled(change.new_status))
+    if change.new_policy and bytes(change.new_policy) != b"null":
+        record = replace(record, policy=_session_policy(request, bytes(change.new_policy)))
+    if change.new_expiration is not None:
+        record = replace(record, expires=_expiry(change.new_expiration, request.call.now))
+    label, description = (
+        change.new_name or record.label,
+        change.new_description or record.description,
+    )
+    if max(len(label), len(description)) > _LABEL_CHARACTERS_MAX:
+        raise ValidationError(
+            f"A name or description can have at most {_LABEL_CHARACTERS_MAX} characters."
+        )
+    return replace(record, keys=(key,), label=label, description=description)
+
+
+def _session_policy(request: AdminRequest, written: bytes) -> str:
+    """Validate a policy. As on MinIO, an update to one without statements removes the limit."""
+    text = written.decode(errors="replace")
+    if _is_empty(text):
+        return ""
+    return managed_policy_text(request.with_parameters(PolicyDocument=text))
+
+
+def _is_empty(text: str) -> bool:
+    try:
+        document = json.loads(text)
+    except (ValueError, RecursionError):
+        return False
+    return (
+        isinstance(document, dict)
+        and document.keys() <= {"Version", "Statement"}
+        and not document.get("Statement")
+    )
+
+
+def _expiry(moment: datetime, now: Instant) -> Instant | None:
+    """MinIO's clients send the year 1970 or 1 for "never"."""
+    expires = int(moment.replace(tzinfo=moment.tzinfo or UTC).timestamp()) * MS_PER_SECOND
+    if expires == 0 or moment.year == 1:
+        return None
+    if expires <= now or moment.year >= datetime.max.year:  # noqa: DTZ901 - only its year
+        raise ValidationError("The expiration must be in the future, and before the year 9999.")
+    return Instant(expires)
+
+
+def _expiration(record: ServiceAccount) -> str:
+    return iso_date(record.expires or Instant(0))
+
+
+async def _delete(request: AdminRequest) -> None:
+    record, revision = await _load(request)
+    user = _user_of(request, record)
+    await _require(request.as_self_service(user or ""), "DeleteAccessKey", user)
+    await request.directory.remove(
+        request.call.account, Kind.SERVICE_ACCOUNT, record.name, revision
+    )
+
+
+def _described(request: AdminRequest, record: ServiceAccount) -> dict[str, Any]:
+    return {
+        "accessKey": record.name,
+        "parentUser": _user_of(request, record) or _account_name(request),
+        "accountStatus": "on" if record.keys[0].is_active else "off",
+        "impliedPolicy": not record.policy,
+        "name": record.label,
+        "description": record.description,
+        "expiration": _expiration(record),
+    }
+
+
+async def _info(request: AdminRequest) -> dict[str, Any]:
+    record = (await _load(request)).record
+    user = _user_of(request, record)
+    await _require(request.as_self_service(user or ""), "ListAccessKeys", user)
+    policy = record.policy or await _implied_policy(request, user)
+    provider = {"userType": "Service Account", "userProvider": "builtin"}
+    return {**_described(request, record), "policy": policy, **provider}
+
+
+async def _implied_policy(request: AdminRequest, user: str | None) -> str:
+    """Return the owner's policies as one document, or nothing if the caller may not read them."""
+    statements: list[Any] = [_EVERYTHING]
+    if user is not None:
+        if not await request.as_self_service(user).may("GetUserPolicy", UserName=user):
+            return ""
+        statements = []
+        for _, text in request.directory.policies_of(request.call.account, user):
+            found = json.loads(text)["Statement"]
+            statements += found if isinstance(found, list) else [found]
+    return json.dumps({"Version": "2012-10-17", "Statement": statements}, indent=1)
+
+
+async def _by_owner(request: AdminRequest) -> dict[str, list[dict[str, Any]]]:
+    found: dict[str, list[dict[str, Any]]] = {}
+    for record, _ in await request.directory.list_service_accounts(request.call.account):
+        found.setdefault(record.owner_id, []).append(_described(request, record))
+    return found
+
+
+async def _list(request: AdminRequest) -> dict[str, Any]:
+    owner = await _owner(request, request.optional("user"), "ListAccessKeys")
+    return {"accounts": (await _by_owner(request)).get(owner.user_id, [])}
+
+
+async def _list_by_user(request: AdminRequest) -> dict[str, Any]:
+    """List the service accounts of several users. Temporary credentials are not stored, so they cannot be listed."""
+    names, wanted = list(request.query.get("users", [""])), request.optional("listType")
+    if wanted == "sts-only":
+        raise AdminError(501, "NotImplemented", "Listing temporary credentials is not implemented.")
+    if request.optional("all") == "true":
+        await request.named("ListUsers").require("ListUsers")
+        names = [user.name for user in await request.entities(Kind.USER)]
+        names += [""] if request.call.caller.principal.is_account else []
+    owners = [await _owner(request, name, "ListAccessKeys") for name in names]
+    found = {} if wanted == "users-only" else await _by_owner(request)
+    return {
+        owner.name if owner.user_id else _account_name(request): {
+            "serviceAccounts": found.get(owner.user_id),
+            "stsKeys": None,
+        }
+        for owner in owners
+    }
+
+
+ROUTES: Final = (
+    Route("PUT", "add-service-account", "CreateServiceAccount", _add, decrypts=True, encrypts=True),
+    Route(
+        "POST", "update-service-account", "UpdateServiceAccount", _update, decrypts=True, status=204
+    ),
+    Route("DELETE", "delete-service-account", "RemoveServiceAccount", _delete, status=204),
+    Route("GET", "info-service-account", "ListServiceAccounts", _info, encrypts=True),
+    Route("GET", "info-access-key", "ListServiceAccounts", _info, encrypts=True),
+    Route("GET", "list-service-accounts", "ListServiceAccounts", _list, encrypts=True),
+    Route("GET", "list-access-keys-bulk", "ListServiceAccounts", _list_by_user, encrypts=True),
+)

@@ -1,0 +1,215 @@
+"""Routes for bucket quotas, usage and the state of drives and nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Annotated, Any, Final
+
+import msgspec
+
+from objstore import __version__
+from objstore.api.minio.request import AdminError, AdminRequest, Route
+from objstore.model.errors import NoSuchBucket, Unavailable
+from objstore.model.limits import BUCKETS_PER_PAGE_MAX
+from objstore.model.objects import BucketRecord, Quota, Usage
+from objstore.policy.decision import Rights, decide
+from objstore.policy.document import BUCKET_ARN
+from objstore.s3.access import rights_of
+from objstore.s3.dates import iso_date
+from objstore.service.iam.errors import Denied
+from objstore.service.iam.permission import question_of
+from objstore.service.iam.records import account_named
+from objstore.service.iam.resources import ANY_RESOURCE, Resource
+from objstore.service.identities import ROOT
+
+__all__ = ["ROUTES", "describe_servers"]
+
+_ONLINE: Final = frozenset({"self", "alive", "suspect"})
+_Bytes = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
+
+
+class _Quota(msgspec.Struct):
+    quota: _Bytes = 0
+    size: _Bytes = 0
+    """The newer name of `quota`."""
+    quotatype: str = ""
+    rate: int = 0
+    requests: int = 0
+
+
+def _is_allowed(request: AdminRequest, action: str, resource: Resource, rights: Rights) -> bool:
+    return decide(question_of(request.call, action, resource), rights).is_allowed
+
+
+def _may_inspect_store(request: AdminRequest) -> bool:
+    rights = request.call.caller.rights(account_named(ROOT))
+    return _is_allowed(request, "objstore:GetCluster", ANY_RESOURCE, rights)
+
+
+def _may_on_bucket(request: AdminRequest, action: str, bucket: BucketRecord) -> bool:
+    resource = Resource(BUCKET_ARN + bucket.name, bucket.name, bucket.tags)
+    return _is_allowed(request, action, resource, rights_of(request.call.caller, bucket))
+
+
+async def _bucket(request: AdminRequest, action: str) -> BucketRecord:
+    bucket = await request.backend.registry.find(request.required("bucket"))
+    if bucket is None:
+        raise NoSuchBucket
+    if not _may_on_bucket(request, action, bucket):
+        raise Denied(f"This request needs {action}.")
+    return bucket
+
+
+async def _get_quota(request: AdminRequest) -> dict[str, Any]:
+    bucket = await _bucket(request, "objstore:GetBucketQuota")
+    limit = None if bucket.quota is None else bucket.quota.bytes_max
+    kind = {} if limit is None else {"quotatype": "hard"}
+    return {"quota": limit or 0, "size": limit or 0, "rate": 0, "requests": 0, **kind}
+
+
+async def _set_quota(request: AdminRequest) -> None:
+    """Set the byte limit, or remove it with 0. A limit on the number of objects stays."""
+    bucket = await _bucket(request, "objstore:PutBucketQuota")
+    if not request.call.caller.identity.is_root:
+        raise AdminError(403, "AccessDenied", "Access Denied. Only root can set quotas.")
+    wanted = request.document(_Quota)
+    if wanted.rate or wanted.requests or wanted.quotatype not in {"", "hard"}:
+        raise AdminError(
+            501, "NotImplemented", "Quotas other than a hard size limit are not implemented."
+        )
+
+    def limited(present: BucketRecord) -> BucketRecord:
+        quota = Quota(wanted.size or wanted.quota or None, (present.quota or Quota()).objects_max)
+        return msgspec.structs.replace(present, quota=None if quota == Quota() else quota)
+
+    await request.backend.registry.change(bucket, limited)
+
+
+async def _all_buckets(request: AdminRequest) -> list[BucketRecord]:
+    buckets: list[BucketRecord] = []
+    while page := await request.backend.registry.list(
+        prefix="", after=buckets[-1].name if buckets else "", limit=BUCKETS_PER_PAGE_MAX
+    ):
+        buckets += page
+    return buckets
+
+
+async def _usage(request: AdminRequest, buckets: Sequence[BucketRecord]) -> dict[str, Usage]:
+    return {bucket.name: await request.backend.catalog.usage(bucket) for bucket in buckets}
+
+
+def _total(usage: Mapping[str, Usage]) -> Usage:
+    return Usage(*map(sum, zip(*map(msgspec.structs.astuple, usage.values()), strict=True)))
+
+
+def _counts(usage: Usage) -> dict[str, int]:
+    return {
+        "objectsCount": usage.objects,
+        "versionsCount": usage.versions,
+        "deleteMarkersCount": usage.delete_markers,
+    }
+
+
+async def _data_usage(request: AdminRequest) -> dict[str, Any]:
+    """Return the exact usage of the buckets that the caller may list. `mc stat` shows zeros if this route fails."""
+    is_root = request.call.caller.identity.is_root
+    registry = request.backend.registry
+    buckets = await (_all_buckets(request) if is_root else registry.owned_by(request.call.account))
+    listable = [one for one in buckets if _may_on_bucket(request, "s3:ListBucket", one)]
+    usage = await _usage(request, listable)
+    total = _total(usage)
+    return {
+        "lastUpdate": iso_date(request.call.now),
+        **_counts(total),
+        "objectsTotalSize": total.size_bytes,
+        "bucketsCount": len(usage),
+        "bucketsUsageInfo": {
+            name: {"size": one.size_bytes, **_counts(one)} for name, one in usage.items()
+        },
+        "bucketsSizes": {name: one.size_bytes for name, one in usage.items()},
+    }
+
+
+async def _info(request: AdminRequest) -> dict[str, Any]:
+    if not _may_inspect_store(request):
+        raise Denied("This request needs objstore:GetCluster.")
+    cluster, nodes = await request.backend.status("cluster"), await request.backend.status("nodes")
+    alone = [{"address": request.host, "state": "self", "version": __version__}]
+    described = describe_servers(
+        cluster, alone if nodes is None else nodes["nodes"], request.backend.uptime_s()
+    )
+    buckets = await _all_buckets(request)
+    try:
+        total, problem = _total(await _usage(request, buckets)), {}
+    except Unavailable:  # the state of drives and nodes matters most when the catalog is down
+        total, problem = Usage(), {"error": "the catalog is unavailable"}
+    return {
+        "mode": "online",
+        "region": request.call.origin.region,
+        "deploymentID": cluster["cluster_id"],
+        "buckets": {"count": len(buckets)},
+        "objects": {"count": total.objects, **problem},
+        "versions": {"count": total.versions, **problem},
+        "deletemarkers": {"count": total.delete_markers, **problem},
+        "usage": {"size": total.size_bytes, **problem},
+        **described,
+    }
+
+
+def describe_servers(
+    cluster: Mapping[str, Any], nodes: Sequence[Mapping[str, Any]], uptime_s: int
+) -> dict[str, Any]:
+    """Translate the native `cluster` and `nodes` responses. All drives appear as one pool with one erasure set."""
+    drives = cluster["drives"]
+    data, parity = map(int, cluster["scheme"].split("+"))
+    network = {one["address"]: "online" if one["state"] in _ONLINE else "offline" for one in nodes}
+    servers = [
+        {
+            "state": network[node["address"]],
+            "endpoint": node["address"],
+            "version": node["version"],
+            "uptime": uptime_s if node["state"] == "self" else 0,
+            "network": network,
+            "poolNumber": 1,
+            "poolNumbers": [1],
+            "drives": [
+                _drive(drive, index)
+                for index, drive in enumerate(drives)
+                if drive["node"] == ("" if node["state"] == "self" else node["address"])
+            ],
+        }
+        for node in nodes
+    ]
+    online = sum(drive["is_up"] for drive in drives)
+    backend = {
+        "backendType": "Erasure",
+        "onlineDisks": online,
+        "offlineDisks": len(drives) - online,
+        "standardSCParity": parity,
+        "totalSets": [1],
+        "totalDrivesPerSet": [data + parity],
+    }
+    return {"backend": backend, "servers": servers}
+
+
+def _drive(drive: Mapping[str, Any], index: int) -> dict[str, Any]:
+    return {
+        "endpoint": drive["directory"],
+        "path": drive["directory"],
+        "uuid": drive["slot"],
+        "state": "ok" if drive["is_up"] else "offline",
+        "totalspace": drive["size_bytes"],
+        "usedspace": drive["size_bytes"] - drive["free_bytes"],
+        "availspace": drive["free_bytes"],
+        "pool_index": 0,
+        "set_index": 0,
+        "disk_index": index,
+    }
+
+
+ROUTES: Final = (
+    Route("GET", "get-bucket-quota", "GetBucketQuota", _get_quota),
+    Route("PUT", "set-bucket-quota", "SetBucketQuota", _set_quota),
+    Route("GET", "datausageinfo", "DataUsageInfo", _data_usage),
+    Route("GET", "info", "ServerInfo", _info),
+)
