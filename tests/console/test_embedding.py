@@ -71,7 +71,7 @@ def test_everything_works_below_a_path(stranger, console, proxy, bucket, s3):
     sign_in(stranger, console)
     stranger.get_by_role("link", name="a/").click()
     stranger.get_by_role("link", name="letter.txt").click()
-    stranger.frame_locator("iframe").get_by_text("words").wait_for()
+    stranger.locator(".preview pre").get_by_text("words").wait_for()
     stranger.get_by_role("link", name="Buckets").first.click()
     stranger.get_by_role("link", name=bucket).wait_for()
 

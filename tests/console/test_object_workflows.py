@@ -39,6 +39,11 @@ def control(page, key, **values):
     return found.last
 
 
+def wait_for_toast(page, key, **values):
+    """Wait for a notification. Dialogs can contain similar words."""
+    page.locator(".toast").get_by_text(text(key, **values)).wait_for()
+
+
 def submit(page, label, value):
     """Fill in a field of the open dialog and submit it."""
     field = page.get_by_role("dialog").get_by_label(text(label))
@@ -95,12 +100,12 @@ def test_move_and_rename_keep_objects_visible(go, s3, bucket):
     control(page, "actions-for", name="report.pdf").click()
     control(page, "move.open").click()
     submit(page, "move.name", "archive/")
-    page.get_by_text(text("moved", count=1)).wait_for()
+    wait_for_toast(page, "moved", count=1)
     go(f"browse/{bucket}/archive/").get_by_text(text("folder.object")).wait_for()
     control(page, "actions-for", name="archive/").click()
     control(page, "rename").click()
     submit(page, "rename.name", "found.txt")
-    page.get_by_text(text("renamed")).wait_for()
+    wait_for_toast(page, "renamed")
     assert keys_of(s3, bucket) == {"archive/report.pdf", "found.txt"}
     put(s3, bucket, "archive/later")
     control(page, "reload").click()
@@ -120,7 +125,7 @@ def test_select_everything_means_the_matches(go, s3, bucket):
         assert archive.namelist() == sorted(matches)
     control(bar, "delete").click()
     submit(page, "type-name", bucket)
-    page.get_by_text(text("deleted", count=203)).wait_for()
+    wait_for_toast(page, "deleted", count=203)
     assert keys_of(s3, bucket) == {"logs/keep.txt"}
 
 
@@ -133,11 +138,11 @@ def test_the_object_page(browser, cookies, console, s3, bucket):
     with watched(browser, **options) as page:
         page.goto(f"{console.console_url}#/object/{bucket}/a//big.log")
         page.get_by_text(text("preview.partial")).wait_for()
-        assert page.locator(".preview pre").text_content() == "line\n" * 50_000
+        assert page.locator(".preview pre").text_content() == ("line\n" * 60_000)[: 256 * 1024]
         page.get_by_text("Zürich 100%_a").wait_for()
         page.get_by_text("ü\\u0001b").wait_for()
         control(page, "copy.of", name=TEXTS["fact.uri"]).click()
-        page.get_by_text(text("copied")).wait_for()
+        wait_for_toast(page, "copied")
         assert page.evaluate("navigator.clipboard.readText()") == f"s3://{bucket}/a//big.log"
         page.goto(f"{console.console_url}#/object/{bucket}/a/../dot.gif")
         page.locator(".preview img").evaluate("image => image.decode()")
@@ -181,7 +186,7 @@ def test_a_user_with_a_narrow_policy(stranger, console, s3, bucket):
     bar = page.locator(".selection")
     with zipfile.ZipFile(downloaded(page, control(bar, "download"))) as archive:
         assert archive.namelist() == ["a_b", "z", "empty/", "OMITTED-OBJECTS.txt"]
-    page.get_by_text(text("zip.omitted", count=1)).wait_for()
+    wait_for_toast(page, "zip.omitted", count=1)
     control(bar, "delete").click()
     control(page.get_by_role("dialog"), "delete").click()
     page.get_by_role("alert").get_by_text(text("incomplete", count=1)).wait_for()

@@ -113,7 +113,7 @@ function Table({ buckets, reload }) {
           h("th", { scope: "col", class: `number ${at < spans.length - 1 ? "wide-only" : ""}`, key: span.since }, spanOf(span)),
         ),
         h("th", { scope: "col" }, t("access")),
-        h("th", { scope: "col", class: "wide-only" }, t("versions")),
+        h("th", { scope: "col", class: "wide-only" }, t("versioning")),
         h("th", { scope: "col", class: "wide-only" }, t("created")),
         h("th", { scope: "col", class: "tools" }, h("span", { class: "unseen" }, t("actions"))),
       ),

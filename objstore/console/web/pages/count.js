@@ -24,7 +24,7 @@ export function Count({ bucket, folder, listing }) {
   if (shown) return h("span", { role: "status" }, shown);
   return h(
     "button",
-    { type: "button", class: "link count", "aria-label": t("count.of", { name: visible(folder) }), onClick: run },
+    { type: "button", class: "button plain small", "aria-label": t("count.of", { name: visible(folder) }), onClick: run },
     t("count"),
   );
 }

@@ -34,6 +34,8 @@ const FACTS = /** @type {const} */ ([
   ["content-encoding", "fact.encoding"],
   ["content-language", "fact.language"],
   ["x-amz-storage-class", "fact.class"],
+]);
+const IDS = /** @type {const} */ ([
   ["x-amz-version-id", "fact.version"],
   ["etag", "fact.etag"],
 ]);
@@ -138,9 +140,8 @@ function Addresses({ bucket, keyName, version }) {
 /** @param {{headers: Headers, bucket: string, keyName: string, version?: string}} props */
 function Facts({ headers, bucket, keyName, version }) {
   const all = [...headers];
-  const known = FACTS.flatMap(([name, text]) =>
-    headers.get(name) ? [/** @type {const} */ ([t(text), headers.get(name) ?? ""])] : [],
-  );
+  const known = (/** @type {typeof FACTS | typeof IDS} */ facts) =>
+    facts.flatMap(([name, text]) => (headers.get(name) ? [/** @type {const} */ ([t(text), headers.get(name) ?? ""])] : []));
   const checksums = all
     .filter(([name]) => CHECKSUM.test(name))
     .map(([name, value]) => /** @type {const} */ ([name.slice("x-amz-checksum-".length).toUpperCase(), value]));
@@ -156,7 +157,8 @@ function Facts({ headers, bucket, keyName, version }) {
       null,
       h("h2", null, t("facts")),
       h(Addresses, { bucket, keyName, version }),
-      h(List, { rows: [...known, ...checksums] }),
+      h(List, { rows: known(FACTS) }),
+      h(List, { rows: [...known(IDS), ...checksums], isCode: true }),
       !version &&
         may("objstore:ExplainObject") &&
         h(
@@ -176,10 +178,12 @@ function Facts({ headers, bucket, keyName, version }) {
   );
 }
 
-/** @param {{rows: (readonly [string, string])[]}} props */
-const List = ({ rows }) =>
+/** @param {{rows: (readonly [string, string])[], isCode?: boolean}} props */
+const List = ({ rows, isCode }) =>
   h(
     "dl",
     null,
-    rows.map(([name, value]) => h("div", { key: name }, h("dt", null, quoted(name)), h("dd", null, h(Name, null, value)))),
+    rows.map(([name, value]) =>
+      h("div", { key: name }, h("dt", null, quoted(name)), h("dd", null, isCode ? h("code", null, value) : h(Name, null, value))),
+    ),
   );

@@ -6,6 +6,7 @@ import { baseName, formatBytes, formatFullTime, formatTime, quoted, visible } fr
 import { onRowKey } from "../keys.js";
 import { Button, LinkButton } from "../parts/button.js";
 import { explain } from "../parts/failure.js";
+import { fileIcon } from "../parts/file_icon.js";
 import { Icon } from "../parts/icon.js";
 import { Menu } from "../parts/menu.js";
 import { Name } from "../parts/name.js";
@@ -189,14 +190,14 @@ function Row({ place, row: { id, entry }, isChosen, toggle, move, rename, remove
         ? h(
             "span",
             { class: "row-link" },
-            h(Icon, { name: "file" }),
+            h(Icon, { name: fileIcon(id) }),
             h(Name, null, name),
             h("span", { class: "state" }, t("deleted.state")),
           )
         : h(
             "a",
             { class: "row-link", href: to },
-            h(Icon, { name: entry ? "file" : "folder" }),
+            h(Icon, { name: entry ? fileIcon(id) : "folder" }),
             h(Name, null, name),
             entry && entry.size > 0 && id.endsWith("/") && h("span", { class: "state wide-only" }, t("folder.object")),
           ),
@@ -247,7 +248,7 @@ function Restore({ bucket, entry, reload }) {
       say(explain(error), { isError: true });
     }
   };
-  return h(Button, { kind: "quiet", icon: "restore", onClick: () => void run() }, t("restore"));
+  return h(Button, { icon: "restore", onClick: () => void run() }, t("restore"));
 }
 
 /**

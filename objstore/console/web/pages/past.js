@@ -5,6 +5,7 @@ import { Button } from "../parts/button.js";
 import { Dialog, openDialog } from "../parts/dialog.js";
 import { explain } from "../parts/failure.js";
 import { Field } from "../parts/field.js";
+import { fileIcon } from "../parts/file_icon.js";
 import { Icon } from "../parts/icon.js";
 import { Menu } from "../parts/menu.js";
 import { Name } from "../parts/name.js";
@@ -128,7 +129,7 @@ const Row = ({ bucket, entry: { key, version, size, modified, isLatest }, restor
     h(
       "th",
       { scope: "row" },
-      h(Link, { to: href("object", bucket, key, { version }), icon: "file", name: baseName(key) }),
+      h(Link, { to: href("object", bucket, key, { version }), icon: fileIcon(key), name: baseName(key) }),
       !isLatest && h("span", { class: "state" }, t("past.changed")),
     ),
     h("td", { class: "number" }, formatBytes(size)),

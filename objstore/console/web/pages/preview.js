@@ -9,8 +9,8 @@ import { address } from "../s3.js";
 import { useLoaded } from "../state/loading.js";
 import { t } from "../texts.js";
 
-const TEXT_BYTES_MAX = 250_000;
-const HTML_BYTES_MAX = 2_000_000;
+const TEXT_BYTES_MAX = 256 * 1024;
+const HTML_BYTES_MAX = 2 * 1024 * 1024;
 
 /**
  * Return the element that displays an object, and the start of the object if it is shown as text.

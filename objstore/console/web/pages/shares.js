@@ -94,7 +94,7 @@ function Row({ share, reload }) {
       "td",
       { class: "tools" },
       h(Button, { kind: "quiet", icon: "copy", label: t("copy-link.of", { name: visible(key) }), onClick: () => void copy(url) }),
-      h(Button, { kind: "quiet", onClick: () => void revoke().catch(tell) }, t("revoke")),
+      h(Button, { onClick: () => void revoke().catch(tell) }, t("revoke")),
     ),
   );
 }

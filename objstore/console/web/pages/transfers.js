@@ -104,7 +104,7 @@ function Row({ transfer }) {
     h(
       "div",
       { class: "actions" },
-      buttons.map(([name, run]) => h(Button, { key: name, kind: "quiet", onClick: () => run(transfer) }, t(name))),
+      buttons.map(([name, run]) => h(Button, { key: name, onClick: () => run(transfer) }, t(name))),
     ),
   );
 }
@@ -158,7 +158,7 @@ function UnfinishedRow({ upload, reload }) {
       "div",
       { class: "actions" },
       h(Button, { kind: "main", onClick: () => input.current?.click() }, t("choose-again")),
-      h(Button, { kind: "quiet", onClick: () => void discard() }, t("discard")),
+      h(Button, { onClick: () => void discard() }, t("discard")),
     ),
   );
 }
