@@ -28,6 +28,7 @@ _GAUGES: Final[tuple[tuple[str, str, Callable[[DriveUsage], float]], ...]] = (
         "Space reserved for deletes, the catalog and repairs.",
         lambda usage: usage.reserve_bytes,
     ),
+    ("inodes", "Inodes; 0 if the filesystem has no limit.", lambda usage: usage.total_files),
     (
         "free_inodes",
         "Free inodes; 0 if the filesystem has no limit.",

@@ -47,6 +47,11 @@ def register_catalog_metrics(
             label="drive",
         ),
         Gauge(
+            "objstore_metadata_partitions_writable",
+            "Metadata partitions that this node leads with a quorum of replicas in service.",
+            lambda: replicas().writable,
+        ),
+        Gauge(
             "objstore_metadata_partitions_to_align",
             "Metadata partitions whose replicas do not match the ring yet.",
             lambda: replicas().unaligned,

@@ -13,7 +13,7 @@ from typing import Any
 
 from objstore.lazy_imports import importing
 from objstore.model.instant import Clock
-from objstore.observability.metrics import Metrics
+from objstore.observability.metrics import Gauge, Metrics
 
 __all__ = ["NodeState", "Readiness", "health_app"]
 
@@ -100,6 +100,8 @@ def health_app(
 
     `gather` brings `metrics` up to date before they are shown.
     """
+    meaning = "1 if the readiness check succeeds."
+    metrics.add(Gauge("objstore_ready", meaning, lambda: float(not readiness.problems())))
     started_s = clock.monotonic_s()
     router = None
 

@@ -34,11 +34,10 @@ from objstore.observability.versions import versions
 if TYPE_CHECKING:
     from prometheus_client.core import Metric
 
-__all__ = ["Gauge", "Metrics", "ProcessCounts", "Totals"]
+__all__ = ["AuditCounts", "Gauge", "Metrics", "ProcessCounts", "Totals"]
 
 _LAG_SAMPLE_S = 0.5
-_FAULT = 500
-_NOT_BUILT = 501
+_OUTCOMES = ("success", "client_error", "server_error")
 _log = structlog.get_logger("objstore.metrics")
 
 
@@ -61,13 +60,22 @@ class OperationCounts(msgspec.Struct, frozen=True, array_like=True):
     bytes_out: int
 
 
-class ProcessCounts(msgspec.Struct, frozen=True, array_like=True):
+class AuditCounts(msgspec.Struct, array_like=True):
+    """The counters of the audit log. Each has one writing thread."""
+
+    written: int = 0
+    dropped: int = 0
+    write_errors: int = 0
+
+
+class ProcessCounts(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
     """Everything that one process counted since its start, and its present values."""
 
     operations: dict[str, OperationCounts]
     histograms: list[HistogramCounts]
     open_files: float
     resident_bytes: float
+    audit: AuditCounts | None = None
 
 
 class _Operation:
@@ -87,7 +95,7 @@ class Totals(NamedTuple):
 
     requests: int
     errors: int
-    """Answers that tell of a fault of the server."""
+    """Responses with a server error."""
     seconds: float
     bytes_in: int
     bytes_out: int
@@ -102,6 +110,9 @@ class Metrics:
         self._stores: Callable[[], Iterable[CatalogStats]] = tuple
         self._writers: dict[int, CatalogStats] = {}
         self._workers: dict[str, ProcessCounts] = {}
+        self.audit = AuditCounts()
+        self._retired_audit = AuditCounts()
+        """Of other processes. The audit log's thread writes to `audit`, so nothing else may."""
         self.commit_batch = Histogram(BATCH_BOUNDS)
         """Commands that shared one commit of a metadata store."""
         self.commit_seconds = Histogram(SYNC_BOUNDS_S)
@@ -135,7 +146,10 @@ class Metrics:
             )
             for name, counts in self._operations.items()
         }
-        return ProcessCounts(operations, self._counted(), _open_files(), machine.resident_bytes())
+        audit = _sum_audit(self.audit, self._retired_audit)
+        return ProcessCounts(
+            operations, self._counted(), _open_files(), machine.resident_bytes(), audit
+        )
 
     def _counted(self) -> list[HistogramCounts]:
         """Return the histograms, with what all writers of the catalogue have counted, also those that were closed since."""
@@ -168,6 +182,8 @@ class Metrics:
             own.bytes_out += counts.bytes_out
         for (_, _, histogram), more in zip(self._histograms(), other.histograms, strict=True):
             histogram.add(more)
+        if other.audit is not None:
+            self._retired_audit = _sum_audit(self._retired_audit, other.audit)
 
     def _sum(self) -> Metrics:
         """Return the counters of all processes of the node."""
@@ -183,16 +199,22 @@ class Metrics:
     def own_totals(self) -> Totals:
         """Return the same of this process alone."""
         operations = self._operations.values()
-        statuses = [pair for one in operations for pair in one.statuses.items()]
+        outcomes = self._outcomes()
         return Totals(
-            requests=sum(count for _, count in statuses),
-            errors=sum(
-                count for status, count in statuses if status >= _FAULT and status != _NOT_BUILT
-            ),
+            requests=sum(outcomes.values()),
+            errors=outcomes["server_error"],
             seconds=sum(one.seconds.total for one in operations),
             bytes_in=sum(one.bytes_in for one in operations),
             bytes_out=sum(one.bytes_out for one in operations),
         )
+
+    def _outcomes(self) -> dict[str, int]:
+        """Count requests by outcome. All outcomes are present from the start, so that `rate` sees the first error."""
+        outcomes = dict.fromkeys(_OUTCOMES, 0)
+        for operation in self._operations.values():
+            for status, count in operation.statuses.items():
+                outcomes[_outcome(status)] += count
+        return outcomes
 
     def value(self, name: str) -> Mapping[str, float]:
         """Return a present value with a label; empty where nobody said how to read it."""
@@ -236,21 +258,29 @@ class Metrics:
         """Yield the families that are summed over the processes of a node."""
         yield from self._collect_requests()
         yield from self._collect_histograms()
+        yield from self._collect_audit()
 
     def _collect_requests(self) -> Iterable[Metric]:
         with importing("prometheus_client"):
             from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily  # noqa: PLC0415
 
         requests = CounterMetricFamily(
-            "objstore_requests", "Answered requests.", labels=("operation", "status")
+            "objstore_requests", "Completed requests.", labels=("operation", "status")
         )
+        outcomes = CounterMetricFamily(
+            "objstore_request_outcomes",
+            "Completed requests by outcome. A server error is a 5xx status other than 501.",
+            labels=("outcome",),
+        )
+        for outcome, count in self._outcomes().items():
+            outcomes.add_metric((outcome,), count)
         received = CounterMetricFamily(
             "objstore_received_bytes", "Body bytes received.", labels=("operation",)
         )
         sent = CounterMetricFamily("objstore_sent_bytes", "Body bytes sent.", labels=("operation",))
         latency = HistogramMetricFamily(
             "objstore_request_seconds",
-            "Time from the end of the request head to the end of the answer.",
+            "Time from the end of the request headers to the end of the response.",
             labels=("operation",),
         )
         for name, counts in sorted(self._operations.items()):
@@ -259,7 +289,23 @@ class Metrics:
             received.add_metric((name,), counts.bytes_in)
             sent.add_metric((name,), counts.bytes_out)
             latency.add_metric((name,), _buckets(counts.seconds), counts.seconds.total)
-        return requests, received, sent, latency
+        return requests, outcomes, received, sent, latency
+
+    def _collect_audit(self) -> Iterator[Metric]:
+        with importing("prometheus_client"):
+            from prometheus_client.core import CounterMetricFamily  # noqa: PLC0415
+
+        audit = _sum_audit(self.audit, self._retired_audit)
+        for name, meaning, count in (
+            ("written_records", "Records written to the audit log.", audit.written),
+            (
+                "dropped_records",
+                "Audit records dropped because the buffer was full.",
+                audit.dropped,
+            ),
+            ("write_errors", "Failed writes to the audit log.", audit.write_errors),
+        ):
+            yield CounterMetricFamily(f"objstore_audit_{name}", meaning, count)
 
     def _collect_histograms(self) -> Iterator[Metric]:
         with importing("prometheus_client"):
@@ -273,16 +319,16 @@ class Metrics:
         return (
             (
                 "objstore_commit_batch_commands",
-                "Commands that shared one commit.",
+                "Commands per metadata commit.",
                 self.commit_batch,
             ),
             (
                 "objstore_commit_seconds",
-                "Time of one durable commit of metadata.",
+                "Duration of a durable metadata commit.",
                 self.commit_seconds,
             ),
-            ("objstore_flush_seconds", "Time of one fsync of data.", self.flush_seconds),
-            ("objstore_loop_lag_seconds", "How late the event loop was.", self.loop_lag),
+            ("objstore_flush_seconds", "Duration of an fsync of object data.", self.flush_seconds),
+            ("objstore_loop_lag_seconds", "Event loop lag, sampled twice a second.", self.loop_lag),
         )
 
     def _collect_process(self) -> Iterator[Metric]:
@@ -301,10 +347,10 @@ class Metrics:
                 family.add_metric((), found)
             yield family
         labels = ("worker",) if self._workers else ()
-        files = GaugeMetricFamily("process_open_fds", "Open files of the process.", labels=labels)
+        files = GaugeMetricFamily("process_open_fds", "Open file descriptors.", labels=labels)
         memory = GaugeMetricFamily(
             "process_resident_memory_bytes",
-            "Memory of the process that is in RAM.",
+            "Resident memory size.",
             labels=labels,
         )
         files.add_metric(("0",)[: len(labels)], _open_files())
@@ -314,7 +360,11 @@ class Metrics:
             memory.add_metric((worker,), counts.resident_bytes)
         yield files
         yield memory
-        yield InfoMetricFamily("objstore_build", "Versions of what runs.", value=versions())
+        yield InfoMetricFamily(
+            "objstore_build",
+            "Versions of objstore, Python, SQLite and the libraries.",
+            value=versions(),
+        )
 
     def _value(self, name: str) -> float | Mapping[str, float]:
         """Return a present value; one that cannot be read must not take the others with it."""
@@ -325,6 +375,20 @@ class Metrics:
         except Exception as error:  # noqa: BLE001 - whatever a reader meets, the page is there
             _log.error("metric_unreadable", name=name, cause=repr(error))
             return float("nan")
+
+
+def _outcome(status: int) -> str:
+    if status < 400:
+        return "success"
+    return "client_error" if status < 500 or status == 501 else "server_error"
+
+
+def _sum_audit(one: AuditCounts, other: AuditCounts) -> AuditCounts:
+    return AuditCounts(
+        one.written + other.written,
+        one.dropped + other.dropped,
+        one.write_errors + other.write_errors,
+    )
 
 
 def _buckets(histogram: Histogram) -> list[tuple[str, float]]:

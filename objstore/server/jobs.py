@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from objstore.drives.capacity import CapacityJob
 from objstore.jobs.bucket_recovery import BucketRecovery
 from objstore.jobs.data_ring import DataRingJob
@@ -11,9 +13,11 @@ from objstore.jobs.job import Job
 from objstore.jobs.rebalance import Rebalancer
 from objstore.jobs.rebuild import Rebuilder
 from objstore.jobs.repair import Repairer
+from objstore.jobs.repair_gauges import RepairGauges
 from objstore.jobs.share_counters import ShareCounterJob
 from objstore.jobs.sweep import Places, Sweeper, SweepSettings
 from objstore.jobs.usage_history import UsageSampler
+from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.model.instant import Instant
 from objstore.observability.metrics import Gauge
 from objstore.server.backends.interface import Backend
@@ -58,7 +62,8 @@ def node_jobs(
             "objstore_data_in_place",
             "1 if all data and the catalog match the current rings; 0 during a rebalance. Only the coordinator reports 1.",
             lambda: float(rebalancer.is_done and backend.is_catalog_balanced()),
-        )
+        ),
+        *_backend_gauges(backend),
     )
     return [
         repairer,
@@ -73,7 +78,28 @@ def node_jobs(
         UsageSampler(control, registry, catalog, clock),
         ShareCounterJob(path.gateway.fetches),
         DriveGauges(local.drives),
+        RepairGauges(catalog),
         CapacityJob(control, local),
         DataRingJob(control),
         *backend.jobs,
     ]
+
+
+def _backend_gauges(backend: Backend) -> Iterator[Gauge]:
+    peers, directories = backend.peers, backend.directories
+    has_replicas = directories.is_replicated if peers is None else bool(directories.sites)
+    yield Gauge(
+        "objstore_metadata_partitions",
+        "Partitions of the replicated catalog; 0 on a gateway and with fewer than three directories.",
+        lambda: PARTITIONS_COUNT * has_replicas,
+    )
+    yield Gauge(
+        "objstore_peers_disconnected",
+        "Cluster nodes to which this node has no RPC connection.",
+        lambda: 0 if peers is None else sum(not peer.is_connected for peer in peers.others),
+    )
+    yield Gauge(
+        "objstore_control_store_up",
+        "1 if this node is connected to etcd; always 1 on a standalone node.",
+        lambda: float(backend.is_control_store_up()),
+    )

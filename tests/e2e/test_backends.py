@@ -43,6 +43,7 @@ NODE_JOBS = {
     "garbage-collector",
     "trash-purger",
     "drive-gauges",
+    "repair-gauges",
     "drive-capacity",
     "metrics-history",
     "share-counters",

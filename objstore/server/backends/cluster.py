@@ -90,6 +90,9 @@ class ClusterBackend(Backend):
     def is_coordinator(self) -> bool:
         return self.node.coordination.driver.is_coordinator
 
+    def is_control_store_up(self) -> bool:
+        return self.control.is_following
+
     def catalog_writers(self) -> Iterable[CatalogStats]:
         return [store.stats for store in self.node.host.stores]
 

@@ -68,6 +68,9 @@ class Backend(Stores, ABC):
     def is_coordinator(self) -> bool:
         return True
 
+    def is_control_store_up(self) -> bool:
+        return True
+
     def replica_statistics(self) -> ReplicaStatistics:
         return NO_REPLICAS
 
