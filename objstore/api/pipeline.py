@@ -21,6 +21,7 @@ from typing import Any, Final
 
 import msgspec
 
+from objstore.api.audited_permits import AuditedPermits, unauthorized_access
 from objstore.api.body import Receive, RequestBody
 from objstore.api.edge import Edge
 from objstore.api.form import FormUpload
@@ -42,6 +43,7 @@ from objstore.model.errors import (
 from objstore.model.instant import Instant
 from objstore.model.limits import PART_BYTES_MAX
 from objstore.model.objects import BucketRecord
+from objstore.observability import audit
 from objstore.policy.caller import Caller
 from objstore.s3 import xml
 from objstore.s3.acl import without_canned_acl
@@ -50,7 +52,7 @@ from objstore.s3.bodies.aws_chunked import AwsChunkedDecoder
 from objstore.s3.checksums import expected_checksums, require_digest
 from objstore.s3.control import is_control, wrapped
 from objstore.s3.cors import shared_headers
-from objstore.s3.errors import error_reply
+from objstore.s3.errors import error_code, error_reply
 from objstore.s3.misdirected import (
     buckets_in_doubt,
     explained,
@@ -77,7 +79,7 @@ from objstore.service.objects import ObjectStream
 from objstore.service.permits import FindVersion, Permits
 from objstore.service.ports import Call
 
-__all__ = ["CALLER", "REPEATABLE", "Handler", "Pipeline"]
+__all__ = ["CALLER", "RECORD", "REPEATABLE", "Handler", "Pipeline"]
 
 Handler = Callable[[Call, Any], Awaitable[Any]]
 
@@ -94,6 +96,8 @@ REPEATABLE = "objstore.repeatable"
 """In the scope of a request that went through: another one like it may be recognised, and held against the rules alone."""
 CALLER: Final = "objstore.caller"
 """In the scope of a request whose sender another part of the server has recognised; no client writes there."""
+RECORD: Final = "objstore.record"
+"""Scope key of the `RequestRecord`, present if the audit log or traces are enabled."""
 
 
 class Pipeline:
@@ -136,7 +140,9 @@ class Pipeline:
         started = self._clock.monotonic_s()
         try:
             await exchange.run()
-        finally:  # answers that were cut count, too
+        finally:  # Aborted responses count too.
+            if RECORD in scope:
+                exchange.describe(scope[RECORD])
             self._observer.request_done(
                 exchange.operation_name,
                 exchange.status,
@@ -159,6 +165,11 @@ class Pipeline:
         return request
 
     def next_request_id(self) -> str:
+        """Return the ID of the request that is being recorded, or else a new one."""
+        record = audit.CURRENT.get()
+        return self.new_request_id() if record is None else record.request_id
+
+    def new_request_id(self) -> str:
         """Return 16 upper-case hex digits, unique in this process and practically everywhere."""
         self._requests_count += 1
         return f"{self._request_prefix}{self._requests_count:08X}"
@@ -184,6 +195,8 @@ class _Exchange:
         self._request: S3Request | None = None
         self._operation: Operation | None = None
         self._body: RequestBody | None = None
+        self._audited: AuditedPermits | None = None
+        self._error: ObjstoreError | None = None
         self._is_head = scope["method"] == "HEAD"
         self.request_id = app.next_request_id()
         self.operation_name = "Unknown"
@@ -198,6 +211,17 @@ class _Exchange:
     def bytes_in(self) -> int:
         """Body bytes received."""
         return 0 if self._body is None else self._body.wire_bytes
+
+    def describe(self, record: audit.RequestRecord) -> None:
+        """Add the target and the decision to the record of the finished request."""
+        if record.access is None:
+            record.operation = self.operation_name
+            record.bucket = (self._request and self._request.bucket) or ""
+            record.error = "" if self._error is None else error_code(self._error).code
+        if self._audited is None:
+            record.add(unauthorized_access(self._request, self._operation))
+        else:
+            record.add(self._audited.access(self._error))
 
     async def run(self) -> None:
         """Answer the request; raises only `StreamAborted`."""
@@ -245,13 +269,12 @@ class _Exchange:
         if operation.is_signed_in_form:
             request, proof = await self._open_form(request, proof, now)
         caller = known or self._caller(proof, now)
+        audit.note_caller(caller)
         if app.is_draining:
             raise Draining
         bucket = await self._bucket(request, operation)
         request = app.effective_request(request, operation, bucket)
-        permits = Permits(
-            self._asked(request, operation, caller, bucket, proof, now), app._find_version
-        )
+        permits = self._permits(self._asked(request, operation, caller, bucket, proof, now))
         await permits.to_begin()
         if operation.names_region and bucket is not None:
             self._region = bucket.region
@@ -278,6 +301,12 @@ class _Exchange:
         output = await _served(handler, call, typed, permits)
         scope[REPEATABLE] = True
         await self._deliver(request, operation, output)
+
+    def _permits(self, context: AuthorizationContext) -> Permits:
+        if RECORD not in self._scope:
+            return Permits(context, self._app._find_version)
+        self._audited = AuditedPermits(context, self._app._find_version, self._scope[RECORD])
+        return self._audited
 
     async def _open_form(
         self, request: S3Request, proof: Authenticated | Anonymous, now: Instant
@@ -424,6 +453,7 @@ class _Exchange:
         self.bytes_out = await send_stream(self._send, reply, envelope, output.chunks)
 
     async def _refuse(self, error: ObjstoreError) -> None:
+        self._error = error
         if self._request is not None:
             error = explained(error, self._request, self._operation)
             error = for_browser(error, self._request, self._app._console_url)

@@ -24,6 +24,7 @@ from objstore.model.errors import (
     ObjstoreError,
 )
 from objstore.model.instant import Instant
+from objstore.observability import audit
 from objstore.policy.caller import Caller
 from objstore.s3.reply import Reply
 from objstore.s3.signature import (
@@ -107,6 +108,7 @@ class QueryApi:
             parameters = _parameters(body, query)
             action = parameters.get("Action") or ""
             name = action if action in self._actions[service] else name
+            audit.note_operation(service, name)
             answer = await self._act(scope, service, body, parameters)
             reply = result(service, action, answer, request_id)
         except ObjstoreError as error:
@@ -143,6 +145,7 @@ class QueryApi:
         call = IamCall(
             self._caller(proof, now), parameters, now, Origin.of(scope, self._edge.region)
         )
+        audit.note_caller(call.caller)
         action = parameters.text("Action")
         handler = self._actions[service].get(action)
         if handler is None:

@@ -447,6 +447,16 @@ class LogSettings:
         default="console",
         choices=("console", "json"),
     )
+    audit_log: str = _setting(
+        Kind.TEXT,
+        "File to which the audit log is appended, one JSON line per request, or `-` for standard output. Empty disables it.",
+        default="",
+    )
+    traces: bool = _setting(
+        Kind.FLAG,
+        "Export OpenTelemetry traces, configured by the standard `OTEL_*` variables. Requires the extra `objstore[otel]`.",
+        default=False,
+    )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from objstore.console.principal import AdminPrincipal, denial
+from objstore.observability import audit
 from objstore.policy.decision import decide
 from objstore.service.iam.permission import question_of
 from objstore.service.iam.records import account_named
@@ -66,5 +67,7 @@ def may(principal: AdminPrincipal, action: str) -> bool:
 
 def require(principal: AdminPrincipal, action: str) -> None:
     """Raise `ConsoleError` unless an action is allowed on all resources."""
-    if not may(principal, action):
+    is_allowed = may(principal, action)
+    audit.note_access(action, "*", is_allowed=is_allowed)
+    if not is_allowed:
         raise denial(action)

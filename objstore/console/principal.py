@@ -15,6 +15,7 @@ from objstore.console.errors import ConsoleError
 from objstore.model.errors import AccessDenied, NoSuchKey
 from objstore.model.instant import Instant
 from objstore.model.objects import BucketRecord
+from objstore.observability import audit
 from objstore.policy.caller import Caller
 from objstore.s3.access import decision_on
 from objstore.s3.auth_context import AuthorizationContext, FactAway
@@ -51,6 +52,9 @@ class AdminPrincipal:
             or request.query_params.get("X-Amz-Security-Token", "")
         )
 
+    def __post_init__(self) -> None:
+        audit.note_caller(self.caller)
+
     def to_iam(self, document: Mapping[str, str] | None = None) -> IamCall:
         """Return the request as IAM sees it, with its parameters."""
         origin = Origin.of(self.scope, self.region)
@@ -86,6 +90,7 @@ class AdminPrincipal:
         self, operation: str, bucket: BucketRecord, *, query: Mapping[str, str] | None = None
     ) -> None:
         """Raise `ConsoleError` unless an S3 operation on a bucket would be allowed."""
+        audit.note_access(OPERATIONS_BY_NAME[operation].action, f"arn:aws:s3:::{bucket.name}")
         try:
             judge(self._context(operation, bucket, query))
         except (AccessDenied, FactAway) as error:

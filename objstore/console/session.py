@@ -26,6 +26,7 @@ from objstore.console.responses import JsonResponse
 from objstore.console.revoked_sessions import RevokedSessions
 from objstore.model.errors import ExpiredToken, InvalidAccessKeyId, InvalidToken
 from objstore.model.instant import Clock, Instant
+from objstore.observability import audit
 from objstore.policy.caller import Caller
 from objstore.s3.dates import iso_date
 from objstore.service.identities import Identities
@@ -148,6 +149,7 @@ class Sessions:
         now = self._clock.now()
         if caller is None:
             # The access key is not logged: the user may have typed the secret into its field.
+            audit.note_access_key(access_key)
             is_known = self._identities.secret_of(access_key) is not None
             _log.warning("sign_in_refused", peer=peer_address(request), user_is_known=is_known)
             await self._sleep(self._throttle.failed(access_key, peer_address(request), now))

@@ -21,6 +21,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from functools import partial
 
+from objstore import tracing
 from objstore.model.errors import (
     CorruptRecord,
     InvariantError,
@@ -97,7 +98,7 @@ class FramedConnection:
         try:
             if self._stream.is_congested:
                 await self._enter(deadline_s)
-            self._stream.send(Request(request_id, method, body))
+            self._stream.send(Request(request_id, method, body, tracing.traceparent()))
             return await response
         except asyncio.CancelledError:
             self._stream.send(Cancel(request_id))
@@ -182,7 +183,9 @@ class FramedConnection:
     async def _serve(self, request: Request) -> None:
         reply: Frame
         try:
-            reply = Answer(request.request_id, await self._handle(request.method, request.body))
+            with tracing.remote_span(request.method, request.traceparent):
+                body = await self._handle(request.method, request.body)
+            reply = Answer(request.request_id, body)
         except ObjstoreError as error:
             reply = Failure.of(request.request_id, error)
         except Exception as error:  # noqa: BLE001 - whatever it is, the caller must hear of it

@@ -44,12 +44,14 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, tag=1):
     name: str
 
 
-class Request(msgspec.Struct, frozen=True, array_like=True, tag=2):
+class Request(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, tag=2):
     """Ask for something; answered by `Answer` or `Failure` with the same id, or never after a `Cancel`."""
 
     request_id: int
     method: str
     body: bytes
+    traceparent: str = ""
+    """Sent only within a sampled trace. Older nodes ignore trailing elements."""
 
 
 class Answer(msgspec.Struct, frozen=True, array_like=True, tag=3):

@@ -27,6 +27,7 @@ from typing import Any, Final, Generic, NamedTuple, TypeVar, get_args
 
 import msgspec
 
+from objstore import tracing
 from objstore.model.errors import ObjstoreError, Unavailable
 from objstore.rpc.client import Buffer, BulkClient, Client, RemoteNode
 
@@ -103,7 +104,8 @@ class Method(_Declaration[Request, Response]):
     ) -> Response:
         body = self.request.encode(request)
         deadline_s = self.timeout_s if timeout_s is None else timeout_s
-        return self._decode_response(await client.call(self.name, body, deadline_s=deadline_s))
+        with tracing.span(self.name, "client"):
+            return self._decode_response(await client.call(self.name, body, deadline_s=deadline_s))
 
     async def broadcast(
         self, clients: Iterable[AnyClient], request: Request, *, timeout_s: float | None = None
@@ -129,10 +131,13 @@ class SizedMethod(_Declaration[Request, Response]):
     async def call(self, node: RemoteNode, request: Request, *, framed_bytes_max: int) -> Response:
         """Use the bulk transport for a request above the limit. A caller that expects a large response passes 0."""
         body = self.request.encode(request)
-        if len(body) > framed_bytes_max:
-            _, payload = await node.exchange(self.name, b"", [body], deadline_s=self.timeout_s)
-            return self._decode_response(payload)
-        return self._decode_response(await node.call(self.name, body, deadline_s=self.timeout_s))
+        with tracing.span(self.name, "client"):
+            if len(body) > framed_bytes_max:
+                _, payload = await node.exchange(self.name, b"", [body], deadline_s=self.timeout_s)
+                return self._decode_response(payload)
+            return self._decode_response(
+                await node.call(self.name, body, deadline_s=self.timeout_s)
+            )
 
 
 class BulkMethod(_Declaration[Request, Response]):
@@ -142,7 +147,10 @@ class BulkMethod(_Declaration[Request, Response]):
         self, client: BulkClient, request: Request, payload: Sequence[Buffer] = ()
     ) -> tuple[Response, memoryview]:
         body = self.request.encode(request)
-        body, received = await client.exchange(self.name, body, payload, deadline_s=self.timeout_s)
+        with tracing.span(self.name, "client"):
+            body, received = await client.exchange(
+                self.name, body, payload, deadline_s=self.timeout_s
+            )
         return self._decode_response(body), received
 
 

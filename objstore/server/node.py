@@ -31,6 +31,7 @@ from objstore.observability.metrics import Gauge, Metrics
 from objstore.s3.operations import require_sound_table
 from objstore.server.backends.interface import Backend, in_service
 from objstore.server.console.lazy import AdminApiRouter, ConsoleApps, LazyConsole
+from objstore.server.gateway.instruments import check_instruments
 from objstore.server.http.listener import AsgiApp
 from objstore.server.initial_buckets import BucketDirectories, create_configured_buckets
 from objstore.server.jobs import node_jobs
@@ -69,6 +70,7 @@ async def open_node(
     A caller that passes `readiness` can report the progress of the start.
     """
     require_sound_table()
+    check_instruments(settings.log)
     started_at, metrics, readiness = clock.now(), Metrics(), readiness or Readiness()
     async with AsyncExitStack() as stack:
         process = Process(stack, clock, metrics, readiness)
@@ -209,7 +211,9 @@ def _make_console(
     from objstore.server.console.mount import mount_console
 
     operations = list(store_operations(backend, path, readiness, activity, history))
-    return mount_console(path.parts, path.gateway, app, operations)
+    apps = mount_console(path.parts, path.gateway, app, operations)
+    wrap = path.gateway.instruments.wrap
+    return apps._replace(console=wrap(apps.console, "console"), api=wrap(apps.api, "admin"))
 
 
 def _notices(backend: Backend, folders: BucketDirectories | None) -> Iterator[str]:

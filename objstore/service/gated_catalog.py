@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any, TypeVar, cast
 
+from objstore import tracing
 from objstore.cluster.feature_level import FeatureGate
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.state_machine.commands import Command, CommandResult
@@ -38,12 +39,15 @@ class _GatedCatalog:
     async def submit(self, bucket: BucketRecord, key: ObjectKey, command: Command) -> CommandResult:
         if feature := required_feature(command):
             await self._gate.require(feature)
-        return await self._catalog.submit(bucket, key, command)
+        with tracing.span("commit"):
+            return await self._catalog.submit(bucket, key, command)
 
     async def submit_all(self, bucket: BucketRecord, make: type[Command], **fields: Any) -> None:
         await self._gate.admit(make(bucket_id=bucket.bucket_id, **fields))
-        await self._catalog.submit_all(bucket, make, **fields)
+        with tracing.span("commit"):
+            await self._catalog.submit_all(bucket, make, **fields)
 
     async def submit_to(self, partition: PartitionId, command: Command) -> CommandResult:
         await self._gate.admit(command)
-        return await self._catalog.submit_to(partition, command)
+        with tracing.span("commit"):
+            return await self._catalog.submit_to(partition, command)

@@ -23,6 +23,7 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 
+from objstore import tracing
 from objstore.machine import ThreadPool
 from objstore.model.errors import DriveUnavailable
 from objstore.model.instant import Clock, Instant
@@ -208,13 +209,15 @@ class PosixDrive:
     async def write(self, shards: Sequence[NewShard]) -> None:
         """See `Drive.write`."""
         work = partial(self._write, shards, self._suspensions_count)
-        await self._follow(self._writes, work)
+        with tracing.span("disk write", drive=self.drive_id):
+            await self._follow(self._writes, work)
 
     async def read(self, shard_id: ShardId, *, start: int, length: int) -> Buffer:
         """See `Drive.read`."""
         self._close_idle_later()
         work = partial(self._shards.read, shard_id, start=start, length=length)
-        return await self._follow(self._reads, work)
+        with tracing.span("disk read", drive=self.drive_id):
+            return await self._follow(self._reads, work)
 
     def read_cached(self, shard_id: ShardId, *, start: int, length: int) -> Buffer | None:
         """See `Drive.read_cached`."""

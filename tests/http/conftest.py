@@ -12,6 +12,7 @@ import pytest
 from objstore.config.settings import (
     AccessSettings,
     ListenSettings,
+    LogSettings,
     S3Settings,
     Secret,
     Settings,
@@ -151,6 +152,7 @@ def settings_for(*directories, workers=1, **storage):
                 ),
             ),
         ),
+        log=storage.pop("log", LogSettings()),
         storage=StorageSettings(dirs=directories, reserve_bytes=0, **storage),
         workers=workers,
     )

@@ -19,6 +19,7 @@ from objstore.api.pipeline import Pipeline
 from objstore.api.query_api import _read as read_body
 from objstore.api.respond import Send, send_reply
 from objstore.model.errors import AccessDenied, Draining, InvariantError, ObjstoreError
+from objstore.observability import audit
 from objstore.policy.caller import Caller
 from objstore.s3.errors import error_code
 from objstore.s3.reply import Reply
@@ -96,7 +97,10 @@ class MinioAdminApi:
     async def _respond(
         self, scope: MutableMapping[str, Any], route: Route | None, body: bytes
     ) -> Reply:
+        if route is not None:
+            audit.note_access(f"admin:{route.action}", "*")
         caller, secret = self._authenticate(scope, body)
+        audit.note_caller(caller)
         if route is None:
             raise _not_implemented(scope)
         key = None

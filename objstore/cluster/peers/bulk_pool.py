@@ -16,7 +16,7 @@ from collections.abc import Callable, Sequence
 from time import monotonic
 from typing import Final, NamedTuple
 
-from objstore import machine
+from objstore import machine, tracing
 from objstore.cluster.peers.bulk_stream import (
     IDLE_S,
     BulkStream,
@@ -84,7 +84,7 @@ class BulkPool:
             self._places.release()
             raise Unavailable("the node is no longer a peer; nothing was sent", peer=self._address)
         loop = asyncio.get_running_loop()
-        order = Order(method, body, sum(map(len, payload)))
+        order = Order(method, body, sum(map(len, payload)), tracing.traceparent())
         work = self._threads.submit(self._exchange, order, payload, monotonic() + deadline_s)
         # The place is free when the thread is, however soon the caller goes.
         work.add_done_callback(lambda _: loop.call_soon_threadsafe(self._places.release))

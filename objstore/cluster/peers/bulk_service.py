@@ -10,6 +10,7 @@ from typing import cast
 
 import structlog
 
+from objstore import tracing
 from objstore.cluster.peers.bulk_stream import (
     IDLE_S,
     BulkStream,
@@ -139,6 +140,7 @@ class BulkService:
         task = cast("asyncio.Task[None]", asyncio.current_task())
         self._handlers.add(task)
         try:
-            return await self._router.handle_bulk(order.method, order.body, payload)
+            with tracing.remote_span(order.method, order.traceparent):
+                return await self._router.handle_bulk(order.method, order.body, payload)
         finally:
             self._handlers.discard(task)

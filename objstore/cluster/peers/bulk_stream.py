@@ -57,12 +57,14 @@ def fresh_buffer(size: int) -> memoryview:
     return memoryview(bytearray(size))
 
 
-class Order(msgspec.Struct, frozen=True, array_like=True):
+class Order(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
     """What is asked for, and how many bytes follow."""
 
     method: str
     body: bytes
     payload_bytes: int
+    traceparent: str = ""
+    """Sent only within a sampled trace. Older nodes ignore trailing elements."""
 
 
 class Reply(msgspec.Struct, frozen=True, array_like=True):

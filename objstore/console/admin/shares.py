@@ -24,6 +24,7 @@ from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.limits import PRESIGNED_EXPIRES_S_MAX
 from objstore.model.names import ObjectKey
 from objstore.model.objects import BucketRecord
+from objstore.observability import audit
 from objstore.policy.caller import Temporary
 from objstore.s3.dates import iso_date
 from objstore.service.iam.directory import Directory, link_caller
@@ -100,6 +101,7 @@ class ShareViews:
         bucket = await self._registry.find(asked.bucket)
         if bucket is None:
             raise ConsoleError(404, "NoSuchBucket", "The bucket does not exist.")
+        audit.note_access("objstore:CreateShare", f"arn:aws:s3:::{bucket.name}/{asked.key}")
         caller = principal.caller
         if caller.temporary is not None:
             return await self._presign(principal, caller.temporary, bucket, asked)

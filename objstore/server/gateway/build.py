@@ -10,7 +10,7 @@ import os
 import random
 import socket
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import Final
 from urllib.parse import urlsplit
@@ -35,6 +35,7 @@ from objstore.observability.metrics import Metrics
 from objstore.s3.cors import default_configuration
 from objstore.s3.hosts import HostNames
 from objstore.s3.signature import Authenticator, RegionPolicy, SigningKeyCache
+from objstore.server.gateway.instruments import Instruments, open_instruments
 from objstore.server.gateway.node_status import read_status
 from objstore.server.gateway.query_actions import Actions, query_actions
 from objstore.server.gateway.request_log import RequestLog
@@ -98,14 +99,16 @@ class Gateway(Struct, frozen=True):
     catalog: Catalog
     """`GatewayParts.catalog` behind the feature gate. All code that submits commands must use this one."""
     parts: GatewayParts
+    instruments: Instruments
 
     def application(self, settings: Settings, pages: Asgi) -> NodeApp:
         """Return what the server runs, with the node's own pages."""
-        s3 = limit_uploads(self.pipeline, settings)
+        wrap = self.instruments.wrap
+        s3 = wrap(limit_uploads(self.pipeline, settings), "s3")
         minio = MinioRouter(
             s3, self.registry, partial(self._minio_admin, pages, self.parts.clock.monotonic_s())
         )
-        return NodeApp(s3, pages, self.names, self.queries, minio)
+        return NodeApp(s3, pages, self.names, wrap(self.queries, "iam"), minio)
 
     def _minio_admin(self, pages: Asgi, started_s: float) -> Asgi:
         from objstore.api.minio.app import MinioAdminApi  # noqa: PLC0415 - loaded on first use
@@ -122,7 +125,8 @@ class Gateway(Struct, frozen=True):
             status,
             lambda: int(parts.clock.monotonic_s() - started_s),
         )
-        return MinioAdminApi(self.edge, self.pipeline, backend, public_host=public_host)
+        app = MinioAdminApi(self.edge, self.pipeline, backend, public_host=public_host)
+        return self.instruments.wrap(app, "minio-admin")
 
 
 @contextmanager
@@ -151,24 +155,16 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
         principals=PrincipalIds(directory),
         control=parts.control,
     )
-    names = host_names(settings.listen, machine=socket.gethostname())
     refused = DenialLog(directory, parts.clock)
-    edge = Edge(
-        registry=registry,
-        identities=identities,
-        authenticator=_authenticator(settings, identities),
-        clock=parts.clock,
-        observer=RequestLog(parts.metrics, refused, is_verbose=settings.log.log_level == "debug"),
-        region=settings.s3.region,
-        names=names,
-        console_url=_console_url(settings.listen),
-        default_cors=default_configuration(settings.s3.default_cors_origins),
-        ignores_canned_acls=settings.s3.ignore_canned_acls and not settings.s3.takes_acls,
-    )
+    edge = _edge(parts, registry, identities, refused)
     fetches = ShareCounters(parts.control, directory)
     pipeline = _pipeline(parts, edge, services, quotas, fetches, hash_pool)
     fast_path = _fast_path(parts, edge, pipeline, directory)
-    try:
+    with ExitStack() as stack:
+        stack.callback(hash_pool.shutdown, wait=False)
+        instruments = stack.enter_context(
+            open_instruments(settings, parts.metrics, edge, directory, pipeline.new_request_id)
+        )
         actions = query_actions(
             directory,
             registry,
@@ -192,12 +188,29 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
             quotas,
             actions,
             queries,
-            names,
+            edge.names,
             catalog,
             parts,
+            instruments,
         )
-    finally:
-        hash_pool.shutdown(wait=False)
+
+
+def _edge(
+    parts: GatewayParts, registry: BucketRegistry, identities: Identities, refused: DenialLog
+) -> Edge:
+    settings = parts.settings
+    return Edge(
+        registry=registry,
+        identities=identities,
+        authenticator=_authenticator(settings, identities),
+        clock=parts.clock,
+        observer=RequestLog(parts.metrics, refused, is_verbose=settings.log.log_level == "debug"),
+        region=settings.s3.region,
+        names=host_names(settings.listen, machine=socket.gethostname()),
+        console_url=_console_url(settings.listen),
+        default_cors=default_configuration(settings.s3.default_cors_origins),
+        ignores_canned_acls=settings.s3.ignore_canned_acls and not settings.s3.takes_acls,
+    )
 
 
 def _pipeline(

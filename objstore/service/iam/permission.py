@@ -8,6 +8,7 @@ from typing import Final
 
 from objstore.model.instant import MS_PER_SECOND
 from objstore.model.objects import Tags
+from objstore.observability import audit
 from objstore.policy.condition_keys import is_carried_by
 from objstore.policy.decision import decide
 from objstore.policy.statement import Question
@@ -30,7 +31,9 @@ _SETS_BOUNDARY: Final = ("iam:putuserpermissionsboundary", "iam:putrolepermissio
 async def require(call: IamCall, directory: Directory, action: str) -> None:
     """Raise `Denied` unless the caller may perform an action, such as `iam:CreateUser`, on what the request names."""
     service, _, name = action.partition(":")
+    audit.note_parameters(call.parameters.get)
     if service == "sts":
+        audit.note_access(action, call.parameters.get("RoleArn") or "*")
         return  # the trust policy decides who may assume a role; the other actions need no Allow
     try:
         resources = await RESOLVERS[name](directory, call)
@@ -47,7 +50,10 @@ def require_on(call: IamCall, action: str, resource: Resource) -> None:
     """Raise `Denied` unless the caller may perform an action on one resource of its account."""
     caller = call.caller
     decision = decide(question_of(call, action, resource), caller.rights(call.account))
-    if not (decision.is_allowed or (call.is_self_service and decision.statement is None)):
+    is_allowed = decision.is_allowed or (call.is_self_service and decision.statement is None)
+    deciding = decision if decision.is_allowed == is_allowed else None
+    audit.note_access(action, resource.arn, is_allowed=is_allowed, decision=deciding)
+    if not is_allowed:
         raise Denied(
             f"User: {caller.arn} is not authorized to perform: {action} on resource: {resource.shown} because no "
             f"identity-based policy allows the {action} action"
