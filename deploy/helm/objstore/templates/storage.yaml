@@ -1,0 +1,122 @@
+{{- include "objstore.check" . -}}
+{{- $name := include "objstore.name" . -}}
+{{- $isCluster := include "objstore.isCluster" . -}}
+{{- $storage := .Values.storage -}}
+{{- $drives := until (int .Values.persistence.drives) -}}
+{{- $stopWait := ternary 0 (int $storage.stopWaitSeconds) (empty $isCluster) -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  labels: {{- include "objstore.labels" . | nindent 4 }}
+  annotations:
+    objstore/layout: {{ include "objstore.layout" . | quote }}
+spec:
+  serviceName: {{ $name }}-peers
+  replicas: {{ int $storage.nodes }}
+  # No pod of a cluster becomes ready alone.
+  podManagementPolicy: Parallel
+  minReadySeconds: {{ if $isCluster }}10{{ else }}0{{ end }}
+  updateStrategy:
+    type: RollingUpdate
+    rollingUpdate: {partition: {{ int $storage.partition }}}
+  persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
+  selector:
+    matchLabels: {{- include "objstore.storageSelector" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "objstore.storageSelector" . | nindent 8 }}
+      {{- with $storage.podAnnotations }}
+      annotations: {{ toJson . }}
+      {{- end }}
+    spec:
+      {{- include "objstore.podSpec" (list . $storage) | nindent 6 }}
+      terminationGracePeriodSeconds: {{ add $stopWait .Values.shutdownSeconds }}
+      {{- if $isCluster }}
+      {{- if $storage.onePerHost }}
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {{- include "objstore.storageSelector" . | nindent 18 }}
+      {{- end }}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {{- include "objstore.storageSelector" . | nindent 14 }}
+      {{- end }}
+      containers:
+        - {{ include "objstore.container" . | indent 10 | trim }}
+          args: [serve{{ range $drives }}, /data/{{ . }}{{ end }}]
+          env:
+            {{- if $isCluster }}
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: OBJSTORE_PEER_ADDRESS
+              value: $(POD_NAME).{{ include "objstore.peerDomain" . }}:9002
+            - name: OBJSTORE_JOIN
+              valueFrom: {configMapKeyRef: {name: {{ $name }}-nodes, key: join}}
+            {{- end }}
+            {{- include "objstore.env" . | trim | nindent 12 }}
+          {{- if $stopWait }}
+          # A ready pod may still be catching up, so readiness alone does not show that the next one can stop.
+          lifecycle:
+            preStop:
+              exec:
+                command: [objstore-node, cluster, wait, --timeout, "{{ $stopWait }}"]
+          {{- end }}
+          resources: {{ toJson $storage.resources }}
+          volumeMounts:
+            {{- range $drives }}
+            - {name: drive-{{ . }}, mountPath: /data/{{ . }}}
+            {{- end }}
+            {{- include "objstore.volumeMounts" . | nindent 12 }}
+      volumes:
+        {{- include "objstore.volumes" . | nindent 8 }}
+  {{- if .Values.persistence.enabled }}
+  volumeClaimTemplates:
+    {{- range $drives }}
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata: {name: drive-{{ . }}}
+      spec:
+        accessModes: [{{ $.Values.persistence.accessMode }}]
+        {{- with $.Values.persistence.storageClass }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests: {storage: {{ $.Values.persistence.size }}}
+    {{- end }}
+  {{- else }}
+        {{- range $drives }}
+        - {name: drive-{{ . }}, emptyDir: {sizeLimit: {{ $.Values.persistence.size }}}}
+        {{- end }}
+  {{- end }}
+{{- if $isCluster }}
+{{- $nodes := list }}
+{{- range until (int $storage.nodes) }}
+{{- $nodes = append $nodes (printf "%s-%d.%s" $name . (include "objstore.peerDomain" $)) }}
+{{- end }}
+---
+# The list makes every pod a founder, however late it starts. It is outside the pod template, so that scaling restarts no pod.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}-nodes
+  labels: {{- include "objstore.labels" . | nindent 4 }}
+data:
+  join: {{ join "," $nodes | quote }}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ $name }}
+  labels: {{- include "objstore.labels" . | nindent 4 }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {{- include "objstore.storageSelector" . | nindent 6 }}
+{{- end }}
