@@ -6,9 +6,10 @@ A policy is converted when it is saved, so the stored text is valid AWS syntax t
 from __future__ import annotations
 
 import json
+from collections.abc import Callable
 from typing import Any, Final
 
-__all__ = ["is_admin_action", "with_admin_resources"]
+__all__ = ["is_admin_action", "with_admin_resources", "without_principals"]
 
 _WITHOUT_RESOURCE: Final = ("admin:", "kms:")
 _ALL_BUCKETS: Final = "arn:aws:s3:::*"
@@ -21,24 +22,39 @@ def is_admin_action(action: object) -> bool:
 
 def with_admin_resources(text: str) -> str:
     """Return a policy in which MinIO's admin statements apply to `*`. Any other text is returned unchanged."""
-    if "admin:" not in text.lower():
-        return text
+    return _rewritten(text, _with_resource) if "admin:" in text.lower() else text
+
+
+def without_principals(text: str) -> str:
+    """Remove `"Principal": "*"`, which MinIO tolerates in a user's policy because people copy it from bucket policies."""
+    return _rewritten(text, _without_principal)
+
+
+def _rewritten(text: str, convert: Callable[[dict[str, Any]], list[Any]]) -> str:
     try:
         document = json.loads(text, object_pairs_hook=_unique_members)
         written = _listed(document["Statement"])
     except (ValueError, RecursionError, LookupError, TypeError):
         return text  # the compiler reports what is wrong
-    statements = [part for statement in written for part in _converted(statement)]
+    if not all(isinstance(statement, dict) for statement in written):
+        return text
+    statements = [part for statement in written for part in convert(statement)]
     if statements == written:
         return text
     return json.dumps({**document, "Statement": statements}, indent=2)
 
 
-def _converted(statement: Any) -> list[Any]:
-    if not isinstance(statement, dict) or "NotResource" in statement:
+def _without_principal(statement: dict[str, Any]) -> list[Any]:
+    if statement.get("Principal") not in ("*", {"AWS": "*"}, {"AWS": ["*"]}):
+        return [statement]
+    return [{name: value for name, value in statement.items() if name != "Principal"}]
+
+
+def _with_resource(statement: dict[str, Any]) -> list[Any]:
+    if "NotResource" in statement:
         return [statement]
     actions = _listed(statement.get("Action", []))
-    admin = [one for one in actions if str(one).lower().startswith(_WITHOUT_RESOURCE)]
+    admin = [one for one in actions if _takes_no_resource(one)]
     resources = _listed(statement.get("Resource", []))
     # MinIO ignores the resource of an admin action. An Allow that names particular buckets is not widened.
     is_global = not resources or _ALL_BUCKETS in resources or statement.get("Effect") == "Deny"
@@ -46,11 +62,15 @@ def _converted(statement: Any) -> list[Any]:
     if not admin or "*" in resources or not is_global or is_kms_key:
         return [statement]
     converted = {**statement, "Action": admin, "Resource": ["*"]}
-    others = [one for one in actions if one not in admin]
+    others = [one for one in actions if not _takes_no_resource(one)]
     if not others:
         return [converted]
     converted.pop("Sid", None)
     return [{**statement, "Action": others}, converted]
+
+
+def _takes_no_resource(action: object) -> bool:
+    return isinstance(action, str) and action.lower().startswith(_WITHOUT_RESOURCE)
 
 
 def _listed(value: Any) -> list[Any]:

@@ -399,6 +399,10 @@ def error_reply(
         return Reply(row.status, headers)
     headers.append((b"Content-Type", b"application/xml"))
     if is_head:
+        if row.status in {400, 403}:
+            # MinIO's clients read the error from these. Without them, `mc alias set` takes a wrong key for a missing permission.
+            headers.append((b"X-Minio-Error-Code", row.code.encode()))
+            headers.append((b"X-Minio-Error-Desc", _header_value(f'"{row.message}"')))
         return Reply(row.status, headers)
     body = error_document(error, resource=resource, request_id=request_id, host_id=host_id)
     return Reply(row.status, headers, body)

@@ -327,6 +327,8 @@ class ListQuery(msgspec.Struct, frozen=True, gc=False):
     delimiter: bytes = b""
     max_keys: int = 1000
     encodes_url: bool = False
+    has_metadata: bool = False
+    """MinIO's `metadata=true`."""
 
 
 class ListObjectsInput(msgspec.Struct, frozen=True, gc=False):

@@ -18,8 +18,10 @@ from objstore.model.objects import (
     ObjectVersion,
     Part,
     Quota,
+    SystemMetadata,
     Tags,
     Upload,
+    UserMetadata,
     Versioning,
 )
 from objstore.s3.inputs import (
@@ -50,6 +52,7 @@ __all__ = [
     "ListObjectsOutput",
     "ListPartsOutput",
     "ListRow",
+    "ListedMetadata",
     "ObjectHead",
     "PolicyOutput",
     "PolicyStatusOutput",
@@ -230,6 +233,14 @@ class CompleteMultipartUploadOutput(msgspec.Struct, frozen=True, gc=False):
     location: str
 
 
+class ListedMetadata(msgspec.Struct, frozen=True):
+    """The metadata and tags of a listed object, as far as the caller may read them."""
+
+    system: SystemMetadata | None = None
+    user: UserMetadata = ()
+    tags: Tags = ()
+
+
 class ListObjectsOutput(msgspec.Struct, frozen=True, gc=False):
     """A page. `next_after` is the last key or common prefix of a truncated page, else None."""
 
@@ -239,6 +250,8 @@ class ListObjectsOutput(msgspec.Struct, frozen=True, gc=False):
     next_after: bytes | None
     now: Instant
     """Nothing is shown as modified after it."""
+    metadata: Sequence[ListedMetadata] = ()
+    """One for each row, if the request asked for it."""
 
 
 class ListObjectVersionsOutput(msgspec.Struct, frozen=True, gc=False):
@@ -250,6 +263,8 @@ class ListObjectVersionsOutput(msgspec.Struct, frozen=True, gc=False):
     next_marker: tuple[bytes, VersionId | None] | None
     now: Instant
     """Nothing is shown as modified after it."""
+    metadata: Sequence[ListedMetadata] = ()
+    """One for each row, if the request asked for it."""
 
 
 class ListMultipartUploadsOutput(msgspec.Struct, frozen=True, gc=False):

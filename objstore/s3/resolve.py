@@ -146,6 +146,12 @@ def _row_of(request: S3Request) -> Operation:
     if not query.first:
         rows = _PLAIN_ROWS.get((method, level), ())
     else:
+        if method == "GET" and level != _OBJECT and "events" in query.first:
+            # Before authentication: `mc watch` signs repeated parameters unsorted, and would be told that its keys are wrong.
+            raise NotImplementedByStore(
+                "Listening for bucket notifications is not implemented by this server.",
+                operation="ListenBucketNotification",
+            )
         flag = _subresource(method, query)
         headers = _with_hoisted_sources(headers, query)
         rows = _ROWS.get((method, level, flag), ())

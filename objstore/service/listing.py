@@ -2,12 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import Sequence
+from functools import partial
+from typing import Final
+
 from objstore.metadata.catalog import Catalog
+from objstore.model.names import ObjectKey, VersionId
 from objstore.s3.inputs import ListObjectsInput, ListObjectVersionsInput
-from objstore.s3.outputs import ListObjectsOutput, ListObjectVersionsOutput
+from objstore.s3.outputs import ListedMetadata, ListObjectsOutput, ListObjectVersionsOutput
 from objstore.service.ports import Call
 
 __all__ = ["ListingService"]
+
+_CONCURRENT_LOOKUPS: Final = 16
 
 
 class ListingService:
@@ -25,8 +33,11 @@ class ListingService:
             after=request.after,
             limit=request.query.max_keys,
         )
+        metadata = []
+        if request.query.has_metadata:
+            metadata = await self._metadata(call, [(row[0], None) for row in page.rows])
         return ListObjectsOutput(
-            request, page.rows, page.common_prefixes, page.next_after, call.now
+            request, page.rows, page.common_prefixes, page.next_after, call.now, metadata
         )
 
     async def list_object_versions(
@@ -40,6 +51,38 @@ class ListingService:
             after=(request.key_marker, request.version_id_marker),
             limit=request.query.max_keys,
         )
+        metadata = []
+        if request.query.has_metadata:
+            metadata = await self._metadata(
+                call, [(row[0], VersionId(row[8])) for row in page.rows]
+            )
         return ListObjectVersionsOutput(
-            request, page.rows, page.common_prefixes, page.next_marker, call.now
+            request, page.rows, page.common_prefixes, page.next_marker, call.now, metadata
+        )
+
+    async def _metadata(
+        self, call: Call, names: Sequence[tuple[bytes, VersionId | None]]
+    ) -> list[ListedMetadata]:
+        """Look up each listed object: the listing index has no metadata."""
+        found: list[ListedMetadata] = []
+        for start in range(0, len(names), _CONCURRENT_LOOKUPS):
+            batch = names[start : start + _CONCURRENT_LOOKUPS]
+            found += await asyncio.gather(*(self._readable(call, *name) for name in batch))
+        return found
+
+    async def _readable(
+        self, call: Call, key: bytes, version_id: VersionId | None
+    ) -> ListedMetadata:
+        version = (await self._catalog.find(call.bucket, ObjectKey(key), version_id)).version
+        if version is None or version.is_delete_marker:
+            return ListedMetadata()
+        may = partial(
+            call.permission.may_on_listed, version=version, is_named=version_id is not None
+        )
+        read = "s3:getobject" if version_id is None else "s3:getobjectversion"
+        tags = version.tags if version.tags and may(f"{read}tagging") else ()
+        return (
+            ListedMetadata(version.system, version.user, tags)
+            if may(read)
+            else ListedMetadata(tags=tags)
         )

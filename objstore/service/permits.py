@@ -16,6 +16,7 @@ from objstore.model.objects import BucketRecord, ObjectVersion, Tags
 from objstore.s3.access import about, authorise, may_read_tags, require
 from objstore.s3.acl import takes_acls
 from objstore.s3.auth_context import AuthorizationContext, Fact, FactAway, action_of
+from objstore.s3.operations import OPERATIONS_BY_NAME
 from objstore.s3.rules import judge
 
 __all__ = ["FindVersion", "Permits"]
@@ -87,6 +88,19 @@ class Permits:
     def may_read_tags(self, version: ObjectVersion) -> bool:
         """See `Permission`."""
         return may_read_tags(self._read, cast("BucketRecord", self._read.bucket), version)
+
+    def may_on_listed(self, action: str, version: ObjectVersion, *, is_named: bool) -> bool:
+        """See `Permission`."""
+        read = self._asked._replace(
+            operation=OPERATIONS_BY_NAME["GetObject"],
+            key=version.key,
+            version_id=version.version_id if is_named else None,
+        )
+        try:
+            require(about(read, cast("BucketRecord", read.bucket), version), action)
+        except (AccessDenied, FactAway):
+            return False
+        return True
 
     async def to_copy_tags(self, source: ObjectVersion) -> None:
         """See `Permission`."""

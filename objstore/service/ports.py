@@ -217,6 +217,10 @@ class Permission(Protocol):
         """Tell whether the caller may see the tags of the object that it reads or copies."""
         ...
 
+    def may_on_listed(self, action: str, version: ObjectVersion, *, is_named: bool) -> bool:
+        """Tell whether a lower-case action is allowed on an object in a listing; `is_named` in a listing of versions."""
+        ...
+
     async def to_copy_tags(self, source: ObjectVersion) -> None:
         """Authorize reading the tags of a copy's source and writing them to its target."""
         ...

@@ -12,11 +12,12 @@ from __future__ import annotations
 import hashlib
 from base64 import b64encode
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from ipaddress import ip_address
 from typing import Final
 from urllib.parse import quote, urlencode
 
+from objstore.api.minio import encryption
 from objstore.model.checksum import ChecksumAlgorithm
 from objstore.model.errors import InvariantError, ObjstoreError
 from objstore.model.instant import Instant
@@ -26,6 +27,7 @@ from objstore.model.limits import (
     OBJECT_TAGS_MAX,
     XML_DEPTH_MAX,
 )
+from objstore.policy import minio
 from objstore.s3 import (
     checksums,
     conditional,
@@ -65,6 +67,7 @@ from objstore.s3.signature.timestamps import format_basic, parse_basic
 from objstore.s3.signature.timestamps import parse_http_date as parse_signing_date
 from objstore.s3.target import parse_headers, parse_query, parse_target
 from objstore.server.http.proxies import TrustedProxies
+from objstore.service.iam.errors import ValidationError
 
 __all__ = ["PARSERS"]
 
@@ -415,6 +418,22 @@ def fuzz_forwarded(data: bytes) -> None:
     scope = {"headers": [*sent, (names[0], b"192.0.2.7, 10.0.0.1"), (names[1], b"http")]}
     proxies.apply(scope)
     assert (scope["client"][0], scope["scheme"]) == ("192.0.2.7", "http")
+
+
+def fuzz_minio_body(data: bytes) -> None:
+    """Encrypted bodies of the MinIO admin API: any data survives a round trip, and none is accepted without the key."""
+    key = encryption.BodyKey(bytes(32), b"k" * 32)
+    assert encryption.decrypt(key, encryption.encrypt(key, data)) == data
+    with suppress(ValidationError):
+        encryption.salt_of(data)
+        encryption.decrypt(key, data)
+        raise AssertionError("a forged body was accepted")
+
+
+def fuzz_minio_policy(data: bytes) -> None:
+    """Conversion of MinIO's policy dialect: it never fails, and a converted policy needs no further conversion."""
+    converted = minio.with_admin_resources(minio.without_principals(_text(data)))
+    assert minio.with_admin_resources(converted) == converted
 
 
 PARSERS: Final[dict[str, Callable[[bytes], None]]] = {

@@ -18,7 +18,7 @@ HERE = Path(__file__).resolve().parent
 CORPUS = HERE / "corpus"
 PARSERS = (
     "authorization", "aws_chunked", "checksums", "copy_source", "dates", "document", "form", "forwarded", "headers", "metadata",
-    "presigned", "ranges", "tagging", "target", "tokens", "xml",
+    "minio_body", "minio_policy", "presigned", "ranges", "tagging", "target", "tokens", "xml",
 )  # fmt: skip
 SEARCH_S = 1
 PUMPED_BYTES = 256 * 1024

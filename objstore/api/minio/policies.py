@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from objstore.api.minio.request import AdminError, AdminRequest, Route, not_found
+from objstore.policy.minio import without_principals
 from objstore.s3.dates import iso_date
 from objstore.service.iam.attachments import ATTACHED_MAX
 from objstore.service.iam.builtin_policies import READY_MADE, READY_MADE_ARN
@@ -72,7 +73,7 @@ async def _put(request: AdminRequest) -> None:
     """Create a policy, or add a default version to an existing one."""
     name = request.required("name")
     try:
-        text = request.body.decode(json.detect_encoding(request.body))
+        text = without_principals(request.body.decode(json.detect_encoding(request.body)))
     except UnicodeDecodeError as error:
         raise MalformedPolicyDocument("The policy must be UTF-8 or UTF-16 text.") from error
     policy = await _find(request, name)

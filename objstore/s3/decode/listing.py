@@ -121,6 +121,7 @@ def _list_query(query: Query, size_name: str, *, at_least: int = 0) -> ListQuery
         delimiter=_bytes(query, "delimiter"),
         max_keys=parse_page_size(query.get(size_name), name=size_name, at_least=at_least),
         encodes_url=_encodes_url(query),
+        has_metadata=query.get("metadata") == "true",
     )
 
 

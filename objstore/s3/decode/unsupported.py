@@ -66,6 +66,15 @@ def _unless_false(name: str, headers: Headers) -> None:
         raise not_implemented(name)
 
 
+def _auto_extract(name: str, headers: Headers) -> None:
+    """MinIO stores the members of such an archive, so the client would not find its objects."""
+    if headers[name].strip().lower() == "true":
+        raise NotImplementedByStore(
+            "Extracting an uploaded archive (snowball) is not implemented. Upload its files as separate objects.",
+            header=name,
+        )
+
+
 # --- encryption (s3 rules 4.17.2, 4.17.3, 4.17.6) ---------------------------------------------------------------
 
 _KNOWN_ENCRYPTIONS: Final = frozenset(
@@ -192,6 +201,7 @@ WRITE_HEADERS: Final[Mapping[str, Rule]] = {
     f"{_LOCK}-event-hold-duration-years": _never,
     # Without append, ignoring it would overwrite the object with its own tail (s3 rule 8.3.1).
     "x-amz-write-offset-bytes": _never,
+    "x-amz-meta-snowball-auto-extract": _auto_extract,
     **ACCESS_HEADERS,
 }
 """For everything that makes an object."""

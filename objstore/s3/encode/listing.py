@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import TypeVar
+
 from objstore.model.objects import Upload
 from objstore.s3.dates import iso_date
 from objstore.s3.encode.documents import (
@@ -10,9 +14,11 @@ from objstore.s3.encode.documents import (
     owner_element,
     xml_reply,
 )
+from objstore.s3.encode.listed_metadata import with_metadata
 from objstore.s3.encode.rows import common_prefixes, contents, versions
 from objstore.s3.inputs import ListObjectsInput, ListQuery
 from objstore.s3.outputs import (
+    ListedMetadata,
     ListMultipartUploadsOutput,
     ListObjectsOutput,
     ListObjectVersionsOutput,
@@ -25,25 +31,33 @@ from objstore.s3.xml import tag
 
 __all__ = ["list_multipart_uploads", "list_object_versions", "list_objects"]
 
+Row = TypeVar("Row")
+
 
 def list_objects(output: ListObjectsOutput, _request: S3Request) -> Reply:
     """Write a page of ListObjects or ListObjectsV2, in the order and with the fields of s3 rule 5.1.16."""
     asked = output.request
     query = asked.query
     head = _v2_fields(output) if asked.is_v2 else _v1_fields(output)
+    render = partial(
+        contents, encodes_url=query.encodes_url, shows_owner=asked.fetch_owner, now=output.now
+    )
     inner = (
         _names_and_prefix("Name", asked.bucket, query)
         + head
         + _page_fields("MaxKeys", query, is_truncated=output.next_after is not None)
-        + contents(
-            output.rows,
-            encodes_url=query.encodes_url,
-            shows_owner=asked.fetch_owner,
-            now=output.now,
-        )
+        + _entries(render, output.rows, output.metadata)
         + common_prefixes(output.common_prefixes, encodes_url=query.encodes_url)
     )
     return xml_reply("ListBucketResult", inner)
+
+
+def _entries(
+    render: Callable[[Sequence[Row]], str], rows: Sequence[Row], metadata: Sequence[ListedMetadata]
+) -> str:
+    if not metadata:
+        return render(rows)
+    return with_metadata((render([row]) for row in rows), metadata)
 
 
 def _v1_fields(output: ListObjectsOutput) -> str:
@@ -78,6 +92,7 @@ def list_object_versions(output: ListObjectVersionsOutput, _request: S3Request) 
     """Write a page of versions and delete markers, interleaved in order (s3 rule 5.4)."""
     asked = output.request
     query = asked.query
+    render = partial(versions, encodes_url=query.encodes_url, now=output.now)
     following = ""
     if output.next_marker is not None:
         key, version_id = output.next_marker
@@ -90,7 +105,7 @@ def list_object_versions(output: ListObjectVersionsOutput, _request: S3Request) 
         + tag("VersionIdMarker", asked.version_id_marker or "")
         + following
         + _page_fields("MaxKeys", query, is_truncated=output.next_marker is not None)
-        + versions(output.rows, encodes_url=query.encodes_url, now=output.now)
+        + _entries(render, output.rows, output.metadata)
         + common_prefixes(output.common_prefixes, encodes_url=query.encodes_url)
     )
     return xml_reply("ListVersionsResult", inner)
