@@ -42,7 +42,7 @@ from objstore.service.iam.parameters import Parameters
 from objstore.service.iam.permission import require
 from objstore.service.identities import NOBODY
 
-__all__ = ["QueryApi", "is_query_request"]
+__all__ = ["QueryApi", "is_query_request", "read_body"]
 
 _FORM: Final = b"application/x-www-form-urlencoded"
 _SCOPE: Final = re.compile(rb"Credential=[^,&]*(?:/|%2F)(iam|sts)(?:/|%2F)aws4_request")
@@ -103,7 +103,7 @@ class QueryApi:
         name = "Unknown"
         bytes_in = 0
         try:
-            body = await _read(receive)
+            body = await read_body(receive)
             bytes_in = len(body)
             parameters = _parameters(body, query)
             action = parameters.get("Action") or ""
@@ -166,7 +166,7 @@ class QueryApi:
         await send_reply(send, reply, envelope, is_head=False)
 
 
-async def _read(receive: Receive) -> bytes:
+async def read_body(receive: Receive) -> bytes:
     """Return the body. Raises `MaxMessageLengthExceeded`."""
     pieces, size, is_more = [], 0, True
     while is_more:

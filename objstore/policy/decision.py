@@ -27,12 +27,12 @@ _MENDING: Final = frozenset({"s3:getbucketpolicy", "s3:putbucketpolicy", "s3:del
 class Source(Enum):
     """What decided."""
 
-    OWNER = "the account owns it"
-    ADMINISTRATOR = "root of the store"
-    IDENTITY = "policies of the user"
-    RESOURCE = "policy of the bucket"
-    BOUNDARY = "permission boundary"
-    SESSION = "policy of the session"
+    OWNER = "resource owner"
+    ADMINISTRATOR = "root user"
+    IDENTITY = "identity policies"
+    RESOURCE = "bucket policy"
+    BOUNDARY = "permissions boundary"
+    SESSION = "session policy"
 
 
 class Rights(NamedTuple):

@@ -12,6 +12,7 @@ import pytest
 from objstore.api.minio import app, encryption
 from objstore.api.minio.store import describe_servers
 from objstore.s3.dates import iso_date
+from tests.kit.clients.actor import Actor, open_link
 
 SECRET = "eight888"
 MC = (("user-agent", "MinIO (linux; amd64) madmin-go/3.0.70 mc/RELEASE"),)
@@ -292,6 +293,18 @@ def test_service_account_never_exceeds_its_parent(story):
         assert await key.s3() == [403, 200]
 
 
+def test_service_account_shares_with_a_presigned_url(story):
+    @story
+    async def _(root):
+        await root.service_account("app")
+        _, link = await Actor(root.web, ("app", SECRET)).api(
+            "POST", "shares", {"bucket": "box", "key": "k"}
+        )
+        assert (link["id"], (await open_link(root.web, link["url"])).status) == ("", 200)
+        await root("delete-service-account", accessKey="app")
+        assert (await open_link(root.web, link["url"])).status == 403
+
+
 def test_role_session_ends_with_the_service_account(story):
     @story
     async def _(root):
@@ -349,7 +362,7 @@ REQUESTS = {
         ([allow("admin:*")], True),
         ([allow("admin:*", "s3:*", Resource="arn:aws:s3:::*")], True),
         ([allow("iam:*", "objstore:*", Resource="*")], True),
-        ([allow("*", Resource="arn:aws:s3:::*")], False),
+        ([allow("*", Resource="arn:aws:s3:::*/*")], False),
         ([{"Effect": "Allow", "NotAction": ["iam:*", "objstore:*"], "Resource": "*"}], False),
         ([allow("admin:*"), deny("iam:*", "objstore:*", Resource="*")], False),
         ([allow("*", Resource="*"), deny("admin:*")], False),
@@ -367,7 +380,9 @@ def test_every_route_is_authorized(story, statements, is_allowed):
         await root.user("victim", allow("s3:PutObject", Resource="*"))
         await root.service_account("victim-key", targetUser="victim")
         caller = await root.user("bob", *statements)
-        for name in sorted(REQUESTS, key=lambda name: name == "remove-user"):
+        for name in sorted(
+            REQUESTS, key=lambda name: {"set-user-status": 1, "remove-user": 2}.get(name, 0)
+        ):
             document, query = REQUESTS[name]
             result = await caller(name, document, **query)
             assert (not isinstance(result, str)) if is_allowed else result == "AccessDenied", (

@@ -16,8 +16,9 @@ from objstore.api.minio import groups, policies, service_accounts, store, users
 from objstore.api.minio.encryption import BodyKey, decrypt, derive_key, encrypt, salt_of
 from objstore.api.minio.request import AdminError, AdminRequest, Backend, Route
 from objstore.api.pipeline import Pipeline
-from objstore.api.query_api import _read as read_body
+from objstore.api.query_api import read_body
 from objstore.api.respond import Send, send_reply
+from objstore.machine import ThreadPool
 from objstore.model.errors import AccessDenied, Draining, InvariantError, ObjstoreError
 from objstore.observability import audit
 from objstore.policy.caller import Caller
@@ -66,7 +67,7 @@ class MinioAdminApi:
         self._authenticator = Authenticator(
             edge.identities, SigningKeyCache(), RegionPolicy(edge.region), public_host=public_host
         )
-        self._deriving = asyncio.Lock()
+        self._deriving = ThreadPool(1, thread_name_prefix="argon2")
         """One Argon2id derivation at a time, because each takes 64 MiB."""
 
     async def __call__(self, scope: MutableMapping[str, Any], receive: Receive, send: Send) -> None:
@@ -146,8 +147,9 @@ class MinioAdminApi:
         return identities.session_of(proof.access_key, proof.session_token, now), secret
 
     async def _derive(self, secret: str, salt: bytes | None) -> BodyKey:
-        async with self._deriving:
-            return await asyncio.to_thread(derive_key, secret, salt)
+        return await asyncio.get_running_loop().run_in_executor(
+            self._deriving, derive_key, secret, salt
+        )
 
     def _error_reply(
         self, error: ObjstoreError, scope: MutableMapping[str, Any], request_id: str

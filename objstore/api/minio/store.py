@@ -159,7 +159,7 @@ async def _info(request: AdminRequest) -> dict[str, Any]:
 def describe_servers(
     cluster: Mapping[str, Any], nodes: Sequence[Mapping[str, Any]], uptime_s: int
 ) -> dict[str, Any]:
-    """Translate the native `cluster` and `nodes` responses. All drives appear as one pool with one erasure set."""
+    """Translate the native `cluster` and `nodes` responses. The ring has no erasure sets, but `mc` computes capacity from them."""
     drives = cluster["drives"]
     data, parity = map(int, cluster["scheme"].split("+"))
     network = {one["address"]: "online" if one["state"] in _ONLINE else "offline" for one in nodes}
@@ -173,7 +173,7 @@ def describe_servers(
             "poolNumber": 1,
             "poolNumbers": [1],
             "drives": [
-                _drive(drive, index)
+                _drive(drive, *divmod(index, data + parity))
                 for index, drive in enumerate(drives)
                 if drive["node"] == ("" if node["state"] == "self" else node["address"])
             ],
@@ -186,13 +186,13 @@ def describe_servers(
         "onlineDisks": online,
         "offlineDisks": len(drives) - online,
         "standardSCParity": parity,
-        "totalSets": [1],
+        "totalSets": [-(-len(drives) // (data + parity))],
         "totalDrivesPerSet": [data + parity],
     }
     return {"backend": backend, "servers": servers}
 
 
-def _drive(drive: Mapping[str, Any], index: int) -> dict[str, Any]:
+def _drive(drive: Mapping[str, Any], set_index: int, index: int) -> dict[str, Any]:
     return {
         "endpoint": drive["directory"],
         "path": drive["directory"],
@@ -202,7 +202,7 @@ def _drive(drive: Mapping[str, Any], index: int) -> dict[str, Any]:
         "usedspace": drive["size_bytes"] - drive["free_bytes"],
         "availspace": drive["free_bytes"],
         "pool_index": 0,
-        "set_index": 0,
+        "set_index": set_index,
         "disk_index": index,
     }
 

@@ -192,10 +192,10 @@ def issuer_name(url: str) -> str:
     is_plain = url.isascii() and url.isprintable() and not set(url) & set(" ?#@\\")
     if not (is_encrypted and parts.hostname and is_plain) or port == 0:
         raise InvalidInput(
-            "Invalid Open ID Connect Provider URL: it begins with https:// (http:// on this machine alone) and has no query"
+            "Invalid Open ID Connect Provider URL: it must use https (http only for localhost) and have no query"
         )
     if len(url) > _URL_CHARACTERS_MAX:
-        raise InvalidInput(f"The URL of a provider may have {_URL_CHARACTERS_MAX} characters.")
+        raise InvalidInput(f"A provider URL can have at most {_URL_CHARACTERS_MAX} characters.")
     return url.partition("://")[2]
 
 

@@ -55,7 +55,7 @@ class ProviderActions:
     async def _create(self, call: IamCall) -> Answer:
         """Take tokens of an issuer from now on."""
         if call.account != self._home:
-            raise Denied("Only the account of root can have OpenID Connect providers.")
+            raise Denied("Only the root account can have OpenID Connect providers.")
         url = call.parameters.text("Url")
         name = issuer_name(url)
         if await self._directory.load_provider(call.account, name) is not None:
@@ -156,5 +156,7 @@ def _require_own_keys(name: str, others: Sequence[Provider]) -> None:
 
 def _clients(names: list[str]) -> tuple[str, ...]:
     if len(names) > _CLIENTS_MAX or not all(0 < len(name) <= 255 for name in names):
-        raise ValidationError(f"ClientIDList can have {_CLIENTS_MAX} names of 1 to 255 characters.")
+        raise ValidationError(
+            f"ClientIDList can have at most {_CLIENTS_MAX} IDs of 1 to 255 characters."
+        )
     return tuple(names)

@@ -85,7 +85,9 @@ class WebIdentities:
         payload = _parse(token)
         found = self._directory.provider(account_id, str(payload.get("iss")))
         if found is None:
-            raise InvalidIdentityToken("No OpenIDConnect provider found in your account for it.")
+            raise InvalidIdentityToken(
+                "No OpenIDConnect provider found in your account for the token's issuer."
+            )
         account, provider = found
         if is_reserved_issuer(provider.name):  # only older versions accepted such a provider
             raise InvalidIdentityToken(
