@@ -159,7 +159,7 @@ async def _info(request: AdminRequest) -> dict[str, Any]:
 def describe_servers(
     cluster: Mapping[str, Any], nodes: Sequence[Mapping[str, Any]], uptime_s: int
 ) -> dict[str, Any]:
-    """Translate the native `cluster` and `nodes` responses. The ring has no erasure sets, but `mc` computes capacity from them."""
+    """Translate the `cluster` and `nodes` responses. The ring has no erasure sets, but `mc` derives capacity from them."""
     drives = cluster["drives"]
     data, parity = map(int, cluster["scheme"].split("+"))
     network = {one["address"]: "online" if one["state"] in _ONLINE else "offline" for one in nodes}

@@ -139,10 +139,7 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
     sealer = Sealer(bytes.fromhex(parts.root_keys.store_key.reveal()), os.urandom)
     directory = Directory(parts.control, sealer, jitter=random.Random())  # noqa: S311 - spreads retries
     identities = _identities(settings, parts.root_keys, directory)
-    directory.fixed_account = identities.account_named
-    directory.fixed_secret = identities.fixed_secret
     directory.now = parts.clock.now
-    identities.sessions = Sessions(sealer, directory, identities.caller_of)
     quotas = AccountQuotas(directory.quota_of, registry, parts.catalog, parts.clock)
     catalog = with_spread_writes(catalog, parts.ids, lambda: quotas.under_way)
     services = Services(
@@ -277,4 +274,8 @@ def _identities(settings: Settings, root: RootKeys, directory: Directory) -> Ide
         UserEntry(user.name, user.access_key, user.secret_key.reveal())
         for user in settings.access.users
     ]
-    return Identities(entries, directory)
+    identities = Identities(entries, directory)
+    directory.fixed_account = identities.account_named
+    directory.fixed_secret = identities.fixed_secret
+    identities.sessions = Sessions(directory.sealer, directory, identities.caller_of)
+    return identities
