@@ -98,7 +98,7 @@ async def open_store_key(control: ControlStore, directories: Sequence[Path]) -> 
     if not await adopt_store_key(control, directories, key):
         raise StartupError(
             f"the store key cannot be written to {directories[0] / STORE_KEY_FILE}",
-            next_step="make room on its drive, or fix the error that is logged as `store_key_not_written`",
+            next_step="free some space on its drive, or fix the error that is logged as `store_key_not_written`",
         )
     fingerprint = _fingerprint(bytes.fromhex(key.reveal()))
     recorded = await control.get(FINGERPRINT_KEY)
@@ -294,6 +294,6 @@ async def _change_access_keys(
                     pending += filter(None, [await control.get(item.key)])
     except Unavailable as error:
         raise StartupError(
-            f"access keys cannot be brought in line with the file {STORE_KEY_FILE}: {error}",
-            next_step="make room on the drives, or bring back those that are missing, and start again",
+            f"access keys cannot be updated to match the file {STORE_KEY_FILE}: {error}",
+            next_step="free some space on the drives or bring the missing ones online, and start again",
         ) from error

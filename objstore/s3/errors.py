@@ -215,7 +215,7 @@ ERROR_CODES: Final[dict[type[ObjstoreError], S3ErrorCode]] = {
     model.Denied: S3ErrorCode("AccessDenied", 403, "Access Denied"),
     model.AccessDenied: S3ErrorCode("AccessDenied", 403, "Access Denied"),
     model.QuotaExceeded: S3ErrorCode(
-        "QuotaExceeded", 403, "The bucket would hold more than its quota allows."
+        "QuotaExceeded", 403, "The request would exceed the bucket's quota."
     ),
     model.CorsForbidden: S3ErrorCode(
         "AccessForbidden", 403, "CORSResponse: This CORS request is not allowed."
@@ -323,7 +323,7 @@ ERROR_CODES: Final[dict[type[ObjstoreError], S3ErrorCode]] = {
         403,
         "The operation is not valid for the object's storage class",
     ),
-    model.NotEnoughDrives: S3ErrorCode("NotEnoughDrives", 409, "Too few drives are left."),
+    model.NotEnoughDrives: S3ErrorCode("NotEnoughDrives", 409, "Not enough drives are available."),
     model.NotModified: S3ErrorCode("NotModified", 304, "Not Modified"),
     model.OperationAborted: S3ErrorCode(
         "OperationAborted",
@@ -341,7 +341,7 @@ ERROR_CODES: Final[dict[type[ObjstoreError], S3ErrorCode]] = {
     ),
     # --- later
     model.Unavailable: _AWAY,
-    model.ClientDisconnected: S3ErrorCode("RequestTimeout", 400, "The client went away."),
+    model.ClientDisconnected: S3ErrorCode("RequestTimeout", 400, "The client disconnected."),
     model.ControlStoreUnfit: _AWAY,
     model.OtherCluster: _AWAY,
     model.Draining: _AWAY,
@@ -354,7 +354,10 @@ ERROR_CODES: Final[dict[type[ObjstoreError], S3ErrorCode]] = {
     model.SlowDown: _BUSY,
     # Clients retry every 503; waiting does not make room (s3 rule 1.7.8).
     model.StorageFull: S3ErrorCode(
-        "InsufficientStorage", 507, "There is no room left for new data.", is_internal=True
+        "InsufficientStorage",
+        507,
+        "There is not enough free space to store the data.",
+        is_internal=True,
     ),
     # --- damage, gaps, bugs
     model.Corrupt: _internal(),
