@@ -219,7 +219,7 @@ class FastPath:
 
     def _put_reply(self, case: _Case, version: ObjectVersion, result: CommandResult) -> Reply:
         if not isinstance(result, Written):
-            raise InvariantError("a put was answered with something else")
+            raise InvariantError("unexpected result of a put command")
         shown = written_id(result.versioning, result.version_id)
         return _encode(case.meaning, PutObjectOutput(version.etag, version.checksum, shown))
 

@@ -113,14 +113,14 @@ class FramedConnection:
             async with asyncio.timeout(deadline_s):
                 await self._stream.room()
         except TimeoutError:
-            raise Unavailable("the other side takes no requests", peer=self.peer) from None
+            raise Unavailable("the peer is not accepting requests", peer=self.peer) from None
 
     def _expire(self, request_id: int) -> None:
         response = self._pending(request_id)
         if response is not None:
             self._stream.send(Cancel(request_id))
             response.set_exception(
-                Unavailable("no answer in time: the outcome is unknown", peer=self.peer)
+                Unavailable("the request timed out: the outcome is unknown", peer=self.peer)
             )
 
     def close(self) -> None:
@@ -174,7 +174,7 @@ class FramedConnection:
                 if (work := self._serving.get(request_id)) is not None:
                     work.cancel()
             case Hello():
-                raise CorruptRecord("a second hello")
+                raise CorruptRecord("the peer sent a second handshake")
 
     def _pending(self, request_id: int) -> asyncio.Future[bytes] | None:
         response = self._waiting.get(request_id)
@@ -195,7 +195,7 @@ class FramedConnection:
         try:
             self._stream.send(reply)
         except CorruptRecord as error:  # the stream and its other requests are as well as before
-            large = InvariantError(f"the answer of {request.method} does not fit: {error}")
+            large = InvariantError(f"the response to {request.method} is too large: {error}")
             self._stream.send(Failure.of(request.request_id, large))
 
     def _served(self, request_id: int, _task: asyncio.Task[None]) -> None:
@@ -213,18 +213,18 @@ async def shake_hands(
         async with asyncio.timeout(limits.handshake_s):
             frames = await stream.receive()
     except (TimeoutError, OSError) as error:
-        raise Unavailable("the other side does not answer") from error
+        raise Unavailable("the peer did not respond to the handshake") from error
     match frames:
         case [Hello(version, cluster_id, name), *early]:
             if version != local.version:
-                raise UnknownFormat("the other side speaks another protocol", version=version)
+                raise UnknownFormat("the peer uses another protocol version", version=version)
             if cluster_id != local.cluster_id:
-                raise Unavailable("the other side belongs to another cluster", cluster=cluster_id)
+                raise Unavailable("the peer belongs to another cluster", cluster=cluster_id)
             return FramedConnection(stream, name, handle, limits, early)
         case []:
-            raise Unavailable("the other side closed the stream")
+            raise Unavailable("the peer closed the connection")
         case _:
-            raise CorruptRecord("the stream does not open with a hello")
+            raise CorruptRecord("the connection did not start with a handshake")
 
 
 @asynccontextmanager
@@ -253,4 +253,4 @@ async def connect(
 
 
 def _lost(peer: str) -> Unavailable:
-    return Unavailable("the connection is lost: the outcome is unknown", peer=peer)
+    return Unavailable("the connection was lost: the outcome is unknown", peer=peer)

@@ -61,7 +61,7 @@ class PageReader:
         """Return a word that its owner, alive, stands by; raise `Unavailable` when the owner is gone."""
         value = self._words[index]
         if os.getppid() != self._owner_pid:
-            raise Unavailable("the process that owns the data is gone")
+            raise Unavailable("the main process has exited")
         return value
 
     def close(self) -> None:
