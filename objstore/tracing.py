@@ -1,4 +1,4 @@
-"""Trace hooks for the layers below the gateway. Without an installed tracer, each costs one comparison.
+"""Trace hooks for the layers below the gateway. Without an installed tracer, each costs one comparison and an empty `with` block.
 
 `objstore.observability.otel` implements `Tracer`. This module imports no part of OpenTelemetry.
 """

@@ -10,8 +10,9 @@ import fcntl
 import os
 import select
 import stat
-from collections import deque
+from collections import defaultdict, deque
 from contextlib import suppress
+from pathlib import Path
 from threading import Event, Thread
 from time import monotonic
 from typing import Final
@@ -22,12 +23,13 @@ from objstore.model.limits import MIB
 from objstore.model.startup import StartupError
 from objstore.observability.metrics import AuditCounts
 
-__all__ = ["AuditWriter", "open_destination"]
+__all__ = ["AuditWriter", "check_destination"]
 
 STDOUT: Final = "-"
 BUFFER_BYTES: Final = 32 * MIB
 CLOSE_S: Final = 5.0
 """The longest that a shutdown waits for the destination."""
+STALLED_S: Final = 10.0
 _INTERVAL_S: Final = 0.1
 _REPORT_S: Final = 10.0
 _FILE_BATCH_BYTES: Final = 256 * 1024
@@ -35,8 +37,15 @@ _FILE_BATCH_BYTES: Final = 256 * 1024
 _log = structlog.get_logger("objstore.audit")
 
 
-def open_destination(destination: str) -> int:
-    """Return a descriptor for appending. Raises `StartupError`."""
+def check_destination(destination: str) -> None:
+    """Raise `StartupError` unless it can be opened. A FIFO is not tried, because closing it would end its reader."""
+    with suppress(OSError):
+        if Path(destination).is_fifo():
+            return
+    os.close(_open_at_start(destination))
+
+
+def _open_at_start(destination: str) -> int:
     try:
         return _open(destination)
     except OSError as error:
@@ -62,18 +71,23 @@ class AuditWriter:
     def __init__(self, destination: str, counts: AuditCounts) -> None:
         """Raises `StartupError`."""
         self._destination = destination
-        self._descriptor = open_destination(destination)
+        self._descriptor = _open_at_start(destination)
         self._counts = counts
         self._lines: deque[bytes] = deque()
         # Each of these only grows and has one writing thread, so no lock is needed.
         self._appended_bytes = self._written_bytes = self._appended_count = 0
-        self._report_due_s = {"audit_log_write_failed": 0.0, "audit_records_dropped": 0.0}
+        self._report_due_s = defaultdict[str, float](float)
+        self._caught_up_s = monotonic()
         self._closing = Event()
         self._thread = Thread(target=self._run, name="audit-log", daemon=True)
         self._thread.start()
 
     def append(self, line: bytes) -> None:
-        if self._appended_bytes - self._written_bytes + len(line) > BUFFER_BYTES:
+        buffered_bytes = self._appended_bytes - self._written_bytes
+        is_stalled = buffered_bytes and monotonic() - self._caught_up_s > STALLED_S
+        if is_stalled and self._report("audit_log_stalled", buffered_bytes=buffered_bytes):
+            self._counts.write_errors += 1
+        if buffered_bytes + len(line) > BUFFER_BYTES:
             self._counts.dropped += 1
             self._report("audit_records_dropped", total=self._counts.dropped)
             return
@@ -89,10 +103,13 @@ class AuditWriter:
         if self._counts.dropped:
             _log.error("audit_records_dropped", total=self._counts.dropped)
 
-    def _report(self, event: str, **fields: object) -> None:
-        if monotonic() >= self._report_due_s[event]:
-            self._report_due_s[event] = monotonic() + _REPORT_S
-            _log.error(event, destination=self._destination, **fields)
+    def _report(self, event: str, **fields: object) -> bool:
+        """Log an event, unless it was logged recently. Return whether it was logged."""
+        if monotonic() < self._report_due_s[event]:
+            return False
+        self._report_due_s[event] = monotonic() + _REPORT_S
+        _log.error(event, destination=self._destination, **fields)
+        return True
 
     def _run(self) -> None:
         is_last = False
@@ -104,6 +121,7 @@ class AuditWriter:
                 while self._lines and self._written_bytes < target:
                     self._reopen_if_rotated()
                     self._write_batch()
+                self._caught_up_s = monotonic()
             except OSError as error:
                 self._counts.write_errors += 1
                 self._report("audit_log_write_failed", cause=error.strerror)
@@ -113,7 +131,7 @@ class AuditWriter:
         if self._destination == STDOUT:
             return
         with suppress(FileNotFoundError):
-            if os.path.samestat(os.stat(self._destination), os.fstat(self._descriptor)):  # noqa: PTH116 - a string
+            if os.path.samestat(Path(self._destination).stat(), os.fstat(self._descriptor)):
                 return
         previous, self._descriptor = self._descriptor, _open(self._destination)
         os.close(previous)

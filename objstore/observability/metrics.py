@@ -61,7 +61,7 @@ class OperationCounts(msgspec.Struct, frozen=True, array_like=True):
 
 
 class AuditCounts(msgspec.Struct, array_like=True):
-    """The counters of the audit log. Each has one writing thread."""
+    """The counters of the audit log."""
 
     written: int = 0
     dropped: int = 0
@@ -303,7 +303,7 @@ class Metrics:
                 "Audit records dropped because the buffer was full.",
                 audit.dropped,
             ),
-            ("write_errors", "Failed writes to the audit log.", audit.write_errors),
+            ("write_errors", "Failed or stalled writes to the audit log.", audit.write_errors),
         ):
             yield CounterMetricFamily(f"objstore_audit_{name}", meaning, count)
 

@@ -303,7 +303,7 @@ def test_a_real_cluster_is_traced_and_scraped_and_its_failures_fire_alerts(tmp_p
 
         space = os.statvfs(small)
         with (small / "filler").open("wb") as filler:
-            os.posix_fallocate(filler.fileno(), 0, space.f_bavail * space.f_frsize - 8 * MIB)
+            os.posix_fallocate(filler.fileno(), 0, space.f_bavail * space.f_frsize - 16 * MIB)
         wait_until(lambda: is_firing("DriveFull", f"{third},{slot}"), "the full drive's alert")
 
         os.killpg(cluster.processes[2].pid, signal.SIGKILL)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import hashlib
 import json
-from urllib.parse import quote
+from urllib.parse import quote, urlencode
 
 import anyio
 import pytest
@@ -13,7 +13,7 @@ import pytest
 from objstore.config.settings import LogSettings
 from objstore.model.startup import StartupError
 from objstore.server.node import open_node
-from tests.kit.clients.browser import Browser
+from tests.kit.clients.browser import PAGE, Browser
 from tests.kit.clients.iam import Iam
 
 ROOT_SECRET = "root-secret-0123456789"
@@ -175,6 +175,23 @@ def test_console_and_admin_api(audited):
     ]
     assert [line["principal"] is None for line in lines[:2]] == [True, False]
     assert column(lines[2:4], "resource") == [("arn:aws:s3:::box/a",)] * 2
+
+
+def test_a_zip_download_logs_each_object(audited):
+    async def story(web):
+        for key in "ab":
+            await web.ask("PUT", f"/box/{key}", body=b"x")
+        browser = Browser(web)
+        token = (await browser.sign_in())["token"]
+        form = urlencode({"token": token, "bucket": "box", "key": ["a", "b"]}, doseq=True)
+        headers = (*PAGE, ("content-type", "application/x-www-form-urlencoded"))
+        response = await browser.ask("POST", "/zip", headers, form.encode())
+        assert response.status == 200, response.body
+
+    lines = audited(story)[3:]
+    assert [line["audit"] for line in lines].count("request") == 1
+    read = {line["resource"] for line in lines if line["action"] == "s3:GetObject"}
+    assert read == {"arn:aws:s3:::box/a", "arn:aws:s3:::box/b"}
 
 
 def test_minio_admin_api(audited):

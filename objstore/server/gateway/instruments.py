@@ -37,9 +37,9 @@ _REQUEST_ID_HEADERS: Final = frozenset({b"x-amz-request-id", b"x-amzn-requestid"
 def check_instruments(settings: LogSettings) -> None:
     """Raise `StartupError` for an unusable audit log or trace configuration, before any directory is formatted."""
     if settings.audit_log:
-        from objstore.observability.audit_writer import open_destination
+        from objstore.observability.audit_writer import check_destination
 
-        os.close(open_destination(settings.audit_log))
+        check_destination(settings.audit_log)
     if settings.traces:
         try:
             from objstore.observability.otel import check_environment

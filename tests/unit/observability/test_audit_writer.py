@@ -55,6 +55,7 @@ def test_a_full_filesystem_leaves_whole_lines_and_loses_none(tmp_path, monkeypat
 def test_a_stalled_reader_blocks_nothing_and_every_loss_is_counted(tmp_path, monkeypatch):
     monkeypatch.setattr(audit_writer, "BUFFER_BYTES", 2**21)
     monkeypatch.setattr(audit_writer, "CLOSE_S", 0.2)
+    monkeypatch.setattr(audit_writer, "STALLED_S", 0.0)
     fifo, counts = tmp_path / "fifo", AuditCounts()
     os.mkfifo(fifo)
     with pytest.raises(StartupError, match="cannot open the audit log"):
@@ -66,7 +67,11 @@ def test_a_stalled_reader_blocks_nothing_and_every_loss_is_counted(tmp_path, mon
             overflowed = counts.dropped
         assert 0 < overflowed < counts.dropped
         assert counts.written + counts.dropped >= 5000
-        assert {event["event"] for event in events} == {"audit_records_dropped"}
+        assert {event["event"] for event in events} == {
+            "audit_log_stalled",
+            "audit_records_dropped",
+        }
+        assert counts.write_errors > 0
         assert events[-1]["total"] == counts.dropped
         os.set_blocking(reader.fileno(), True)
         assert set(reader.read().splitlines()) == {b"x" * 999}
