@@ -268,7 +268,7 @@ function SelectionBar({ bucket, folder, selected, selection, isAll, clear, exten
       "p",
       { role: "status" },
       isAll ? t(isFiltered ? "selected.matching" : "selected.everything") : t("selected", { count: selected.length }),
-      bytes > 0 && !isAll && h("span", { class: "quiet" }, ` ${formatBytes(bytes)}`),
+      bytes > 0 && !isAll && h("span", { class: "quiet" }, ` · ${formatBytes(bytes)}`),
     ),
     extend && !isAll && h(Button, { kind: "quiet", onClick: extend }, t("select.everything")),
     h("span", { class: "space" }),

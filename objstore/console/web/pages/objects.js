@@ -197,7 +197,7 @@ function Toolbar({ place, hasVersions, reload }) {
         {
           key: "deleted",
           kind: "quiet",
-          icon: "trash",
+          icon: "restore",
           pressed: Boolean(deleted),
           onClick: () => go(to({ deleted: deleted ? "" : "1", order: "", has: "", at: "" })),
         },
