@@ -208,7 +208,7 @@ class _Node:
         self._was_there = self.is_there
         if self._was_there:
             return self._drives
-        cause = f"{self._peer.address} does not answer"
+        cause = f"{self._peer.address} does not respond"
         return {slot: OfflineDrive(slot, cause) for slot in self._drives}
 
     def _drive(self, site: PublishedDirectory) -> Drive:

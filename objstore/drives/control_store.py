@@ -25,8 +25,12 @@ async def open_control(stack: AsyncExitStack, sites: DataDirectories) -> Replica
     try:
         return await stack.enter_async_context(store)
     except ObjstoreError as error:
-        missing = "mount the missing directories: a majority of its copies is needed"
+        missing = (
+            "mount the missing directories: a majority of the control store's replicas is required"
+        )
         raise StartupError(
             f"the control store cannot be opened: {error}",
-            next_step="make room" if isinstance(error, StorageFull) else missing,
+            next_step="free some space on the drives"
+            if isinstance(error, StorageFull)
+            else missing,
         ) from error

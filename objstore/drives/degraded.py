@@ -30,9 +30,9 @@ class Availability(NamedTuple):
 def why_none(reach: Availability) -> str:
     """Say why no object at all can be read, or stored; empty where some can."""
     if not reach.readable:
-        return "no part of the catalogue can be reached"
+        return "no catalog partition is available"
     if not reach.writable:
-        return f"nothing can be stored: {offline_count(reach.away, reach.directories)}"
+        return f"writes are unavailable: {offline_count(reach.away, reach.directories)}"
     return ""
 
 
@@ -58,20 +58,20 @@ def _failing(
 ) -> Iterator[str]:
     lost, stuck = reach.partitions - reach.readable, reach.partitions - reach.writable
     if lost:
-        yield f"{_percent(lost, reach)} % of all keys cannot be read"
+        yield f"{_percent(lost, reach)}% of all keys cannot be read"
     if stuck:
-        yield f"{_percent(stuck, reach)} % of all keys cannot be written"
+        yield f"{_percent(stuck, reach)}% of all keys cannot be written"
     there = reach.directories - reach.away
     if there < scheme_of_small(scheme).durable_shards_min:
-        yield f"no object above {inline_limit_bytes} bytes can be stored"
+        yield f"objects larger than {inline_limit_bytes} bytes cannot be written"
     elif there < scheme.durable_shards_min:
-        yield f"no object above {max(SMALL_BYTES_MAX, inline_limit_bytes)} bytes can be stored"
+        yield f"objects larger than {max(SMALL_BYTES_MAX, inline_limit_bytes)} bytes cannot be written"
     if reach.away > scheme_of_class(scheme, is_reduced=is_reduced).m:
-        yield f"some objects above {inline_limit_bytes} bytes cannot be read"
+        yield f"some objects larger than {inline_limit_bytes} bytes cannot be read"
 
 
 def offline_count(offline: int, total: int) -> str:
-    return f"{offline} of {total} directories are away"
+    return f"{offline} of {total} directories offline"
 
 
 def _percent(partitions: int, reach: Availability) -> int:

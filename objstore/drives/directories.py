@@ -146,7 +146,9 @@ class DataDirectories:
     @property
     def away(self) -> Mapping[str, str]:
         """What is not in service at the moment, by directory, and why."""
-        unnamed = dict.fromkeys(self.unnamed.values(), "belongs to the store, but is not named")
+        unnamed = dict.fromkeys(
+            self.unnamed.values(), "belongs to the store, but was not listed at startup"
+        )
         return unnamed | {site.path: site.cause for site in self.sites if site.drive is None}
 
     @property
@@ -237,7 +239,7 @@ class DataDirectories:
         except DriveUnavailable as error:
             raise StartupError(
                 f"{site.directory} cannot be used: {error}",
-                next_step=f"name an empty directory that user {user_name(os.geteuid())} can write",
+                next_step=f"use an empty directory that user {user_name(os.geteuid())} can write to",
             ) from error
 
     async def sign(self, control: ControlStore, sites: Iterable[DataDirectory]) -> None:
@@ -374,7 +376,9 @@ class DataDirectories:
         expected = site.drive_id
         self._open(site)
         if site.drive is None or site.drive_id != expected:
-            raise DriveUnavailable(site.cause or "another drive", drive=site.path)
+            raise DriveUnavailable(
+                site.cause or "the directory now contains a different drive", drive=site.path
+            )
 
     def put_into_service(self, site: DataDirectory) -> None:
         """Let the data plane use the drive of a site."""

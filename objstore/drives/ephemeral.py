@@ -33,9 +33,9 @@ def ephemeral_directories(directories: Sequence[Path], mounts: Path = MOUNTS) ->
 
 def _why(mount: Mount) -> str:
     if mount.point == Path("/") and mount.kind in _LAYERS:
-        return "is part of this container and ends with it: mount a volume there"
+        return "is inside this container and is deleted with it: mount a volume there"
     if _NAMELESS_VOLUME.search(mount.source):
-        return "is a volume without a name, which the next container does not get: mount one with a name"
+        return "is an anonymous volume, which the next container does not get: mount a named volume"
     if mount.kind in _IN_MEMORY:
-        return "is in memory and ends with the machine, or its container"
+        return "is in memory and is lost when the machine or container stops"
     return ""

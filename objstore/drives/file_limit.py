@@ -11,6 +11,7 @@ from typing import Final
 
 from objstore import machine
 from objstore.config.settings import Settings
+from objstore.model.plural import counted
 from objstore.model.startup import StartupError
 from objstore.storage.open_shards import GENERATION_MAX
 from objstore.storage.posix_drive import DriveSettings
@@ -35,8 +36,8 @@ def raise_file_limit(connections_max: int, directories: int) -> None:
     needed = _needed(connections_max, directories)
     if granted < needed:
         raise StartupError(
-            f"connections_max is {connections_max}, which needs {needed} files with {directories} directories, "
-            f"but this process may open only {granted} files",
+            f"connections_max is {connections_max}, which requires {needed} open files with "
+            f"{counted(directories, 'directory', 'directories')}, but this process may open only {granted} files",
             next_step="lower connections_max or raise the limit (ulimit -n, LimitNOFILE=)",
         )
 

@@ -41,7 +41,7 @@ def require_readable(directories: Sequence[Path]) -> None:
                 owner, who = user_name(path.stat().st_uid), user_name(os.geteuid())
                 raise StartupError(
                     f"{path} belongs to {owner}, and {who} may not read it",
-                    next_step=f"run the command as {owner}, who runs the server",
+                    next_step=f"run the command as {owner}, the user that runs the server",
                 )
 
 
@@ -65,7 +65,7 @@ def _why_foreign(directory: Path) -> str:
             needed = os.R_OK | os.W_OK | (os.X_OK if path.is_dir() else 0)
             if path.exists() and not _may(path, needed):
                 owner, who = user_name(path.stat().st_uid), user_name(os.geteuid())
-                return f"{path} belongs to {owner}: {who}, who runs this server, has no permission to read and write it"
+                return f"{path} belongs to {owner}: the server runs as {who}, which has no permission to read and write it"
     return ""
 
 

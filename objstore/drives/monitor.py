@@ -81,14 +81,14 @@ _log = structlog.get_logger("objstore.drives")
 class DriveState(Enum):
     """What a look at a directory finds."""
 
-    FINE = "in order"
-    BLANK = "wiped: empty, but the same directory"
-    MISSING = "not there"
-    ANOTHER = "another directory: is it mounted?"
-    DAMAGED = "identity is gone or foreign"
-    NO_CATALOG = "files of its catalogue are gone"
+    FINE = "healthy"
+    BLANK = "directory was wiped"
+    MISSING = "directory is missing"
+    ANOTHER = "directory was replaced: is its drive mounted?"
+    DAMAGED = "drive identity file is missing or belongs to another drive"
+    NO_CATALOG = "its catalog files are missing"
     READ_ONLY = "read-only"
-    FAILING = "its filesystem fails"
+    FAILING = "its filesystem is failing"
 
 
 class _Look(NamedTuple):
@@ -223,7 +223,7 @@ class DriveMonitor:
         elif fault is not None and is_damage(fault):
             if await self._can_do_without(site):
                 site.is_damaged = True
-                self._take_out(site, f"its catalogue is damaged: {fault}")
+                self._take_out(site, f"its catalog is damaged: {fault}")
         elif fault is not None or retired:
             await self._note_failure(site)
             site.is_doubted |= bool(retired) or (fault is not None and is_failure(fault))
@@ -231,7 +231,7 @@ class DriveMonitor:
         elif self._control.was_full(site.drive_id):
             await self._try(site, self._catch_up)
         elif site.is_doubted and await self._can_do_without(site):
-            self._take_out(site, "its filesystem failed before")
+            self._take_out(site, "its filesystem failed earlier")
 
     async def _note_failure(self, site: DataDirectory) -> None:
         site.failures += 1
@@ -310,7 +310,7 @@ class DriveMonitor:
         if await self._sites.is_older(self._control, site):
             # From now on it comes back only as a new drive, when the others can do without it.
             site.is_doubted = True
-            raise DriveUnavailable("an older copy of the drive", drive=site.path)
+            raise DriveUnavailable("directory is an outdated copy of the drive", drive=site.path)
         reopen = partial(self._prove_and, self._sites.reopen, site, is_needed=True)
         await anyio.to_thread.run_sync(reopen)
         await self._return(site, instead_of=site.replaces or site.drive_id)
@@ -435,11 +435,9 @@ def prove(site: DataDirectory, *, is_needed: bool = False) -> None:
     """
     failed = site.failed_mount
     if failed is not None and not failed.may_be_used(site.directory, is_needed=is_needed):
-        raise DriveUnavailable(
-            "its filesystem failed and was not mounted again since", drive=site.path
-        )
+        raise DriveUnavailable("its filesystem failed and has not been remounted", drive=site.path)
     if failed is not None and descriptors_of(site.directory / CATALOG_FILE_NAME):
-        raise DriveUnavailable("files of before are still open", drive=site.path)
+        raise DriveUnavailable("files from before the failure are still open", drive=site.path)
     probe = site.directory / TMP_NAME / PROBE_NAME
     try:
         replace_file(probe, b"")

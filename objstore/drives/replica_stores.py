@@ -91,7 +91,7 @@ class ReplicaStores:
         if not is_new and not (path.exists() and path.stat().st_size):
             path.unlink(missing_ok=True)
             _log.error("replica_store_gone", directory=site.path)
-            self._unusable[site.drive_id] = CorruptRecord("the catalogue is gone")
+            self._unusable[site.drive_id] = CorruptRecord("the catalog file is missing")
             return None
         try:
             store = ReplicaStore(

@@ -48,9 +48,9 @@ REPLICATED_MIN: Final = 3
 class Age(Enum):
     """What a drive's mark says, compared with the others and with what the store remembers of it."""
 
-    CURRENT = "as it was served last"
-    UNCLEAR = "a copy that was made while the store was running"
-    OLDER = "an older copy of what was served last"
+    CURRENT = "up to date"
+    UNCLEAR = "a copy that was made while the server was running"
+    OLDER = "an outdated copy"
 
 
 class DirectoryProbe(Struct, frozen=True, kw_only=True):
@@ -198,7 +198,7 @@ def _refuse_newer(seen: Iterable[DirectoryProbe]) -> None:
         if s.newer:
             raise StartupError(
                 f"{s.path}/{s.newer} was written by a newer version of objstore",
-                next_step="start that version again, or put back a copy of the store that this one can read",
+                next_step="start that version again, or restore a backup that this version can read",
             )
 
 
@@ -208,13 +208,13 @@ def _refuse_overlaps(seen: Sequence[DirectoryProbe]) -> None:
         if one.real == other.real:
             raise StartupError(
                 f"{one.path} and {other.path} are the same directory",
-                next_step="name each directory once",
+                next_step="list each directory once",
             )
         inner, outer = sorted((one, other), key=lambda s: s.real, reverse=True)
         if inner.real.startswith(f"{outer.real.rstrip('/')}/") and not (one.drive and other.drive):
             raise StartupError(
-                f"{inner.path} lies within {outer.path}",
-                next_step="give each drive a directory beside the others",
+                f"{inner.path} is inside {outer.path}",
+                next_step="use directories that are not nested",
             )
 
 
@@ -223,23 +223,22 @@ def _one_store(seen: Sequence[DirectoryProbe], wanted: str) -> str:
     for drive, count in Counter(s.drive for s in seen if s.drive).items():
         if count > 1:
             raise StartupError(
-                f"{_list(s.path for s in seen if s.drive == drive)} hold the same drive: "
-                "one is a copy of the other",
-                next_step="name only the one that was served last",
+                f"{_list(s.path for s in seen if s.drive == drive)} contain the same drive: one is a copy of the other",
+                next_step="list only the one that was used most recently",
             )
     stores = sorted({s.store for s in seen if s.store})
     if len(stores) > 1:
         parts = (_list(s.path for s in seen if s.store == store) for store in stores)
         raise StartupError(
             f"the directories belong to different stores: {' | '.join(parts)}",
-            next_step="name the directories of one store",
+            next_step="list the directories of only one store",
         )
     store = stores[0] if stores else ""
     if wanted and store != wanted:
         found = f"belong to store {store}" if store else "are empty"
         raise StartupError(
-            f"store {wanted} is wanted, but the directories {found}",
-            next_step="mount its drives, or name the directories that hold it",
+            f"store {wanted} is expected, but the directories {found}",
+            next_step="mount its drives, or list the directories that contain it",
         )
     return store
 
@@ -273,17 +272,20 @@ def _refuse_remains(seen: Sequence[DirectoryProbe]) -> None:
     home = next((s for s in lost if s.has_catalogue), None)
     if home and not (others or empty):
         raise StartupError(
-            f"{home.path}/control.sqlite is gone or damaged, and without it the store cannot be opened",
-            next_step="put the store back from a backup",
+            f"{home.path}/control.sqlite is missing or damaged, and the store cannot be opened without it",
+            next_step="restore the store from a backup",
         )
-    step = "name all directories of the store; if the one with the catalogue is lost, put it back from a backup"
+    step = "list all directories of the store; if the one with the catalog is lost, restore the store from a backup"
     if others:
-        step = f"name {_list(others)}, too"
+        step = f"also list {_list(others)}"
     elif empty:
-        step = f"mount the drive of {_list(empty)}; if it is lost, put it back from a backup"
+        step = f"mount the drive of {_list(empty)}; if it is lost, restore the store from a backup"
     raise StartupError(
-        f"{_list(s.path for s in lost)}: part of a store whose catalogue is in another directory",
-        *(f"{path}: another part was there, and it is empty: is it mounted?" for path in empty),
+        f"{_list(s.path for s in lost)}: part of a store whose catalog is in another directory",
+        *(
+            f"{path}: this directory belonged to the store, but is empty: is it mounted?"
+            for path in empty
+        ),
         next_step=step,
     )
 
@@ -291,8 +293,8 @@ def _refuse_remains(seen: Sequence[DirectoryProbe]) -> None:
 def _shared(seen: Iterable[DirectoryProbe]) -> StartupError:
     """Return what to say where a node of a cluster is started as if it were alone."""
     return StartupError(
-        f"{_list(s.path for s in seen)}: part of a store that several machines have together",
-        next_step="start it as the other ones, with --join",
+        f"{_list(s.path for s in seen)}: part of a cluster",
+        next_step="start this node with --join, like the other nodes",
     )
 
 
@@ -301,9 +303,9 @@ def _refuse_unusable(seen: Iterable[DirectoryProbe]) -> None:
         if s.cause:
             raise StartupError(
                 f"{s.path} cannot be used: {s.cause}",
-                next_step="make it usable again: it is a part of a store"
+                next_step="fix this directory: it belongs to an existing store"
                 if s.drive
-                else "name an empty directory, or one that an earlier start of this user made",
+                else "use an empty directory, or a data directory that objstore created as this user",
             )
 
 
@@ -313,8 +315,8 @@ def _refuse_doubtful(seen: Iterable[DirectoryProbe]) -> None:
         if s.doubt and not s.drive:
             raise StartupError(
                 f"{s.path} is empty, but {s.doubt}",
-                next_step="mount its drive, and name all directories of its store; to use the place as it is, "
-                "make a new directory in it and name that",
+                next_step="mount its drive, and list all directories of its store; to use this filesystem "
+                "anyway, create a new subdirectory and list that instead",
             )
 
 
@@ -389,7 +391,7 @@ def _in_its_place(s: DirectoryProbe, was_here: DriveId) -> Place:
     """Decide about a directory in which a drive of the store was, and is not."""
     if s.drive or s.is_prepared:
         return _taken_in(s, was_here)
-    cause = s.cause or "its drive is not there: is it mounted?"
+    cause = s.cause or "its drive is missing: is it mounted?"
     return Place(path=s.path, action=Action.AWAY, drive=was_here, replaces=was_here, cause=cause)
 
 
@@ -409,15 +411,15 @@ def _with_home(seen: Sequence[DirectoryProbe], known: Known, opening: StartupPla
     homes = [s for s in seen if s.has_control]
     if len(homes) > 1:
         raise StartupError(
-            f"{_list(s.path for s in homes)} hold a catalogue each",
-            next_step="name only the one that was served last; the other can be emptied and named again",
+            f"{_list(s.path for s in homes)} each contain a catalog",
+            next_step="list only the one that was used most recently; you can empty the other and add it again",
         )
     home = homes[0]
     if home.cause or not home.has_catalogue:
         raise StartupError(
-            f"{home.path} holds the catalogue of the store, and cannot be used: "
-            f"{home.cause or 'its file is gone or empty'}",
-            next_step=f"make {home.path} usable again, or put its catalogue back from a backup",
+            f"{home.path} holds the store's catalog, but cannot be used: "
+            f"{home.cause or 'the catalog file is missing or empty'}",
+            next_step=f"make {home.path} usable again, or restore its catalog from a backup",
         )
     newest = max((s.run, s.is_closed) for s in seen)
     is_older = newest > (max(home.run, known.run), home.is_closed)
@@ -427,9 +429,9 @@ def _with_home(seen: Sequence[DirectoryProbe], known: Known, opening: StartupPla
         raise _mixed([home])
     if is_older:
         raise StartupError(
-            f"{home.path} holds an older copy of the catalogue than the one that was served last",
-            next_step="name the directory with the newest one; if that is lost, start once with "
-            f"{home.path} alone: what was written since the copy is gone then",
+            f"{home.path} holds an outdated copy of the catalog",
+            next_step="list the directory with the newest catalog; if that is lost, start once with "
+            f"{home.path} alone, which discards all writes since the copy",
         )
     first = Place(path=home.path, action=Action.OPEN, drive=home.drive, replaces=home.drive)
     places = (first, *(place for place in opening.places if place.path != home.path))
@@ -438,7 +440,7 @@ def _with_home(seen: Sequence[DirectoryProbe], known: Known, opening: StartupPla
     if is_replicated and away:
         raise StartupError(
             f"{away[0].path} cannot be used: {away[0].cause}",
-            next_step="a third directory is taken in when those of before are there, or are not named",
+            next_step="to add a third directory, first bring the existing directories online, or omit the failed one",
         )
     return replace(opening, is_replicated=is_replicated, places=places)
 
@@ -463,19 +465,19 @@ def _require_majorities(
     needed = frozenset[DriveId]().union(*short) - (controls & catalogues)
     causes = sorted(_why_missing(drive, seen, known, places) for drive in needed)
     raise StartupError(
-        "too few directories of the store are there: what was written last could be missing",
+        "too few of the store's directories are available: the latest writes could be missing",
         *causes,
-        next_step="mount and name those that are missing; two of three that keep a part of the catalogue "
-        "together are enough",
+        next_step="mount and list the missing directories; each catalog partition needs two of its three replicas",
     )
 
 
 def _mixed(seen: Iterable[DirectoryProbe]) -> StartupError:
     """Return what to say of files that no run left like this: a copy was put over a newer state."""
     return StartupError(
-        f"{_list(s.path for s in seen)}: files of different ages, as when a backup is copied over a store",
-        next_step="empty the directories before the backup is put back, or move away what is left in them of the "
-        "newer state, the files that end in -wal and -shm",
+        f"{_list(s.path for s in seen)}: files from different points in time, for "
+        "example from a backup that was copied over a store",
+        next_step="empty the directories before you restore the backup, or move away the "
+        "newer files that remain, which end in -wal and -shm",
     )
 
 
@@ -489,10 +491,10 @@ def _why_missing(
     path = known.members.get(drive, f"drive {drive}")
     if found := next((s for s in seen if s.drive == drive), None):
         age = _age(found, seen, known)
-        lack = found.cause or "a part of its catalogue is gone"
+        lack = found.cause or "part of its catalog is missing"
         return f"{found.path}: {lack if age is Age.CURRENT else age.value}"
     place = next((p for p in places if p.path == path), None)
-    return f"{path}: {'not named' if place is None else place.cause or 'empty'}"
+    return f"{path}: {'not listed' if place is None else place.cause or 'empty'}"
 
 
 def _list(paths: Iterable[str]) -> str:

@@ -185,5 +185,5 @@ def test_an_emptied_catalogue_of_one_directory_refuses_the_start(tmp_path):
         client_of(server).put_object(Bucket=BUCKET, Key="key", Body=BODY)
         server.stop()
         empty_files(tmp_path / "data")
-        with pytest.raises(ServerFailed, match="its file is gone or empty"):
+        with pytest.raises(ServerFailed, match="the catalog file is missing or empty"):
             server.start()

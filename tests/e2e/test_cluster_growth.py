@@ -85,7 +85,7 @@ def test_a_store_does_without_the_machine_that_it_comes_from(nodes):
     with ThreadPoolExecutor(len(nodes)) as pool:
         list(pool.map(WarmServer.start, nodes))
     first.kill()
-    with pytest.raises(ServerFailed, match="several machines have together"):
+    with pytest.raises(ServerFailed, match="part of a cluster"):
         WarmServer(first.directories, tuned=TUNED).start()
     first.start()
     wait_until_safe(second)

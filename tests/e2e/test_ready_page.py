@@ -35,10 +35,10 @@ def test_it_tells_what_fails_while_directories_are_away():
             assert server.get("/_/health/ready") == (200, b'{"status": "ready"}\n')
             for number, away in ((1, 1), (2, 2), (3, 3)):
                 places.unmount(number)
-                wanted = f"{away} of 6 directories are away"
+                wanted = f"{away} of 6 directories offline"
                 status, told = page_of(server, lambda _, told, wanted=wanted: wanted in told)
                 assert (status, wanted in told) == (200, True), told
-                assert ("no object above" in told) == (away > 1), told
+                assert ("bytes cannot be written" in told) == (away > 1), told
             for number in (0, 4, 5):
                 places.unmount(number)
             status, told = page_of(server, lambda status, _: status == 503)

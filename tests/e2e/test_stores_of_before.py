@@ -56,7 +56,7 @@ def test_of_two_directories_the_one_with_the_catalogue_opens(store):
     first, second = store(2)
     assert opens([second, first])
     assert opens([first])
-    with pytest.raises(StartupError, match="catalogue is in another directory") as refusal:
+    with pytest.raises(StartupError, match="catalog is in another directory") as refusal:
         decide(*discover_directories([second]))
     assert str(first) in refusal.value.next_step
 

@@ -516,7 +516,7 @@ class EtcdMirror:
             )
         if known.cluster not in {"", found.cluster}:
             raise OtherCluster(
-                "this node and its etcd belong to different clusters",
+                "this node's etcd belongs to another cluster",
                 own=known.cluster,
                 found=found.cluster,
             )

@@ -75,7 +75,7 @@ class Stage:
     @property
     def notices(self) -> tuple[str, ...]:
         """What the log begins with."""
-        notice = "This is a test server, which exits with the process that started it"
+        notice = "Test server   exits with its parent process"
         if is_unsynced():
             notice += "; fsync is disabled, so a machine crash can lose all data"
         return (f"{notice}.", *self._open.notices)

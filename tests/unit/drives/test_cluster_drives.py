@@ -102,7 +102,7 @@ def test_nobody_waits_for_the_drives_of_a_node_that_is_gone(way, monkeypatch) ->
                 assert isinstance(drives["slot"], RemoteDrive)
                 turn(peer, is_there=False)
                 await until_offline(drives, wanted=True)
-                with pytest.raises(DriveUnavailable, match="far:1 does not answer"):
+                with pytest.raises(DriveUnavailable, match="far:1 does not respond"):
                     await drives["slot"].ping()
                 assert list(drives) == ["own", "slot"]
                 turn(peer, is_there=True)

@@ -1,4 +1,4 @@
-"""What a health page says while directories are away."""
+"""What a health page says while directories offline."""
 
 from __future__ import annotations
 
@@ -14,33 +14,33 @@ COPIES, CODED = Scheme(1, 2), Scheme(4, 2)
     ("reach", "scheme", "problem", "notice"),
     [
         (Availability(3, 0, 64, 64, 64), COPIES, "", ""),
-        (Availability(3, 1, 64, 64, 64), COPIES, "", "1 of 3 directories are away"),
+        (Availability(3, 1, 64, 64, 64), COPIES, "", "1 of 3 directories offline"),
         (
             Availability(3, 2, 64, 64, 0),
             COPIES,
-            "nothing can be stored: 2 of 3 directories are away",
+            "writes are unavailable: 2 of 3 directories offline",
             None,
         ),
         (
             Availability(2, 1),
             Scheme(1, 1),
             "",
-            "1 of 2 directories are away; no object above 9 bytes can be stored",
+            "1 of 2 directories offline; objects larger than 9 bytes cannot be written",
         ),
-        (Availability(3, 3, 64, 0, 0), COPIES, "no part of the catalogue can be reached", None),
+        (Availability(3, 3, 64, 0, 0), COPIES, "no catalog partition is available", None),
         (
             Availability(6, 2, 64, 64, 51),
             CODED,
             "",
-            "2 of 6 directories are away; 20 % of all keys cannot be written; no object above 524288 bytes can be stored",
+            "2 of 6 directories offline; 20% of all keys cannot be written; objects larger than 524288 bytes cannot be written",
         ),
         (
             Availability(6, 4, 64, 50, 12),
             CODED,
             "",
             (
-                "4 of 6 directories are away; 21 % of all keys cannot be read; 81 % of all keys cannot be written; "
-                "no object above 524288 bytes can be stored; some objects above 9 bytes cannot be read"
+                "4 of 6 directories offline; 21% of all keys cannot be read; 81% of all keys cannot be written; "
+                "objects larger than 524288 bytes cannot be written; some objects larger than 9 bytes cannot be read"
             ),
         ),
     ],
@@ -56,5 +56,6 @@ def test_data_that_survives_one_loss_is_told_as_such():
     """With two of six away others can be read; new data is stored as those, so that only reads fail."""
     reach = Availability(6, 2, 64, 64, 64)
     assert degraded_state(reach, CODED, inline_limit_bytes=9, is_reduced=True) == (
-        "2 of 6 directories are away; no object above 524288 bytes can be stored; some objects above 9 bytes cannot be read"
+        "2 of 6 directories offline; objects larger than 524288 bytes cannot be written; "
+        "some objects larger than 9 bytes cannot be read"
     )

@@ -193,7 +193,7 @@ def test_an_older_copy_of_the_catalogue_is_started_only_alone(pair, tmp_path):
     start(a, b)
     shutil.rmtree(a)
     shutil.copytree(backup, a)
-    with pytest.raises(StartupError, match="older copy of the catalogue"):
+    with pytest.raises(StartupError, match="outdated copy of the catalog"):
         start(a, b)
     start(a)
     start(a, b)
@@ -224,7 +224,7 @@ def test_a_first_start_that_was_cut_off_is_finished(tmp_path):
     sites.close()
     assert start(a, b)["b"][0] == read_identity(b).drive_id
     assert not (b / FOUNDING_NAME).exists()
-    with pytest.raises(StartupError, match="catalogue is in another directory"):
+    with pytest.raises(StartupError, match="catalog is in another directory"):
         start(b)
 
 

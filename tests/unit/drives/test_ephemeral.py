@@ -26,8 +26,8 @@ MACHINE = "28 1 8:1 / / rw,relatime shared:1 - ext4 /dev/sda1 rw\n"
         (
             CONTAINER,
             {
-                "/srv/data": "part of this container",
-                "/export": "without a name",
+                "/srv/data": "inside this container",
+                "/export": "anonymous volume",
                 "/mnt/fast/a": "in memory",
             },
         ),

@@ -100,11 +100,11 @@ def test_a_filesystem_that_failed_rests_until_it_is_mounted_again(site, monkeypa
     """A new mount has forgotten the error. Who is needed for a majority is tried soon, who is not later, and ever later."""
     prove(site)
     site.failed_mount = FailedMount(site.directory, failures=1)
-    with pytest.raises(DriveUnavailable, match="not mounted again"):
+    with pytest.raises(DriveUnavailable, match="not been remounted"):
         prove(site, is_needed=True)
     monkeypatch.setattr(failed_mount, "NEEDED_REST_S", 0.0)
     prove(site, is_needed=True)
-    with pytest.raises(DriveUnavailable, match="not mounted again"):
+    with pytest.raises(DriveUnavailable, match="not been remounted"):
         prove(site)
     site.failed_mount = FailedMount(Path("/proc"), failures=9)
     prove(site)

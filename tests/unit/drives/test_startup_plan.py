@@ -77,7 +77,7 @@ def test_two_of_three_go_on_and_one_does_not():
         assert opening.is_replicated
         assert len(opening.unnamed) == 1
     text = refusal([replicated(2)], known(3))
-    assert "/mnt/0: not named" in text
+    assert "/mnt/0: not listed" in text
     assert "/mnt/1: not named" in text
 
 
@@ -86,10 +86,10 @@ def test_the_directory_with_the_catalogue_is_needed_and_comes_first():
     opening = decide([drive(1), drive(0)], known(2))
     assert [place.path for place in opening.places] == ["/mnt/0", "/mnt/1"]
     assert decide([drive(0)], known(2)).unnamed == {"d1": "/mnt/1"}
-    assert "name /mnt/0, too" in refusal([drive(1, company=("/mnt/0", "/mnt/1"))], None)
+    assert "also list /mnt/0" in refusal([drive(1, company=("/mnt/0", "/mnt/1"))], None)
     assert "all directories" in refusal([drive(1)], None)
     unmounted = refusal([drive(1, company=("/mnt/0", "/mnt/1")), blank("/mnt/0")], None)
-    assert "/mnt/0: another part was there, and it is empty" in unmounted
+    assert "/mnt/0: this directory belonged to the store, but is empty" in unmounted
 
 
 def test_a_third_directory_makes_the_catalogue_a_replicated_one():
@@ -105,7 +105,7 @@ def test_directories_of_two_stores_or_of_another_than_the_wanted_one():
     """They would overwrite each other's catalogue."""
     text = refusal([drive(0), drive(1, store="t")], known(2))
     assert "/mnt/0 | /mnt/1" in text
-    assert "store t is wanted" in refusal([drive(0)], known(1), wanted="t")
+    assert "store t is expected" in refusal([drive(0)], known(1), wanted="t")
     assert "are empty" in refusal([blank("/mnt/0")], None, wanted="s")
     assert decide([drive(0)], known(1), wanted="s").store == "s"
 
@@ -113,8 +113,8 @@ def test_directories_of_two_stores_or_of_another_than_the_wanted_one():
 def test_links_and_directories_within_each_other():
     """Two names of one directory are one drive; one within another would be swept, or be lost with it."""
     assert "same directory" in refusal([drive(0), drive(1, real="/mnt/0")], known(2))
-    assert "lies within" in refusal([drive(0), blank("/mnt/0/shards")], known(1))
-    assert "lies within" in refusal([blank("/mnt/a/b"), blank("/mnt/a")], None)
+    assert "is inside" in refusal([drive(0), blank("/mnt/0/shards")], known(1))
+    assert "is inside" in refusal([blank("/mnt/a/b"), blank("/mnt/a")], None)
     # Stores of before could be made so, and have gone well.
     decide([drive(0), drive(1, path="/mnt/0/b", real="/mnt/0/b")], known(2))
 
@@ -188,7 +188,7 @@ def test_an_older_copy_is_never_believed():
     older = replicated(2, run=RUN - 1)
     opening = decide([replicated(0), replicated(1), older], known(3))
     assert actions(opening)["/mnt/2"] == (Action.RENEW, "d2")
-    assert "/mnt/2: an older copy" in refusal([replicated(0), older], known(3))
+    assert "/mnt/2: an outdated copy" in refusal([replicated(0), older], known(3))
 
 
 def test_a_copy_of_a_running_store_is_believed_only_as_a_whole():
@@ -209,10 +209,10 @@ def test_an_older_catalogue_beside_a_newer_directory_is_refused():
     """All that was stored since would be gone, without a word; alone it may be started, by somebody who read that."""
     older = drive(0, run=RUN - 1)
     knowledge = known(2, run=RUN - 1, runs={"d0": RUN - 1, "d1": RUN - 1})
-    assert "an older copy of the catalogue" in refusal([older, drive(1)], knowledge)
+    assert "an outdated copy of the catalog" in refusal([older, drive(1)], knowledge)
     assert decide([older], knowledge).run == RUN
     still_open = drive(0, is_closed=False)
-    assert "an older copy" in refusal([still_open, drive(1)], known(2))
+    assert "an outdated copy" in refusal([still_open, drive(1)], known(2))
 
 
 def test_a_lost_mark_locks_nobody_out():
@@ -225,7 +225,7 @@ def test_a_backup_that_was_copied_over_a_store_is_told_what_is_left_of_it():
     for count, make in ((1, drive), (3, replicated)):
         older = [make(number, run=RUN - 1) for number in range(count)]
         assert "end in -wal" in refusal(older, known(count))
-    assert "too few directories" in refusal(older[:2], known(3))
+    assert "too few of the store's directories" in refusal(older[:2], known(3))
 
 
 def test_a_drive_that_was_replaced_comes_back_as_a_new_one():
@@ -242,12 +242,12 @@ def test_a_drive_that_was_replaced_comes_back_as_a_new_one():
 
 def test_a_catalogue_that_is_gone_damaged_or_twice_there():
     """An empty one in its place would hide all objects."""
-    assert "its file is gone" in refusal([drive(0, has_catalogue=False)], known(1))
+    assert "the catalog file is missing" in refusal([drive(0, has_catalogue=False)], known(1))
     without_control = drive(0, has_control=False, company=("/mnt/0",))
-    assert "/mnt/0/control.sqlite is gone or damaged" in refusal([without_control], None)
+    assert "/mnt/0/control.sqlite is missing or damaged" in refusal([without_control], None)
     assert "cannot be written" in refusal([drive(0, cause="it cannot be written")], known(1))
-    assert "a catalogue each" in refusal([drive(0), drive(1, has_control=True)], known(2))
-    assert "a part of its catalogue is gone" in refusal(
+    assert "each contain a catalog" in refusal([drive(0), drive(1, has_control=True)], known(2))
+    assert "part of its catalog is missing" in refusal(
         [replicated(0), replicated(1, has_catalogue=False)], known(3)
     )
 
@@ -346,5 +346,5 @@ def test_a_node_of_a_cluster_does_not_start_alone():
         refusal([drive(0, has_control=False, cluster="s")], None),
         refusal([drive(0)], known(1, cluster="s")),
     ):
-        assert "several machines have together" in text
+        assert "part of a cluster" in text
         assert "--join" in text

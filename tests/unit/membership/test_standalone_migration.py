@@ -85,7 +85,7 @@ def test_what_is_cut_off_goes_on(tmp_path, count):
                     await alone.control.delete("buckets/versions")
             with pytest.raises(Cut):
                 await grow(directories, Etcd(control, CLUSTER_KEY))
-            with pytest.raises(StartupError, match="several machines") as refusal:
+            with pytest.raises(StartupError, match="part of a cluster") as refusal:
                 start_alone(directories)
             assert "--join" in refusal.value.next_step
             await grow(directories, control)
@@ -146,7 +146,7 @@ def test_a_store_that_has_to_be_mended_first_says_so(tmp_path):
             await before.control.delete(FOUNDED)
         with pytest.raises(StartupError, match="replicated catalog is unfinished"):
             await grow(directories, None)
-        with pytest.raises(StartupError, match="too few directories"):
+        with pytest.raises(StartupError, match="too few of the store's directories"):
             await grow(directories[:1], None)
 
     asyncio.run(scenario())
@@ -166,7 +166,7 @@ def test_what_the_cluster_has_is_forgotten_here(tmp_path):
     asyncio.run(scenario())
     forget_control([directory])
     assert not list(directory.glob(f"{CONTROL_FILE_NAME}*"))
-    with pytest.raises(StartupError, match="several machines"):
+    with pytest.raises(StartupError, match="part of a cluster"):
         start_alone([directory])
 
 
