@@ -161,7 +161,7 @@ def test_an_incomplete_copy_of_a_backup_is_reported(server, tmp_path):
         in (restore_backup(folder, [tmp_path / "second"]).warnings[1])
     )
     (folder / "1" / "catalog.sqlite").unlink()
-    with pytest.raises(StartupError, match=r"has no catalog\.sqlite"):
+    with pytest.raises(StartupError, match=r"has no readable catalog\.sqlite"):
         restore_backup(folder, [tmp_path / "third"])
     assert not (tmp_path / "third").exists()
 

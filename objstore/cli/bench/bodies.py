@@ -25,7 +25,7 @@ _UNSIGNED: Final = b"UNSIGNED-PAYLOAD"
 
 
 class Bodies:
-    """Bodies of one size. The pool of a size is made once per process."""
+    """Object bodies of one size, cut from a pool that each process generates once."""
 
     __slots__ = ("_hashes", "_pool", "_variants", "_view", "is_signed", "size_bytes")
 
@@ -43,12 +43,12 @@ class Bodies:
         return self._view[at : at + (self.size_bytes if length is None else length)]
 
     def expected(self, number: int, start: int = 0, length: int | None = None) -> Expected:
-        """Return what must come back for the same window."""
+        """Return the expected response body for the same range."""
         whole = self.size_bytes if length is None else length
         return Expected(self._pool, self._offset(number) + start, whole)
 
     def hash_of(self, number: int, start: int = 0, length: int | None = None) -> bytes:
-        """Return the payload line of a window: its SHA-256 in hex, kept, or `UNSIGNED-PAYLOAD`."""
+        """Return the payload hash of a range: its cached SHA-256 in hex, or `UNSIGNED-PAYLOAD`."""
         if not self.is_signed:
             return _UNSIGNED
         whole = self.size_bytes if length is None else length

@@ -38,27 +38,27 @@ _HINTS: Final = {
 
 
 class Place(msgspec.Struct, frozen=True):
-    """Where objects of a run lie."""
+    """The bucket and prefix of a run's objects."""
 
     bucket: str
     prefix: str
     is_made: bool
-    """Whether the bucket was made by this run and goes with it."""
+    """Whether this run created the bucket, and so deletes it."""
 
     def path(self, group: str) -> bytes:
-        """Return the path of a group's keys up to their number."""
+        """Return the path of a group's keys, without the object number."""
         return f"/{self.bucket}/{self.prefix}{group}/".encode()
 
 
 class Store:
-    """A target, asked one request at a time."""
+    """A client for setup and cleanup, which sends one request at a time."""
 
     def __init__(self, target: Target, clock: Clock) -> None:
         self._target = target
         self._signer = Signer(target.credentials, target.host_header, clock)
 
     async def ask(self, request: Request) -> Answer:
-        """Send one request on a connection of its own. Raises `BenchError` when no answer comes."""
+        """Send one request on a new connection. Raises `BenchError` if there is no response."""
         loop = asyncio.get_running_loop()
         arrived: asyncio.Future[Answer] = loop.create_future()
 
@@ -81,7 +81,7 @@ class Store:
             raise self._unreachable(error) from error
 
     async def make_place(self, bucket: str | None, run_id: str) -> Place:
-        """Make the bucket unless it is there. Raises `BenchError` with a next step for what can be corrected."""
+        """Create the bucket unless it exists. Raises `BenchError`."""
         name = bucket or f"objstore-bench-{run_id}"
         prefix = f"objstore-bench/{run_id}/"
         path = f"/{name}".encode()
@@ -169,7 +169,7 @@ class Store:
 
 
 def refused(answer: Answer, doing: str) -> BenchError:
-    """Return the refusal that an answer means, with a next step where one is known."""
+    """Convert an error response to a `BenchError`, with a next step if one is known."""
     code = answer.element(b"Code") or f"status {answer.status}"
     message = answer.element(b"Message")
     hint = _HINTS.get(code, "")

@@ -21,13 +21,13 @@ LIST_PAGE: Final = 1_000
 PART_BYTES: Final = 8 * MIB
 RANGE_BYTES: Final = 64 * KIB
 _STRIDE: Final = 7_919
-"""Prime and larger than most counts of objects, so that neighbours in time are none in the key space."""
+"""A prime larger than most object counts, so that consecutive requests do not read adjacent keys."""
 _MIX: Final = ("get", "head", "get", "get", "put", "head", "get", "head", "get", "delete")
-"""Of ten operations 5 GET, 3 HEAD, 1 PUT, 1 DELETE."""
+"""GET, HEAD, PUT and DELETE in the ratio 5:3:1:1."""
 
 
 class Workload:
-    """What the scripts of one measurement in one process share."""
+    """State shared by the clients of one measurement in one process."""
 
     def __init__(
         self, prefix: bytes, bodies: Bodies, *, objects_count: int, share: int = 0, shares: int = 1
@@ -51,22 +51,22 @@ class Workload:
 
 
 class Need(NamedTuple):
-    """Objects that must be there before a case begins."""
+    """Objects that must exist before a case starts."""
 
     group: str
     """Cases with the same group and size share their objects; empty for none."""
     is_used_up: bool = False
-    """Whether the case consumes its objects, one an operation."""
+    """Whether each operation consumes one object."""
 
 
 class Case(NamedTuple):
-    """One row: what a client does."""
+    """The definition of a benchmark case."""
 
     name: str
     meaning: str
     script: Callable[[Workload], Script]
     is_sized: bool = True
-    """Whether it is worth measuring for each size; else the smallest one serves."""
+    """Whether the case runs for each size. Otherwise it uses only the smallest."""
     needs: Need = Need("")
     size_bytes_min: int = 0
     writes: bool = False
@@ -111,7 +111,7 @@ def read_range(load: Workload) -> Script:
 
 
 def head(load: Workload) -> Script:
-    """Ask for an object's metadata and compare its length."""
+    """Send a HEAD request and verify the object's size."""
     answer = yield Request(b"HEAD", load.path(load.prepared()))
     answer.need(200)
     if answer.content_length != b"%d" % load.bodies.size_bytes:
@@ -143,7 +143,7 @@ def list_page(load: Workload) -> Script:
 
 
 def mixed(load: Workload) -> Script:
-    """Do one of the mix; deletes take what this process has put before."""
+    """Perform one operation of the mix. Deletes remove objects that this process wrote."""
     # The process's own turn, not the shared number: every n-th number would meet only every n-th of the mix.
     kind = _MIX[next(load.turns) % len(_MIX)]
     if kind == "delete" and load.written:
@@ -157,7 +157,7 @@ def mixed(load: Workload) -> Script:
 
 
 def multipart(load: Workload) -> Script:
-    """Upload an object in parts of 8 MiB, one after the other: create, parts, complete."""
+    """Perform a multipart upload with sequential 8 MiB parts."""
     number = next(load.numbers)
     path, bodies = load.path(number), load.bodies
     created = yield Request(b"POST", path, b"uploads=")

@@ -22,9 +22,9 @@ __all__ = ["Connection", "open_connection"]
 _BUFFER_BYTES: Final = 256 * KIB
 _PIECE_BYTES: Final = 1 * MIB
 _ONE_WRITE_BYTES: Final = 64 * KIB
-"""Up to here head and body leave as one copy in one write."""
+"""Up to this size, the headers and body are joined and sent in one write."""
 _KEPT_BYTES_MAX: Final = 4 * MIB
-"""Of an answer; a page of a listing has less than one."""
+"""Maximum response body that is kept. A listing page is smaller."""
 _CONNECT_DEADLINE_S: Final = 10.0
 
 
@@ -56,16 +56,16 @@ class Connection(asyncio.BufferedProtocol):
 
     @property
     def is_usable(self) -> bool:
-        """Whether the next request can go over this connection."""
+        """Whether the connection can carry another request."""
         return self._transport is not None and not self._transport.is_closing()
 
     @property
     def is_waiting(self) -> bool:
-        """Whether an answer is owed."""
+        """Whether a response is pending."""
         return self._is_waiting
 
     def send(self, request: Request) -> None:
-        """Write a request; the connection must be usable and owe no answer."""
+        """Send a request. The connection must be usable and have no pending response."""
         transport = self._transport
         if transport is None:
             raise RuntimeError("send on a connection that is not open")
@@ -87,7 +87,7 @@ class Connection(asyncio.BufferedProtocol):
             self._write_rest()
 
     def close(self, reason: str = "") -> None:
-        """End the connection; a waiting request gets `on_lost` with the reason."""
+        """Close the connection. A pending request gets `on_lost` with the reason."""
         transport, self._transport = self._transport, None
         if transport is not None:
             transport.abort()
@@ -99,16 +99,13 @@ class Connection(asyncio.BufferedProtocol):
     # What asyncio calls.
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Keep the transport."""
         self._transport = cast("asyncio.Transport", transport)  # uvloop's are none by inheritance
         self._transport.set_write_buffer_limits(high=_PIECE_BYTES)
 
     def get_buffer(self, sizehint: int) -> memoryview:  # noqa: ARG002 - asyncio's signature
-        """Offer the one receive buffer."""
         return self._buffer
 
     def buffer_updated(self, nbytes: int) -> None:
-        """Read what came."""
         try:
             is_done = self._parser.feed(self._buffer[:nbytes])
         except MalformedAnswer as error:
@@ -120,13 +117,12 @@ class Connection(asyncio.BufferedProtocol):
             self.moved_s = perf_counter()
 
     def eof_received(self) -> bool:
-        """Take the end of the connection as the end of an answer that has no other."""
+        """Treat EOF as the end of a response that has no length."""
         if self._is_waiting and self._parser.feed_end():
             self._finish()
         return False
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Tell whoever waits."""
         self._transport = None
         self._rest = b""
         if self._is_waiting:
@@ -134,11 +130,9 @@ class Connection(asyncio.BufferedProtocol):
             self._on_lost(f"connection lost: {exc}" if exc else "connection closed by the server")
 
     def pause_writing(self) -> None:
-        """Stop writing until the socket has taken what it holds."""
         self._is_paused = True
 
     def resume_writing(self) -> None:
-        """Go on writing."""
         self._is_paused = False
         self.moved_s = perf_counter()
         self._write_rest()
@@ -185,7 +179,7 @@ async def open_connection(
     on_answer: Callable[[Answer], None],
     on_lost: Callable[[str], None],
 ) -> Connection:
-    """Connect, within ten seconds. Raises OSError (TimeoutError and ssl.SSLError are such)."""
+    """Connect with a timeout of 10 seconds. Raises `OSError`, which includes timeouts and TLS errors."""
     loop = asyncio.get_running_loop()
     context = target.tls_context()
     async with asyncio.timeout(_CONNECT_DEADLINE_S):

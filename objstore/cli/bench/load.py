@@ -32,7 +32,7 @@ _ERROR_KINDS_MAX: Final = 100
 
 
 class Limits(msgspec.Struct, frozen=True):
-    """When a run ends: whichever comes first."""
+    """Limits of a run, which stops at the first one that it reaches."""
 
     duration_s: float
     operations_max: int | None = None
@@ -41,17 +41,17 @@ class Limits(msgspec.Struct, frozen=True):
 
 
 class LoadResult(msgspec.Struct):
-    """What a run measured; those of several processes add up."""
+    """The measurements of a run. Results from several processes can be merged."""
 
     latencies_s: array[float]
-    """Of operations that succeeded, in order of their end."""
+    """Latencies of the successful operations, in order of completion."""
     moved_bytes: int = 0
     elapsed_s: float = 0.0
     errors: Counter[str] = msgspec.field(default_factory=Counter)
     reconnects: int = 0
 
     def add(self, other: LoadResult) -> None:
-        """Take in what another process measured at the same time."""
+        """Merge the concurrent measurements of another process."""
         self.latencies_s.extend(other.latencies_s)
         self.moved_bytes += other.moved_bytes
         self.elapsed_s = max(self.elapsed_s, other.elapsed_s)
@@ -93,7 +93,7 @@ async def run_load(  # noqa: PLR0913 - all but two by name, two of them optional
 
 
 class _Run:
-    """What the clients of a run share."""
+    """State shared by the clients of a run."""
 
     def __init__(
         self,
@@ -135,19 +135,19 @@ class _Run:
         return self._make_script()
 
     def count_error(self, text: str) -> None:
-        """Count a failed operation under its text; rare texts beyond a hundred kinds are counted together."""
+        """Count a failed operation by its message. After 100 distinct messages, the rest share one counter."""
         errors = self.result.errors
         errors[text if text in errors or len(errors) < _ERROR_KINDS_MAX else "others"] += 1
 
     def client_ended(self) -> None:
-        """Note that a client has no more to do; the last one ends the run."""
+        """Record that a client has finished. The last one ends the run."""
         self._active -= 1
         if not self._active:
             self.result.elapsed_s = perf_counter() - self._began_s
             self._ended.set()
 
     async def watch(self, clients: list[_Client], progress: Progress | None) -> None:
-        """Wait for the end; meanwhile tell the progress and end what stalls."""
+        """Wait for the run to end, reporting progress and aborting stalled requests."""
         while not self._ended.is_set():
             try:
                 async with asyncio.timeout(_TICK_S):
@@ -172,10 +172,10 @@ class _Client:
         self._script: Script | None = None
         self._began_s = 0.0
         self._fruitless = 0
-        """Connections in a row that brought no answer."""
+        """Consecutive connections that got no response."""
 
     async def connect(self) -> bool:
-        """Connect, with back-off; return whether it came about. Failures are counted as errors."""
+        """Connect with backoff, and return whether it succeeded. Failures count as errors."""
         run = self._run
         for attempt in range(_CONNECT_ATTEMPTS_MAX):
             if attempt:
@@ -191,7 +191,7 @@ class _Client:
         return False
 
     def begin(self, now_s: float) -> None:
-        """Begin the next operation; or end, when there is none or the client never came to connect."""
+        """Start the next operation, or finish if there is none or the client never connected."""
         connection = self._connection
         if connection is None:
             self._run.client_ended()
@@ -208,7 +208,7 @@ class _Client:
         self._step(None)
 
     def end_stalled(self, now_s: float) -> None:
-        """Give up an answer that has made no progress for too long."""
+        """Abort a request whose response has stalled."""
         connection = self._connection
         if connection is None or not connection.is_waiting:
             return
@@ -216,7 +216,7 @@ class _Client:
             connection.close(f"no progress for {_STALL_S:.0f} s")
 
     def close(self) -> None:
-        """End the connection; the client is done."""
+        """Close the connection and finish."""
         if self._connection is not None:
             self._connection.close()
 

@@ -36,16 +36,16 @@ class LocalServer(NamedTuple):
     data: Path
     pid: int
     ready_after_s: float
-    """From the start of the process to its first ready answer."""
+    """Time from the start of the process to its first successful readiness check."""
 
 
 @contextlib.contextmanager
 def own_server(
     directory: Path | None, *, keep: bool = False, arguments: tuple[str, ...] = ()
 ) -> Iterator[LocalServer]:
-    """Serve from a fresh directory below `directory` (the system's temporary one); remove it afterwards unless kept.
+    """Run a server in a new subdirectory of `directory`, and delete that afterwards unless `keep` is set.
 
-    Settings in the environment do not count: what is measured is the default, and `arguments`. Raises `BenchError`.
+    The server uses the default settings plus `arguments`, and ignores settings in the environment. Raises `BenchError`.
     """
     try:
         data = Path(tempfile.mkdtemp(prefix="objstore-bench-", dir=directory))
@@ -64,7 +64,7 @@ def own_server(
 
 @contextlib.contextmanager
 def serving(data: Path, arguments: tuple[str, ...] = ()) -> Iterator[LocalServer]:
-    """Serve from `data`, which stays; a second time on the same directory is a second start. Raises `BenchError`."""
+    """Run a server on `data`, which is not deleted and can be used again. Raises `BenchError`."""
     port = _free_port()
     access_key, secret_key = "objstore-bench", secrets.token_hex(16)
     environment = {k: v for k, v in os.environ.items() if not k.startswith("OBJSTORE_")}

@@ -16,7 +16,7 @@ _GIT_DEADLINE_S = 5.0
 
 
 def machine() -> dict[str, Any]:
-    """Return what is worth knowing about this machine."""
+    """Return the machine details that a report includes."""
     return {
         "cpu": cpu_model(),
         "cores": _cores(),
@@ -32,7 +32,7 @@ def _cores() -> int:
 
 
 def cpu_model(cpuinfo: Path = Path("/proc/cpuinfo")) -> str:
-    """Return the processor's name, or its architecture where the kernel tells no name."""
+    """Return the CPU model, or the architecture if the kernel reports no model."""
     try:
         lines = cpuinfo.read_text(encoding="utf-8", errors="replace").splitlines()
     except OSError:
@@ -45,7 +45,7 @@ def cpu_model(cpuinfo: Path = Path("/proc/cpuinfo")) -> str:
 
 
 def commit() -> str:
-    """Return the commit of the checkout that this package runs from, `+` where files differ; else nothing."""
+    """Return the checkout's commit, with `+` if files are modified. Empty outside a checkout."""
     top = Path(objstore.__file__).resolve().parents[1]
     if not (top / ".git").exists():
         return ""
@@ -57,7 +57,7 @@ def commit() -> str:
 
 
 def file_system(path: Path, mounts: Path = Path("/proc/self/mounts")) -> str:
-    """Return the kind of file system that holds a path, as `ext4`; nothing where the kernel does not tell."""
+    """Return the filesystem type of a path, such as `ext4`, or an empty string if it is unknown."""
     whole = path.resolve()
     best, kind = -1, ""
     try:

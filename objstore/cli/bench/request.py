@@ -18,11 +18,11 @@ EMPTY_HASH: Final = hashlib.sha256(b"").hexdigest().encode()
 
 
 class OperationFailed(Exception):
-    """An operation was answered, and not as it should be; the text says how, in a few words."""
+    """An operation got a wrong response. The message is a short description."""
 
 
 class Expected(msgspec.Struct, frozen=True, gc=False):
-    """A body that must come back: `length` bytes of `pool` from `offset` on."""
+    """The expected response body: `length` bytes of `pool`, starting at `offset`."""
 
     pool: bytes
     offset: int
@@ -41,11 +41,11 @@ class Request(msgspec.Struct, frozen=True, gc=False):
     headers: bytes = b""
     """Further header lines, each with its line end; not signed."""
     expected: Expected | None = None
-    """Compare the body of an answer below 300 with this, piece by piece; `Answer.is_intact` tells."""
+    """Expected body of a successful response. `Answer.is_intact` has the result of the comparison."""
 
 
 class Answer(msgspec.Struct, gc=False):
-    """One answer. Bodies are kept up to a bound, and not at all where the request says what to expect."""
+    """A response. Its body is kept up to a size limit, unless the request has an expected body."""
 
     status: int
     body: bytes

@@ -23,7 +23,7 @@ _BODILESS: Final = frozenset({204, 304})
 
 
 class MalformedAnswer(Exception):
-    """What came over the connection is not an HTTP/1.1 answer that this reader understands."""
+    """The received bytes are not a valid HTTP/1.1 response."""
 
 
 class _State(Enum):
@@ -38,7 +38,7 @@ class _State(Enum):
 
 
 class ResponseParser:
-    """One answer after the other; `expect` begins each."""
+    """An incremental parser of HTTP responses. Call `expect` before each one."""
 
     __slots__ = (
         "_head",
@@ -63,7 +63,7 @@ class ResponseParser:
         self.keeps_alive = True
 
     def expect(self, *, is_bodiless: bool) -> None:
-        """Begin the next answer; `is_bodiless` for HEAD, whose answers announce a body and have none."""
+        """Prepare for the next response. Set `is_bodiless` for HEAD, whose response has a length but no body."""
         self._state = _State.HEAD
         self._pending = b""
         self._is_bodiless = is_bodiless
@@ -72,7 +72,7 @@ class ResponseParser:
 
     @property
     def is_done(self) -> bool:
-        """Whether no answer is under way."""
+        """Whether no response is in progress."""
         return self._state is _State.DONE
 
     def header(self, name: bytes) -> bytes:
@@ -84,7 +84,7 @@ class ResponseParser:
         return self._head[start : self._head.index(b"\r\n", start)].strip()
 
     def feed(self, data: bytes | memoryview) -> bool:
-        """Take the next bytes; return whether the answer is complete. Raises `MalformedAnswer`."""
+        """Parse more bytes, and return whether the response is complete. Raises `MalformedAnswer`."""
         if self._state is _State.HEAD:
             data = self._read_head(data)
         while data:
@@ -102,7 +102,7 @@ class ResponseParser:
         return self._state is _State.DONE
 
     def feed_end(self) -> bool:
-        """Tell that the connection ended; return whether that completed the answer."""
+        """Signal EOF, and return whether that completed the response."""
         if self._state is _State.UNTIL_CLOSE:
             self._state = _State.DONE
             self.keeps_alive = False

@@ -38,7 +38,7 @@ class Figures(msgspec.Struct, frozen=True):
     reconnects: int
 
     def as_line(self) -> dict[str, Any]:
-        """Return the figures as a JSON object, the size as a person wrote it."""
+        """Return the figures as a JSON object, with a human-readable size."""
         line: dict[str, Any] = msgspec.to_builtins(self)
         return line | {"size": render_size(self.size_bytes)}
 

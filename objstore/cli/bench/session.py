@@ -36,7 +36,7 @@ from objstore.model.limits import GIB, KIB, MIB
 __all__ = ["Measurement", "Plan", "Screen", "measurements", "run_plan"]
 
 WRITTEN_BYTES_MAX: Final = 4 * GIB
-"""A case that writes ends here, so that a fast server does not fill its drive."""
+"""A write case stops after this many bytes, so that a fast server does not fill its drive."""
 _TIDY_BYTES: Final = 256 * MIB
 _READ_BYTES: Final = 256 * MIB
 _READ_OBJECTS_MIN: Final = 4
@@ -48,11 +48,11 @@ _FILL_CLIENTS_LARGE: Final = 4
 _FILL_DEADLINE_S: Final = 600.0
 _START_DELAY_S: Final = 0.5
 _HASHED_BYTES_PER_S: Final = 100 * MIB
-"""A careful guess: processes that start together allow for the making of bodies."""
+"""A conservative estimate, which gives all processes time to generate bodies before their common start."""
 
 
 class Plan(msgspec.Struct, frozen=True):
-    """What is to be measured."""
+    """The parameters of a benchmark run."""
 
     target: Target
     cases: tuple[str, ...]
@@ -64,13 +64,13 @@ class Plan(msgspec.Struct, frozen=True):
     bucket: str | None = None
     processes: int = 1
     keys_count: int | None = None
-    """Objects that reading cases work on; by default as many as make a quarter of a GiB, 10,000 for LIST."""
+    """Number of objects for read cases. The default is 256 MiB worth of objects, or 10,000 for LIST."""
     keeps: bool = False
     is_signed: bool = True
 
 
 class Measurement(NamedTuple):
-    """One row of the report to be."""
+    """One planned row of the report."""
 
     case: Case
     size_bytes: int
@@ -78,21 +78,21 @@ class Measurement(NamedTuple):
 
     @property
     def title(self) -> str:
-        """Name it for a person."""
+        """The label shown in the progress line."""
         size = f" {render_size(self.size_bytes)}" if self.case.is_sized else ""
         clients = "client" if self.clients_count == 1 else "clients"
         return f"{self.case.name}{size}, {self.clients_count} {clients}"
 
 
 class Screen:
-    """Where progress goes; this one shows nothing."""
+    """A receiver of progress reports. This base class shows nothing."""
 
     def progress(self, title: str, duration_s: float) -> Progress | None:  # noqa: ARG002
-        """Return what is called while something runs."""
+        """Return the progress callback for a measurement."""
         return None
 
     def finished(self, figures: Figures) -> None:
-        """Take the figures of a measurement that ended."""
+        """Receive the results of a finished measurement."""
 
 
 def measurements(plan: Plan) -> Iterator[Measurement]:
@@ -155,7 +155,7 @@ async def _tidy(store: Store, place: Place) -> None:
 
 
 class _Session:
-    """A place in a store and what has been prepared in it."""
+    """The run's bucket and prefix, and the objects prepared there."""
 
     def __init__(
         self, plan: Plan, store: Store, place: Place, screen: Screen, workers: Pool | None
@@ -168,7 +168,7 @@ class _Session:
         self._prepared: dict[str, int] = {}
 
     async def measure(self, measurement: Measurement) -> Figures:
-        """Prepare, measure and tidy one row."""
+        """Prepare, run and clean up one measurement."""
         case, size, clients_count = measurement
         group, objects_count = await self._prepare(measurement)
         plan = self._plan
@@ -230,7 +230,7 @@ class _Session:
     async def _fill(
         self, group: str, size: int, *, clients_count: int, objects_count: int | None
     ) -> int:
-        """Put objects, a number of them or as many as one measurement takes time; return how many."""
+        """Write a given number of objects, or write for the duration of one measurement. Return how many were written."""
         plan = self._plan
         limits = (
             Limits(plan.duration_s, plan.requests_max, WRITTEN_BYTES_MAX)
@@ -259,7 +259,7 @@ class _Session:
 
 
 def default_keys(case: Case, size_bytes: int) -> int:
-    """Return how many objects a reading case works on unless told."""
+    """Return the default number of objects for a read case."""
     if case.name == "list":
         return _LIST_OBJECTS
     fitting = _READ_BYTES // max(size_bytes, KIB)

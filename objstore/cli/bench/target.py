@@ -18,7 +18,7 @@ _PORTS: Final = {"http": 80, "https": 443}
 
 
 class Target(msgspec.Struct, frozen=True):
-    """An endpoint and who asks it; goes to worker processes as it is."""
+    """An endpoint and its credentials. It is passed to worker processes."""
 
     host: str
     port: int
@@ -29,18 +29,18 @@ class Target(msgspec.Struct, frozen=True):
 
     @property
     def url(self) -> str:
-        """The endpoint, for a person."""
+        """The endpoint URL."""
         return f"{'https' if self.is_tls else 'http'}://{self.host_header.decode()}"
 
     @property
     def host_header(self) -> bytes:
-        """Value of the Host header: the port stands in it unless it is the usual one."""
+        """The Host header, which includes the port unless it is the default."""
         name = f"[{self.host}]" if ":" in self.host else self.host
         usual = _PORTS["https" if self.is_tls else "http"]
         return (name if self.port == usual else f"{name}:{self.port}").encode()
 
     def tls_context(self) -> ssl.SSLContext | None:
-        """Return what to verify the server with; nothing for http. Raises `BenchError`."""
+        """Return the TLS context, or None for HTTP. Raises `BenchError`."""
         if not self.is_tls:
             return None
         try:
@@ -53,7 +53,7 @@ class Target(msgspec.Struct, frozen=True):
 
 
 def parse_endpoint(url: str) -> tuple[str, int, bool]:
-    """Return host, port and whether it is https. Raises `BenchError` for what is no endpoint."""
+    """Return the host, the port and whether TLS is used. Raises `BenchError` for an invalid endpoint."""
     try:
         parts = urlsplit(url)
         port = parts.port

@@ -25,11 +25,11 @@ __all__ = ["Share", "close_workers", "open_workers", "run_share", "run_shares", 
 
 _POLL_S: Final = 0.1
 _GRACE_S: Final = 120.0
-"""For operations under way at the end, each of which has its own limits."""
+"""Extra time for operations still in flight at the end, which have their own timeouts."""
 
 
 class Share(msgspec.Struct, frozen=True):
-    """What one process has to do. `limits` are those of this share alone."""
+    """The work of one process. `limits` apply only to this share."""
 
     target: Target
     case: str
@@ -113,7 +113,7 @@ def open_workers(processes: int) -> Pool:
 
 
 def close_workers(workers: Pool) -> None:
-    """End the workers."""
+    """Stop the workers."""
     workers.terminate()
     workers.join()
 

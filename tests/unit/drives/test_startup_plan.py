@@ -78,7 +78,7 @@ def test_two_of_three_go_on_and_one_does_not():
         assert len(opening.unnamed) == 1
     text = refusal([replicated(2)], known(3))
     assert "/mnt/0: not listed" in text
-    assert "/mnt/1: not named" in text
+    assert "/mnt/1: not listed" in text
 
 
 def test_the_directory_with_the_catalogue_is_needed_and_comes_first():
