@@ -32,7 +32,7 @@ _CODE: Final = re.compile(r"(`[^`]*`)")
 
 def commands(group: click.Group = cli, path: str = "") -> Iterator[tuple[str, click.Command]]:
     """Yield every command and group with its full name, including hidden aliases."""
-    context = click.Context(group)
+    context = _context(group)
     for name in group.list_commands(context):
         command = group.get_command(context, name)
         if command is not None:
@@ -60,6 +60,11 @@ def cli_page() -> str:
     return "\n\n".join(blocks) + "\n"
 
 
+def _context(command: click.Command) -> click.Context:
+    """Return a context with the program's settings, because click caches a command's help option on first use."""
+    return click.Context(command, **cli.context_settings)
+
+
 def _section(name: str, command: click.Command, shared: list[str]) -> Iterator[str]:
     yield f"{'###' if ' ' in name else '##'} {name}"
     if name in _SERVERS:
@@ -70,7 +75,7 @@ def _section(name: str, command: click.Command, shared: list[str]) -> Iterator[s
     if isinstance(command, click.Group):
         yield from (_prose(text) for text in paragraphs if not text.startswith("\b"))
         return
-    usage = " ".join(command.collect_usage_pieces(click.Context(command)))
+    usage = " ".join(command.collect_usage_pieces(_context(command)))
     yield f"`{_PROGRAM} {name} {usage}`"
     yield from (_literal(text) if text.startswith("\b") else _prose(text) for text in paragraphs)
     rows = _option_rows(command)
@@ -85,7 +90,7 @@ def _option_rows(command: click.Command) -> dict[str, str]:
     rows = {}
     for option in command.params:
         if isinstance(option, click.Option) and (
-            record := option.get_help_record(click.Context(command))
+            record := option.get_help_record(_context(command))
         ):
             cells = (f"`{record[0]}`", _prose(record[1]))
             rows[option.opts[0]] = "| " + " | ".join(c.replace("|", r"\|") for c in cells) + " |"

@@ -113,7 +113,7 @@ async def _repair_live_copy(directories: DataDirectories) -> str:
     from objstore.integrity.copy_check import repair_copy  # noqa: PLC0415 - rarely needed
 
     lost = await asyncio.to_thread(repair_copy, in_service(directories))
-    copy = "COPY          these directories were copied while the server was running"
+    copy = "COPY          copied from a running server"
     if not lost:
         return f"{copy}; all objects are readable"
     _log.error("copy_lacks_objects", count=len(lost), objects=lost[:_NAMES_LOGGED])

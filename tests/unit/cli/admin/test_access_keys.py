@@ -2,12 +2,30 @@
 
 from __future__ import annotations
 
+import codecs
+
 import click
 import pytest
 
 from objstore.cli.admin.client import AdminClient
 
 SECRET = "chosen/secret+0123456789"
+
+
+def test_chosen_credentials_sign_requests(command, http_server, name, tmp_path):
+    (tmp_path / "s").write_bytes(codecs.BOM_UTF16_LE + f"{SECRET}\r\n".encode("utf-16-le"))
+    added = command(f"user add {name} --access-key {name}-1 --secret-key-file s")
+    assert (added.return_value, added.stdout) == (0, f"Access key    {name}-1\n")
+    command(f"key add {name} --access-key {name}-2 --secret-key-file -", stdin=f"{SECRET}\n")
+    for key in (f"{name}-1", f"{name}-2"):
+        sts = http_server.client("sts", aws_access_key_id=key, aws_secret_access_key=SECRET)
+        assert sts.get_caller_identity()["Arn"].endswith(f"user/{name}")
+
+    for key, secret in ((f"{name}-1", SECRET), (f"{name}-3", "short")):
+        rejected = command(f"user add {name}-b --access-key {key} --secret-key {secret}")
+        assert rejected.return_value == 1
+        assert f"{name}-b" not in command("user list").stdout
+    assert command(f"user remove {name}").return_value == 0
 
 
 @pytest.mark.parametrize(
