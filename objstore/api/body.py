@@ -189,7 +189,7 @@ class RequestBody:
         self._size += len(piece)
         announced = self._expected.size_bytes
         if announced is not None and self._size > announced:
-            raise IncompleteBody("the body is longer than announced")
+            raise IncompleteBody("the body is longer than its declared length")
         if self._size > self._size_bytes_max:
             raise EntityTooLarge(proposed_size=self._size, max_size_allowed=self._size_bytes_max)
         self._waiting_bytes += len(piece)

@@ -117,7 +117,7 @@ def _actions(written: Mapping[str, Any], statement: Statement) -> Iterator[_Find
     for action in _texts(written, "Action"):
         if action.lower().startswith(_SERVICES) and not actions_matching(action):
             element = "NotAction" if statement.excludes_actions else "Action"
-            yield element, f"There is no action {action}"
+            yield element, f"Unknown action {action}"
 
 
 def _denied_resources(written: Mapping[str, Any]) -> Iterator[_Finding]:
@@ -127,7 +127,10 @@ def _denied_resources(written: Mapping[str, Any]) -> Iterator[_Finding]:
         is_storage = action != "*" and not actions_matching(action).isdisjoint(_STORAGE_ACTIONS)
         if is_storage and not fits(action, resources):
             hint = f"Use {_S3_ARN}BUCKET for a bucket and {_S3_ARN}BUCKET/* for its objects"
-            yield "Resource", f"This Deny can never apply: no resource fits {action}. {hint}"
+            yield (
+                "Resource",
+                f"This Deny can never apply: none of its resources is valid for {action}. {hint}",
+            )
 
 
 def _s3_forms(resource: str) -> list[str]:

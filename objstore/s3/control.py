@@ -63,7 +63,9 @@ def addressed(request: S3Request) -> S3Request:
         return request
     found = _BUCKET_ARN.fullmatch(unquote(path.removeprefix(_PATH).decode("latin-1")))
     if found is None:
-        raise NotImplementedByStore("Of S3 Control only the tags of buckets are implemented.")
+        raise NotImplementedByStore(
+            "The only S3 Control operations that are implemented are those for bucket tags."
+        )
     query = Query(
         ((_FLAG, ""), *request.query.pairs), MappingProxyType({_FLAG: "", **request.query.first})
     )

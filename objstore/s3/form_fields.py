@@ -67,7 +67,11 @@ def _key(form: Mapping[str, str]) -> ObjectKey:
             argument_value="",
         )
     if "\0" in text:
-        raise InvalidArgument("A key has no NUL.", argument_name="key", argument_value=text)
+        raise InvalidArgument(
+            "An object key must not contain a NUL character.",
+            argument_name="key",
+            argument_value=text,
+        )
     key = text.encode()
     if len(key) > KEY_BYTES_MAX:
         raise KeyTooLong(size=len(key), max_size_allowed=KEY_BYTES_MAX)

@@ -78,7 +78,7 @@ def require_named(name: str, operation: Operation) -> None:
         return
     if operation.name not in (named.name, named.superseded_by):
         raise BadRequestError(
-            f"The request says x-id={named.name}, but its target is that of {operation.name}."
+            f"The request has x-id={named.name}, but its method and URL select {operation.name}."
         )
 
 
@@ -91,7 +91,7 @@ def require_level(request: S3Request, operation: Operation) -> None:
     if operation.scope is Scope.BUCKET:
         signs += [name for name in request.headers if _OBJECT_HEADER.fullmatch(name) is not None]
     if signs:
-        raise BadRequestError(f"{operation.name} takes no {signs[0]}.")
+        raise BadRequestError(f"{operation.name} does not accept {signs[0]}.")
 
 
 def buckets_in_doubt(request: S3Request, operation: Operation) -> list[str]:
@@ -114,7 +114,7 @@ def buckets_in_doubt(request: S3Request, operation: Operation) -> list[str]:
 
 def in_doubt(request: S3Request, operation: Operation, place: str) -> ObjstoreError:
     """Return the refusal where one of `buckets_in_doubt` exists; `place` is where else the request may lead."""
-    text = f"This may be {operation.name}, or be about the object {request.bucket} in {place}."
+    text = f"The request is ambiguous: it may be {operation.name}, or refer to the object {request.bucket} in {place}."
     return BadRequestError(f"{text} {_as_server(request)}")
 
 
@@ -129,7 +129,7 @@ def explained(
     if not request.is_host_open or not _may_be_misread(error, request, operation):
         return error
     text = error.message or error_code(error).message
-    hint = f"If {request.host} begins with a bucket, tell the server the name behind the bucket: serve --domain NAME."
+    hint = f"If {request.host} begins with a bucket name, configure the rest as the server's domain: serve --domain NAME."
     return type(error)(f"{text} {hint}", **error.detail)
 
 
@@ -146,7 +146,7 @@ def for_browser(error: ObjstoreError, request: S3Request, console_url: str) -> O
     name = request.host[: request.host.rfind(":")] if _PORT.search(request.host) else request.host
     url = console_url.replace("{host}", name)
     text = error.message or error_code(error).message
-    return AccessDenied(f"{text}. This is the port of S3: the web console is at {url}")
+    return AccessDenied(f"{text}. This is the S3 API port; the web console is at {url}")
 
 
 def _may_be_misread(error: ObjstoreError, request: S3Request, operation: Operation | None) -> bool:
@@ -167,4 +167,4 @@ def missing_bucket(request: S3Request, names: HostNames) -> NoSuchBucket:
 
 
 def _as_server(request: S3Request) -> str:
-    return f"If {request.host} is the server itself, say so without the port: serve --domain NAME."
+    return f"If {request.host} is the server's own host name, configure it without the port: serve --domain NAME."

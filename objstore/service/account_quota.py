@@ -73,7 +73,7 @@ class AccountQuotas:
                 return await handler(msgspec.structs.replace(call, bucket=bucket), request)
             except QuotaExceeded as error:
                 raise QuotaExceeded(
-                    "The bucket or its account would hold more than its quota allows."
+                    "The request would exceed the quota of the bucket or its account."
                 ) from error
             finally:
                 if self.under_way is self.own_writes:

@@ -103,7 +103,7 @@ class ObjectReader:
         pieces = self._pieces(bucket, version, start, length)
         first = await anext(pieces, None)
         if first is None:
-            raise UnreadableData("object has fewer bytes than its record says")
+            raise UnreadableData("object data is shorter than its metadata states")
         return _resumed(first, pieces)
 
     async def _pieces(

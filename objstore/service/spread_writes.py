@@ -120,7 +120,7 @@ async def _fewer(
     pause_s = QUOTA_POLL_S
     while (left := await writes.before(scope, write))[1] >= earlier[1]:
         if anyio.current_time() > deadline:
-            raise SlowDown("the bucket is near its quota, and earlier writes have not ended")
+            raise SlowDown("the bucket is near its quota, and earlier writes are still in flight")
         await anyio.sleep(pause_s)
         pause_s *= 1.5
     return left

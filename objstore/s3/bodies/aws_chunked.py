@@ -45,9 +45,9 @@ _TRAILER_SIGNATURE: Final = b"x-amz-trailer-signature"
 
 
 class _State(Enum):
-    HEADER = "in the line before a chunk"
-    DATA = "in the data of a chunk"
-    DATA_END = "in the line end after the data"
+    HEADER = "inside a chunk header"
+    DATA = "inside chunk data"
+    DATA_END = "inside the CRLF after chunk data"
     TAIL = "after the last chunk"
 
 
@@ -106,7 +106,7 @@ class AwsChunkedDecoder:
         chain = None
         if mode.is_signed_stream:
             if not isinstance(proof, Authenticated):
-                raise BadRequestError("an anonymous request has no seed for chunk signatures")
+                raise BadRequestError("an anonymous request cannot have chunk signatures")
             chain = ChunkChain(proof)
         return cls(chain=chain, trailer_algorithm=trailer_algorithm, size_bytes=size_bytes)
 
@@ -148,7 +148,7 @@ class AwsChunkedDecoder:
         if self._state is not _State.TAIL:
             raise IncompleteBody(f"the body ended {self._state.value}")
         if self._size_expected is not None and self._size != self._size_expected:
-            raise IncompleteBody("the body is shorter than its announced decoded length")
+            raise IncompleteBody("the body is shorter than x-amz-decoded-content-length")
         trailers = _parse_tail(bytes(self._tail))
         if self._chain is not None:
             self._check_trailer_signature(self._chain, trailers)
@@ -201,7 +201,7 @@ class AwsChunkedDecoder:
     def _check_size(self) -> None:
         # Judged from the header, before any of the data is taken.
         if self._size_expected is not None and self._size > self._size_expected:
-            raise IncompleteBody("the body is longer than its announced decoded length")
+            raise IncompleteBody("the body is longer than x-amz-decoded-content-length")
         if self._size > SINGLE_PUT_BYTES_MAX:
             raise EntityTooLarge(proposed_size=self._size, max_size_allowed=SINGLE_PUT_BYTES_MAX)
 
@@ -209,7 +209,7 @@ class AwsChunkedDecoder:
         taken = min(len(view), len(_LINE_END) - self._line_end_seen)
         expected = _LINE_END[self._line_end_seen : self._line_end_seen + taken]
         if view[:taken] != expected:
-            raise IncompleteBody("the data of a chunk does not end where its header says")
+            raise IncompleteBody("the length of a chunk does not match its header")
         self._line_end_seen += taken
         if self._line_end_seen == len(_LINE_END):
             self._line_end_seen = 0

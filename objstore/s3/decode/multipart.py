@@ -175,7 +175,9 @@ def _part_checksums(element: Element) -> tuple[tuple[ChecksumAlgorithm, bytes], 
         digest = decode_digest(algorithm, child.text)
         if digest is None or found:
             raise invalid_argument(
-                "Each part takes one checksum, in base64.", name="Checksum", value=child.text
+                "Each part can have only one checksum, which must be in base64.",
+                name="Checksum",
+                value=child.text,
             )
         found.append((algorithm, digest))
     return tuple(found)

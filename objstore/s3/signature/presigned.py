@@ -122,7 +122,7 @@ def _parameters(pairs: QueryPairs) -> dict[bytes, bytes]:
             continue
         if lower in found:
             raise AuthorizationQueryParametersError(
-                f"{name.decode('ascii')} must stand in the query only once"
+                f"{name.decode('ascii')} must appear in the query string only once"
             )
         found[lower] = decode_component(value)
     if not all(found.get(name) for name in _REQUIRED):
@@ -218,7 +218,7 @@ def hoisted_headers(query: bytes) -> list[tuple[bytes, bytes]]:
         value = decode_component(encoded_value)
         if _CONTROL.search(value):
             raise InvalidArgument(
-                "The value of a query parameter cannot stand for a header.",
+                "A query parameter that replaces a header must not contain control characters.",
                 argument_name=text,
             )
         hoisted.append((name, value))

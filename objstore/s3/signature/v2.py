@@ -109,7 +109,9 @@ def _parameters(terms: _Terms) -> dict[bytes, bytes]:
     for name, value in terms:
         if name in _REQUIRED:
             if name in found:
-                raise AccessDenied(f"{name.decode('ascii')} must stand in the query only once")
+                raise AccessDenied(
+                    f"{name.decode('ascii')} must appear in the query string only once"
+                )
             found[name] = value or b""
         elif name not in _SIGNED_QUERY and name not in _HARMLESS_QUERY and not _is_header(name):
             unsigned.append(name)
@@ -158,7 +160,7 @@ def _payload(headers: dict[bytes, bytes]) -> Payload:
     line = headers.get(b"x-amz-content-sha256")
     payload = UNSIGNED if line is None else parse_payload(line)
     if payload.mode.is_signed_stream:
-        raise BadRequestError("Signature version 2 has no chunk signatures")
+        raise BadRequestError("Signature version 2 does not support chunk signatures")
     return payload
 
 

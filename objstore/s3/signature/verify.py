@@ -49,8 +49,8 @@ _PROXY_HEADERS: Final = frozenset(
     {b"forwarded", b"via", b"x-forwarded-for", b"x-forwarded-host", b"x-real-ip"}
 )
 _PROXY_ADVICE: Final = (
-    "The request came through a proxy: let it pass on the Host header as it came (nginx: proxy_set_header Host $http_host), "
-    "or tell the server what clients call it: serve --public-url URL."
+    "The request came through a proxy: configure it to forward the Host header unchanged (nginx: proxy_set_header Host "
+    "$http_host), or set the URL that clients use: serve --public-url URL."
 )
 
 

@@ -249,7 +249,7 @@ class Exchange:
         """
         if self.is_disconnected:
             if message.get("more_body", False):
-                raise ClientDisconnected("client went away in the middle of the answer")
+                raise ClientDisconnected("client disconnected during the response")
             return
         kind = message["type"]
         if not self.response_started:

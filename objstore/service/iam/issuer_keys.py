@@ -124,7 +124,7 @@ class IssuerKeys:
                 cache.keys, cache.fetched_at, cache.error = tuple(_usable(published)), now, ""
             else:
                 cache.keys = ()
-                cache.error = f"The keys of {issuer} are on another host, which issuer_key_hosts does not name."
+                cache.error = f"The signing keys (JWKS) of {issuer} are on a host that is not listed in issuer_key_hosts."
         except (OSError, ValueError, RecursionError) as error:
             cause = str(error) or type(error).__name__
             cache.error = f"Cannot fetch the keys of {issuer}: {cause}"

@@ -46,7 +46,9 @@ class Sealer:
         try:
             return self._cipher.decrypt(nonce, hidden, name.encode()).decode()
         except (InvalidTag, ValueError) as error:  # the second for one that is too short
-            raise CorruptRecord("a secret was sealed with another key", access_key=name) from error
+            raise CorruptRecord(
+                "a secret was encrypted with a different store key", access_key=name
+            ) from error
 
     def derive(self, name: str) -> str:
         """Return a secret that follows from a name, and from nothing that leaves the store."""

@@ -190,7 +190,7 @@ def test_a_raw_plus_in_the_signature():
 def test_no_signed_streams():
     """There is no seed for chunk signatures, so such a body could not be verified."""
     header = (b"x-amz-content-sha256", b"STREAMING-AWS4-HMAC-SHA256-PAYLOAD")
-    with pytest.raises(BadRequestError, match="no chunk signatures"):
+    with pytest.raises(BadRequestError, match="does not support chunk signatures"):
         authenticate(presign(method="PUT"), headers=[header])
 
 
