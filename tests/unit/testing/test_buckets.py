@@ -48,7 +48,7 @@ def test_a_bucket_of_somebody_else_is_not_taken(s3_server):
     """It would not be empty, and be gone for those who still need it."""
     with lasting_bucket(s3_server, "photos"):
         with (
-            pytest.raises(ValueError, match="a bucket 'photos' already"),
+            pytest.raises(ValueError, match="bucket 'photos' already exists"),
             s3_server.bucket("photos"),
         ):
             pass
