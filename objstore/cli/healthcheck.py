@@ -61,7 +61,7 @@ def ask_readiness(url: str, *, timeout_s: float) -> tuple[bool, str]:
         answer = connection.getresponse()
         text = answer.read(4096).decode("utf-8", "replace").strip()
     except (OSError, http.client.HTTPException) as error:
-        return False, f"{url} does not answer: {error}"
+        return False, f"{url} does not respond: {error}"
     finally:
         connection.close()
     if answer.status == http.client.OK:

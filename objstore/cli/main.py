@@ -20,7 +20,7 @@ import click
 from objstore import machine
 from objstore.cli.errors import print_startup_error
 from objstore.cli.output import echo
-from objstore.config.settings import Kind, SettingRow, Settings, setting_rows
+from objstore.config.settings import GROUP_TITLES, Kind, SettingRow, Settings, setting_rows
 from objstore.model.startup import StartupError
 
 if TYPE_CHECKING:
@@ -42,20 +42,24 @@ _STARTED_S = time.monotonic()
 _CLI_HELP = """objstore: an S3-compatible object store.
 
 \b
-Start here:
-  objstore-node serve --dev      try it: fixed keys, temporary data
-  objstore-node serve ./data     keep data in ./data
+Getting started:
+  objstore-node serve --dev      try it with fixed keys and temporary data
+  objstore-node serve ./data     store data in ./data
+  objstore-node server ./data    the same, with MinIO's options and variables
 
 \b
-Completion by the Tab key, in bash (zsh and fish likewise):
+Tab completion for bash (similar for zsh and fish):
   eval "$(_OBJSTORE_NODE_COMPLETE=bash_source objstore-node)"
 """
-_SERVE_HELP = """Serve S3 with data in the directories DIR.
+_SERVE_HELP = """Run the S3 server with its data in the directories DIR.
 
-The first start makes a root key pair, keeps it in the first directory and shows it once. Every option is also a setting of
-the same name in the environment and in a TOML file; the command line wins over the environment, the environment over the file.
+Every option can also be set as an environment variable, or in a TOML file (--log-level is the key log_level). Options override
+variables, and variables override the file. Repeat an option to give a list.
 
-Ctrl-C, SIGTERM and closing the terminal end the server when the requests in flight are done.
+Set the root keys with OBJSTORE_ROOT_ACCESS_KEY and OBJSTORE_ROOT_SECRET_KEY, or append _FILE to read them from files. Otherwise
+the first start generates them and saves them in DIR/root-keys.toml.
+
+Ctrl-C, SIGTERM or closing the terminal stops the server after in-flight requests have finished.
 
 \b
 Examples:
@@ -66,38 +70,38 @@ Examples:
   objstore-node serve ./data --tls-cert chain.pem --tls-key key.pem
   objstore-node serve --config /etc/objstore.toml
 """
-_HEALTHCHECK_HELP = """Ask a running server whether it is ready: exit code 0 for yes, 1 for no.
+_HEALTHCHECK_HELP = """Check whether a running server is ready. The exit code is 0 if it is, and 1 if it is not.
 
-For container and service supervisors. It asks the address that the server's own settings name, in the environment and in their
-file; one that was given to the server as `--address` is said here as `--url`. The certificate of an https server is not
-verified: this asks whether the server on this machine works, not who it is.
+The address comes from the environment (OBJSTORE_* or MINIO_* variables) or the settings file. If the server was started with
+--address, pass --url. The server's TLS certificate is not verified.
 
 \b
 Examples:
   objstore-node healthcheck
   objstore-node healthcheck --url https://127.0.0.1:9000
 """
-_CHECK_HELP = """Verify that everything is there, whole, and the same in all its copies.
+_CHECK_HELP = """Verify the integrity of a store, and list the objects that cannot be read.
 
-Name all directories of the store. Reads every row of the catalogue, compares its replicas where there are some, and reads and
-verifies each shard that objects and parts consist of. Objects that cannot be read are named. It changes nothing and may run
-beside the server; while there are writes, replicas are a moment behind, and what was deleted meanwhile is missing: look again.
+Name all directories of the store. The check reads the whole catalog, compares its replicas, and verifies the checksums of all
+shards. It changes nothing and can run while the server does. Concurrent writes and deletes can cause false reports; run it again
+to confirm them.
 
-Exit code: 0 all is well; 1 something is not; 2 nothing can be said.
+Exit codes: 0 no problems, 1 problems found, 2 the check could not run.
 
 \b
 Examples:
   objstore-node check ./data
   objstore-node check /mnt/a /mnt/b /mnt/c
 """
-_VERSION_HELP = """Show the versions of objstore, Python, SQLite and the libraries; paste it into a bug report.
+_VERSION_HELP = """Show the versions of objstore, Python, SQLite and the libraries. Include them in bug reports.
 
 \b
 Examples:
   objstore-node version
 """
-
-
+_COMMON_SETTINGS = frozenset(
+    {"address", "console_address", "buckets", "region", "tls_cert", "tls_key", "workers", "dev"}
+)
 _MINIO_KEYS = (
     *("MINIO_ROOT_USER", "MINIO_ROOT_USER_FILE", "MINIO_ACCESS_KEY", "MINIO_ACCESS_KEY_FILE"),
     *("MINIO_VOLUMES", "MINIO_OPTS", "MINIO_CONFIG_ENV_FILE", "MINIO_DEFAULT_BUCKETS"),
@@ -179,8 +183,8 @@ def run_node(settings: Settings, open_with: OpenNode | None = None) -> int:
         import platform  # noqa: PLC0415 - see the module docstring
 
         raise StartupError(
-            f"a server that keeps data needs Linux, and this is {platform.system()}",
-            next_step="use --dev without a directory to try it, or run it in a container or a virtual machine with Linux",
+            f"persistent storage requires Linux, but this is {platform.system()}",
+            next_step="try it with --dev and no directory, or run it in a Linux container or virtual machine",
         )
     from functools import partial  # noqa: PLC0415 - see the module docstring
 
@@ -219,9 +223,7 @@ def prepare_start(settings: Settings) -> None:
     configure_logs(settings.log)
     with startup_errors_logged(settings.log):
         if problems := check(settings):
-            raise StartupError(
-                *problems, next_step="see `objstore-node serve --help` and docs/settings.md"
-            )
+            raise StartupError(*problems, next_step="see `objstore-node serve --help`")
 
 
 def announce(text: str) -> None:
@@ -233,27 +235,51 @@ def announce(text: str) -> None:
     output.flush()
 
 
-# What a path leads to is told by the code that wants it: click only knows that something "is not readable".
+class _SettingOption(click.Option):
+    """The option of a setting. Values stay strings, because all sources share one set of parsers.
+
+    Paths are not checked here: the code that opens them gives better errors than click.
+    """
+
+    def __init__(self, row: SettingRow) -> None:
+        self.row = row
+        notes = [f"env {row.envs[0]}"]
+        if row.default not in (None, "", False, ()):
+            shown = f"{row.default:g}" if row.kind is Kind.SECONDS else row.default
+            notes.insert(0, f"default {shown}")
+        names, help_text = [*row.flags, row.name], f"{row.meaning}  [{'; '.join(notes)}]"
+        if row.kind is Kind.FLAG:
+            super().__init__(names, is_flag=True, default=None, help=help_text)
+            return
+        super().__init__(
+            names,
+            type=click.Path(readable=False) if row.kind is Kind.PATH else str,
+            metavar="|".join(row.choices) or row.kind.value.removesuffix("..."),
+            multiple=row.kind is Kind.TEXTS,
+            default=None,
+            help=help_text,
+            shell_complete=_complete(row.choices) if row.choices else None,
+        )
+
+    def get_help_record(self, _context: click.Context) -> tuple[str, str]:
+        """Show only the documented flag, without its alias."""
+        return f"{self.opts[0]} {self.metavar or ''}".rstrip(), self.help or ""
 
 
-def _option(row: SettingRow) -> click.Option:
-    """Make the option of a setting. Values stay texts: all sources share one set of parsers."""
-    notes = [f"env {row.env}"]
-    if row.default not in (None, "", False, ()):
-        shown = f"{row.default:g}" if row.kind is Kind.SECONDS else row.default
-        notes.insert(0, f"default {shown}")
-    help_text = f"{row.meaning}  [{'; '.join(notes)}]"
-    if row.kind is Kind.FLAG:
-        return click.Option([row.flag, row.name], is_flag=True, default=None, help=help_text)
-    return click.Option(
-        [row.flag, row.name],
-        type=click.Path(readable=False) if row.kind is Kind.PATH else str,
-        metavar="|".join(row.choices) or row.kind.value.removesuffix("..."),
-        multiple=row.kind is Kind.TEXTS,
-        default=None,
-        help=help_text,
-        shell_complete=_complete(row.choices) if row.choices else None,
-    )
+class _ServeCommand(click.Command):
+    """A command whose help lists the options in groups, with the common ones first."""
+
+    def format_options(self, context: click.Context, formatter: click.HelpFormatter) -> None:
+        groups: dict[str, list[tuple[str, str]]] = {"Common": []}
+        for option in self.get_params(context):
+            title = "Common"
+            if isinstance(option, _SettingOption) and option.name not in _COMMON_SETTINGS:
+                title = GROUP_TITLES[option.row.group]
+            if isinstance(option, click.Option) and (record := option.get_help_record(context)):
+                groups.setdefault(title, []).append(record)
+        for title, records in groups.items():
+            with formatter.section(f"{title} options"):
+                formatter.write_dl(records, col_max=22)
 
 
 def _complete(choices: tuple[str, ...]) -> Callable[[Any, Any, str], list[str]]:
@@ -273,15 +299,15 @@ def serve_command(serve: Callable[..., int] = _serve) -> click.Command:
         ["--config"],
         type=click.Path(path_type=Path, readable=False),
         metavar="FILE",
-        help="Settings in TOML, under the names of docs/settings.md.  [env OBJSTORE_CONFIG]",
+        help="Read settings from this TOML file.  [env OBJSTORE_CONFIG]",
     )
-    options = [_option(row) for row in setting_rows() if row.flag]
-    return click.Command(
+    options = [_SettingOption(row) for row in setting_rows() if row.flag]
+    return _ServeCommand(
         "serve",
         callback=serve,
         params=[directories, config, *options],
         help=_SERVE_HELP,
-        short_help="Serve S3 from directories.",
+        short_help="Run the S3 server.",
     )
 
 
@@ -291,7 +317,7 @@ def _http_url(_context: click.Context, _parameter: click.Parameter, url: str | N
     return url
 
 
-@click.command(help=_HEALTHCHECK_HELP, short_help="Ask a running server whether it is ready.")
+@click.command(help=_HEALTHCHECK_HELP, short_help="Check whether a running server is ready.")
 @click.option(
     "--url",
     metavar="URL",
@@ -302,7 +328,7 @@ def _http_url(_context: click.Context, _parameter: click.Parameter, url: str | N
     "--config",
     type=click.Path(path_type=Path, readable=False),
     metavar="FILE",
-    help="The settings file of the server.  [env OBJSTORE_CONFIG]",
+    help="The server's settings file.  [env OBJSTORE_CONFIG]",
 )
 @click.option(
     "--timeout-s",
@@ -310,16 +336,18 @@ def _http_url(_context: click.Context, _parameter: click.Parameter, url: str | N
     metavar="SECONDS",
     default=3.0,
     show_default=True,
-    help="How long to wait for the answer.",
+    help="Time limit for the response.",
 )
 def healthcheck(url: str | None, config: Path | None, timeout_s: float) -> int:
-    """See the help."""
+
     from objstore.cli.healthcheck import ask_readiness, own_url  # noqa: PLC0415
 
     try:
         asked = url or own_url(os.environ, config)
     except StartupError as refusal:
-        return print_startup_error(refusal, "objstore-node healthcheck does not know whom to ask:")
+        return print_startup_error(
+            refusal, "objstore-node healthcheck cannot determine the server address:"
+        )
     except ValueError as error:
         raise click.UsageError(f"address: {error}") from error
     is_ready, text = ask_readiness(asked, timeout_s=timeout_s)
@@ -330,7 +358,7 @@ def healthcheck(url: str | None, config: Path | None, timeout_s: float) -> int:
 @click.command(
     "check",
     help=_CHECK_HELP,
-    short_help="Verify that everything is there and whole.",
+    short_help="Verify the integrity of a store.",
 )
 @click.argument(
     "dirs",
@@ -340,23 +368,21 @@ def healthcheck(url: str | None, config: Path | None, timeout_s: float) -> int:
     type=click.Path(path_type=Path, readable=False),
 )
 def check_command(dirs: tuple[Path, ...]) -> int:
-    """See the help."""
+
     from objstore.integrity.store_check import check_store  # noqa: PLC0415 - see the module docstring
 
     try:
         result = check_store(dirs)
     except StartupError as refusal:
-        return print_startup_error(refusal, "objstore-node check finds no store:")
+        return print_startup_error(refusal, "objstore-node check cannot open the store:")
     for line in result.lines():
         echo(line)
     return 0 if result.is_whole else 1
 
 
-@click.command(
-    help=_VERSION_HELP, short_help="Show the versions of objstore and of what it is built on."
-)
+@click.command(help=_VERSION_HELP, short_help="Show the versions of objstore and its libraries.")
 def version() -> None:
-    """See the help."""
+
     from objstore.observability.versions import version_lines  # noqa: PLC0415
 
     for line in version_lines():

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import os
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 
@@ -22,10 +22,11 @@ from objstore.config.sources import load_settings
 from objstore.model.startup import StartupError
 
 if TYPE_CHECKING:
+    from objstore.model.instant import Clock
     from objstore.observability.health import Readiness
     from objstore.server.node import Node
 
-__all__ = ["server", "translate"]
+__all__ = ["Translation", "open_translated", "server", "translate"]
 
 _HELP = """Serve S3 with MinIO's command line, MINIO_* variables and defaults.
 
@@ -43,6 +44,16 @@ Examples:
   objstore-node server 'http://node{1...4}/data{1...2}'
 """
 _DIRECTORY = click.Path(path_type=Path, readable=False)
+
+
+class Translation(NamedTuple):
+    """MinIO's inputs in objstore's terms."""
+
+    settings: Settings
+    ignored: list[str]
+    """The `MINIO_*` variables that have no effect."""
+    derived_secret_file: Path | None
+    """Where to store the cluster secret, if it has to be derived from the root keys."""
 
 
 class _Command(click.Command):
@@ -72,16 +83,19 @@ class _Command(click.Command):
 @click.option("--read-header-timeout", metavar="DURATION", help="Time limit for request headers.")
 @click.option("--shutdown-timeout", metavar="DURATION", help="Time limit for a graceful shutdown.")
 def server(volumes: tuple[str, ...], **options: Any) -> int:
-    settings, ignored, is_secret_derived = translate(volumes, options, os.environ)
-    prepare_start(settings)
-    on_ready = _share_secret(settings) if is_secret_derived else None
-    return run_node(settings, partial(_open_node, ignored, on_ready))
+    from objstore.clock import SystemClock  # noqa: PLC0415 - keeps `--help` fast
+
+    translation = translate(volumes, options, os.environ)
+    prepare_start(translation.settings)
+    return run_node(
+        translation.settings, partial(open_translated, translation, clock=SystemClock())
+    )
 
 
 def translate(
     volumes: Sequence[str], options: Mapping[str, Any], environ: Mapping[str, str]
-) -> tuple[Settings, list[str], bool]:
-    """Return the settings, the ignored variables, and whether the cluster secret has to be derived. Writes nothing."""
+) -> Translation:
+    """Translate the command line and the environment, without writing anything. Raises `StartupError`."""
     variables = MinioVariables(environ)
     variables.require_supported()
     variables.text("MINIO_OPTS")  # `_Command` has parsed it.
@@ -110,8 +124,8 @@ def translate(
     settings = load(defaults=defaults | cluster)
     if dirs:
         settings = replace(settings, storage=replace(settings.storage, dirs=dirs))
-    is_secret_derived = bool(cluster) and given.cluster.cluster_secret_file is None
-    return settings, variables.ignored(), is_secret_derived
+    derived = None if given.cluster.cluster_secret_file else cluster.get("cluster_secret_file")
+    return Translation(settings, variables.ignored(), derived)
 
 
 def _flags(options: Mapping[str, Any]) -> dict[str, str]:
@@ -146,33 +160,26 @@ def _place(volumes: Volumes, listen: Address) -> tuple[tuple[Path, ...], dict[st
     }
 
 
-def _share_secret(settings: Settings) -> Callable[[], None]:
-    """Store the derived cluster secret. Return the function that drops the previous one."""
-    from objstore.config.minio.cluster import derive_secret, store_secret  # noqa: PLC0415 - for clusters only
-    from objstore.storage.layout import CLUSTER_SECRET_NAME  # noqa: PLC0415
-
-    file = settings.storage.dirs[0] / CLUSTER_SECRET_NAME
-    store = partial(store_secret, file, derive_secret(settings.access))
-    store(keep_previous=True)
-    return partial(store, keep_previous=False)
-
-
 @asynccontextmanager
-async def _open_node(
-    ignored: Sequence[str],
-    on_ready: Callable[[], None] | None,
-    settings: Settings,
-    readiness: Readiness,
+async def open_translated(
+    translation: Translation, settings: Settings, readiness: Readiness, *, clock: Clock
 ) -> AsyncIterator[Node]:
+    """Open the node as `serve` does, with the derived cluster secret and additional banner lines."""
     from msgspec import structs  # noqa: PLC0415 - keeps `--help` fast
 
-    from objstore.clock import SystemClock  # noqa: PLC0415
     from objstore.server.node import open_node  # noqa: PLC0415
 
-    async with open_node(settings, readiness, clock=SystemClock()) as node:
-        if on_ready is not None:
-            on_ready()
-        lines = _banner_lines(settings, ignored, node.offline_count)
+    drop_previous = None
+    if file := translation.derived_secret_file:
+        from objstore.config.minio.cluster import derive_secret, store_secret  # noqa: PLC0415 - for clusters only
+
+        store = partial(store_secret, file, derive_secret(settings.access))
+        store(keep_previous=True)
+        drop_previous = partial(store, keep_previous=False)
+    async with open_node(settings, readiness, clock=clock) as node:
+        if drop_previous is not None:
+            drop_previous()
+        lines = _banner_lines(settings, translation.ignored, node.offline_count)
         yield structs.replace(node, notices=(*node.notices, *lines))
 
 

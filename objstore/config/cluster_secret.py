@@ -19,7 +19,7 @@ def read_secret_file(file: Path) -> tuple[ClusterSecret, ...]:
     except FileNotFoundError as error:
         raise StartupError(
             f"cluster_secret_file: there is no file {file}",
-            next_step="copy the one of the other nodes; the first node gets one by "
+            next_step="copy the file from another node; for a new cluster, create it with "
             f"`objstore-node cluster secret > {file.name}`",
         ) from error
     except OSError as error:
@@ -32,5 +32,5 @@ def secret_file_notice(file: Path) -> str:
     """Say what is wrong with who may read the file, or nothing: containers mount secrets so, and go on."""
     others = stat.S_IROTH | stat.S_IWOTH | stat.S_IWGRP
     if file.stat().st_mode & others:
-        return f"{file} is open to other users of this machine, who could join the cluster: chmod 600 {file}"
+        return f"{file} is accessible to other users, who could use it to join the cluster: chmod 600 {file}"
     return ""

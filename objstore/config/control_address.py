@@ -29,16 +29,18 @@ def parse_control(text: str) -> EtcdSettings | None:
     parts = urlsplit(text)
     if parts.scheme != "etcd" or not parts.netloc or parts.path not in {"", "/"}:
         raise ValueError(
-            f"{text!r} is neither `{OWN_ETCD}` nor like etcd://HOST:2379,HOST:2379,HOST:2379"
+            f"{text!r} is neither `{OWN_ETCD}` nor a URL such as etcd://HOST:2379,HOST:2379,HOST:2379"
         )
     options = dict(parse_qsl(parts.query, keep_blank_values=True))
     if unknown := sorted(options.keys() - set(_OPTIONS)):
-        raise ValueError(f"{unknown[0]!r} is no option of an etcd: there are {', '.join(_OPTIONS)}")
+        raise ValueError(
+            f"{unknown[0]!r} is not an etcd option; the options are {', '.join(_OPTIONS)}"
+        )
     if ("cert" in options) != ("key" in options) or ("cert" in options and "ca" not in options):
-        raise ValueError("an etcd that wants a certificate is given `ca`, `cert` and `key`")
+        raise ValueError("client certificate authentication needs all of `ca`, `cert` and `key`")
     prefix = options.get("prefix", KEY_PREFIX)
     if not prefix or not prefix.isascii() or not prefix.isprintable():
-        raise ValueError("the prefix of keys is printable ASCII, and not empty")
+        raise ValueError("`prefix` must be printable ASCII and not empty")
     login, _, hosts = parts.netloc.rpartition("@")
     user, _, password = login.partition(":")
     scheme = "https" if "ca" in options else "http"

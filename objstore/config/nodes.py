@@ -32,7 +32,7 @@ def _node(text: str, port: int) -> Address:
     except ValueError:
         address = parse_address(text) if ":" in text else Address(text, port)
     if address.host in ANY_HOST or not address.port:
-        msg = f"{text!r} is no address at which others reach a node: name one of its machine, and a port"
+        msg = f"{text!r} is not reachable by other nodes: use a specific IP address or hostname, and a port"
         raise ValueError(msg)
     try:
         address.host.encode("idna")
@@ -54,11 +54,11 @@ def cluster_problems(settings: Settings) -> Iterator[str]:
         yield from _control_problems(cluster)
         return
     if missing := [name for name, is_given in wanted.items() if not is_given]:
-        yield f"peer_address, join and cluster_secret_file belong together: {' and '.join(missing)} missing"
+        yield f"peer_address, join and cluster_secret_file must be set together: {' and '.join(missing)} missing"
         return
     yield from _lacking_problems(settings)
     if len(cluster.zone) > _ZONE_CHARACTERS_MAX or not cluster.zone.isprintable():
-        yield f"zone: {cluster.zone!r} is no name of at most {_ZONE_CHARACTERS_MAX} characters"
+        yield f"zone: {cluster.zone!r} must have at most {_ZONE_CHARACTERS_MAX} printable characters"
     yield from _control_problems(cluster)
     try:
         own = own_node(cluster)
@@ -79,7 +79,7 @@ def cluster_problems(settings: Settings) -> Iterator[str]:
 def _lacking_problems(settings: Settings) -> Iterator[str]:
     """Yield the settings that need a directory and have none."""
     if settings.cluster.witness and not settings.storage.dirs:
-        yield "witness: it keeps its part of the catalogue in a directory: name one"
+        yield "witness: a witness needs a directory for its catalog replicas"
 
 
 def _gateway_problems(settings: Settings, own: str, nodes: Sequence[str]) -> Iterator[str]:
@@ -91,9 +91,9 @@ def _gateway_problems(settings: Settings, own: str, nodes: Sequence[str]) -> Ite
     count = members_count(len(nodes))
     if own in nodes[:count]:
         yield (
-            f"join: {own} has no directory, and is one of the first {count} of the list, which keep etcd on their disks: put it "
-            "behind them in the list, leave it out of its own --join, give it a small directory and --witness, "
-            "or name an etcd that runs with "
+            f"join: {own} has no directory, but is among the first {count} nodes of the list, which run etcd: move it "
+            "to the end of the list, omit it from its own --join, give it a small directory and --witness, "
+            "or use an external etcd with "
             "--control etcd://HOST:2379"
         )
 
@@ -104,7 +104,7 @@ def _control_problems(cluster: ClusterSettings) -> Iterator[str]:
     from objstore.config.control_address import parse_control  # noqa: PLC0415 - for clusters alone
 
     if not cluster.join:
-        yield "control: this is for several nodes, which `join` names"
+        yield "control: an external etcd requires a cluster; also set `join`"
     try:
         parse_control(cluster.control)
     except ValueError as error:

@@ -48,8 +48,8 @@ _SECRET_KEY_LENGTH = 40
 _ACCESS_KEY_LETTERS = string.ascii_uppercase + string.digits
 _SECRET_KEY_LETTERS = string.ascii_letters + string.digits
 _FILE_TEXT = """\
-# The root keys of this store, made at its first start. Whoever reads them may do everything with it.
-# Keys given as settings (root_access_key, root_secret_key) win over this file.
+# The root keys of this store, generated at its first start. They grant full access.
+# The settings root_access_key and root_secret_key override this file.
 access_key = "{access_key}"
 secret_key = "{secret_key}"
 """
@@ -151,7 +151,7 @@ def _read(file: Path) -> RootKeys:
     except ValueError as error:
         raise StartupError(
             f"the root keys in {file} cannot be used: {error}",
-            next_step="restore the file, or give root_access_key and root_secret_key as settings",
+            next_step="restore the file, or set root_access_key and root_secret_key",
         ) from error
     return RootKeys(access_key, Secret(secret_key), KeyOrigin.STORED, file)
 
@@ -171,5 +171,5 @@ def _make(file: Path) -> RootKeys:
     except FileExistsError:
         return _read(file)  # another process was faster: its pair is the pair
     except OSError as error:
-        raise StartupError(f"cannot keep the root keys in {file}: {error.strerror}") from error
+        raise StartupError(f"cannot save the root keys in {file}: {error.strerror}") from error
     return RootKeys(access_key, Secret(secret_key), KeyOrigin.MADE, file)

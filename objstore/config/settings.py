@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 from objstore.model.limits import INLINE_BYTES_ALONE, MIB
 
 __all__ = [
+    "GROUP_TITLES",
     "AccessSettings",
     "ClusterSettings",
     "Kind",
@@ -35,6 +36,16 @@ __all__ = [
     "setting_rows",
 ]
 
+GROUP_TITLES = {
+    "listen": "Network and TLS",
+    "s3": "S3 API",
+    "storage": "Storage",
+    "access": "Credentials and OIDC",
+    "cluster": "Cluster",
+    "log": "Logging",
+    "": "Process",
+}
+"""The headings of the groups in the help and the documentation."""
 _DAY_S = 24 * 3600
 
 
@@ -91,6 +102,7 @@ class _Setting(NamedTuple):
     danger: str = ""
     choices: tuple[str, ...] = ()
     flag: str = ""
+    renamed: str = ""
 
 
 class SettingRow(NamedTuple):
@@ -104,6 +116,25 @@ class SettingRow(NamedTuple):
     danger: str
     choices: tuple[str, ...]
     flag: str
+    renamed: str = ""
+    """The documented name, if it replaced `name`. Then `name`, `env` and `flag` remain as aliases."""
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        """The TOML keys, with the documented one first."""
+        return (self.renamed, self.name) if self.renamed else (self.name,)
+
+    @property
+    def envs(self) -> tuple[str, ...]:
+        """The environment variables, with the documented one first."""
+        return tuple(f"OBJSTORE_{name.upper()}" for name in self.names) if self.env else ()
+
+    @property
+    def flags(self) -> tuple[str, ...]:
+        """The command-line flags, with the documented one first."""
+        if self.renamed:
+            return f"--{self.renamed.replace('_', '-')}", self.flag
+        return (self.flag,) if self.flag else ()
 
     @property
     def env(self) -> str:
@@ -118,7 +149,7 @@ class SettingRow(NamedTuple):
         return self.kind is Kind.SECRET or self.name == "root_access_key"
 
 
-def _setting(
+def _setting(  # noqa: PLR0913 - one parameter per column of the table
     kind: Kind,
     meaning: str,
     *,
@@ -126,8 +157,11 @@ def _setting(
     danger: str = "",
     choices: tuple[str, ...] = (),
     flag: str | None = None,
+    renamed: str = "",
 ) -> Any:
-    described = _Setting(kind, meaning, danger, choices, flag if flag is not None else "auto")
+    described = _Setting(
+        kind, meaning, danger, choices, flag if flag is not None else "auto", renamed
+    )
     return field(default=default, metadata={"setting": described})
 
 
@@ -142,40 +176,41 @@ class UserSettings:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ListenSettings:
-    """Where and how connections are taken."""
+    """Listening addresses, TLS and connection limits."""
 
     address: str = _setting(
         Kind.ADDRESS,
-        "Where S3 is served. Port 0 takes a free port; `[::]:9000` listens on all addresses of both families.",
+        "Address of the S3 API. `:9000` listens on all IPv4 and IPv6 addresses. Port 0 picks a free port.",
         default="127.0.0.1:9000",
-        danger="Without TLS, requests and objects cross the network in the clear.",
+        danger="Without TLS, requests and objects are sent unencrypted.",
     )
     console_address: str = _setting(
         Kind.ADDRESS,
-        "Where the web console is served; empty for none. A port that is taken keeps no start from serving S3.",
+        "Address of the web console; empty disables it. If the port is in use, the server starts without the console.",
         default="127.0.0.1:9001",
-        danger="Without TLS, keys cross the network in the clear when somebody signs in.",
+        danger="Without TLS, keys are sent unencrypted at sign-in.",
     )
     tls_cert: Path | None = _setting(
         Kind.PATH,
-        "Certificate chain in PEM form, own certificate first. SIGHUP reads it again. Together with tls_key.",
+        "TLS certificate chain in PEM format, server certificate first. Requires `tls_key`. SIGHUP reloads both files.",
     )
     tls_key: Path | None = _setting(
         Kind.PATH,
-        "Private key in PEM form, without a passphrase. Together with tls_cert.",
-        danger="Whoever reads the file can pose as this server: mode 0600.",
+        "TLS private key in PEM format, without a passphrase. Requires `tls_cert`.",
+        danger="Anyone who can read the file can impersonate the server. Use mode 0600.",
     )
     domains: tuple[str, ...] = _setting(
         Kind.TEXTS,
-        "Base domains: a request for `photos.s3.example.com` with the domain `s3.example.com` names bucket `photos`. "
-        "`localhost`, the machine's name, and the hosts of `address` and `public_url` are known.",
+        "Base domains for virtual-hosted-style requests: with `s3.example.com`, the host `photos.s3.example.com` addresses "
+        "the bucket `photos`. `localhost`, the hostname, and the hosts of `address` and `public_url` work without this "
+        "setting.",
         default=(),
         flag="--domain",
     )
     public_url: str = _setting(
         Kind.TEXT,
-        "Address under which clients reach this server, where that differs from `address` (proxy, NAT). "
-        "Used in answers that carry a URL, and where the proxy does not pass on the `Host` header that clients signed.",
+        "URL at which clients reach the server, if a proxy or NAT makes it differ from `address`. It is used in responses "
+        "that contain a URL, and to verify signatures if the proxy rewrites the `Host` header.",
         default="",
     )
     trusted_proxies: tuple[str, ...] = _setting(
@@ -188,64 +223,69 @@ class ListenSettings:
     )
     connections_max: int = _setting(
         Kind.COUNT,
-        "Open connections taken at the same time. One more takes the place of the one that has waited for a request longest; "
-        "where all are busy it is answered 503 SlowDown and closed.",
+        "Maximum number of open connections. At the limit, a new connection replaces the one that has been idle longest. If "
+        "none is idle, it gets 503 SlowDown and is closed.",
+        renamed="max_connections",
         default=4096,
-        danger="Each connection may hold up to 2 MiB of buffers and needs a file descriptor.",
+        danger="Each connection needs a file descriptor and up to 2 MiB of buffers.",
     )
     idle_timeout_s: float = _setting(
-        Kind.SECONDS, "A connection without a request is closed after this time.", default=75.0
+        Kind.SECONDS, "Time after which an idle connection is closed.", default=75.0
     )
     head_timeout_s: float = _setting(
         Kind.SECONDS,
-        "Time for a client to send the whole request head, from its first byte (or from connecting).",
+        "Time limit for receiving the headers of a request, counted from its first byte or from the start of the connection.",
+        renamed="header_timeout_s",
         default=20.0,
-        danger="Large values let few slow clients hold all connections.",
+        danger="A high value lets a few slow clients occupy all connections.",
     )
     stall_timeout_s: float = _setting(
         Kind.SECONDS,
-        "A transfer that moves no byte for this time, in either direction, is given up.",
+        "Time after which an upload or download that makes no progress is aborted.",
         default=60.0,
     )
     drain_delay_s: float = _setting(
         Kind.SECONDS,
-        "On SIGTERM: how long new requests are still taken while `/_/health/ready` says 503. Load balancers need "
-        "a little more than the time in which they notice.",
+        "After SIGTERM, how long the server keeps accepting requests while `/_/health/ready` returns 503. Set it slightly "
+        "above the time that your load balancer needs to remove a server.",
         default=0.0,
     )
     drain_deadline_s: float = _setting(
         Kind.SECONDS,
-        "On SIGTERM: how long requests in flight may take to finish before they are cut.",
+        "After SIGTERM, how long in-flight requests may take before they are aborted.",
         default=30.0,
-        danger="A supervisor that kills earlier (Docker: 10 s) cuts requests; nothing acknowledged is lost.",
+        danger="A supervisor that kills the server earlier (Docker: after 10 seconds) aborts requests. No acknowledged write "
+        "is lost.",
     )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class S3Settings:
-    """What clients are told and what is taken from them."""
+    """The behavior of the S3 API."""
 
     region: str = _setting(
         Kind.TEXT,
-        "The region that signatures name and that answers show.",
+        "The region that the server reports and that clients sign requests for.",
         default="us-east-1",
-        danger="Clients sign with it: a change makes strict clients fail until they are told.",
+        danger="After a change, clients that check the region fail until they are reconfigured.",
     )
     region_strict: bool = _setting(
         Kind.FLAG,
-        "Refuse requests signed for another region. Otherwise any region is taken.",
+        "Reject requests that are signed for another region. By default, any region is accepted.",
         default=False,
     )
     buckets: tuple[str, ...] = _setting(
         Kind.TEXTS,
-        "Buckets that exist before the server says that it is ready. Existing ones are left as they are.",
+        "Buckets to create at startup, as `NAME` or `NAME:ACCESS`. ACCESS is the anonymous access level: `none`, `download` "
+        "(read and list), `upload` (write and delete) or `public` (both). Existing buckets are not changed.",
         default=(),
         flag="--bucket",
     )
     takes_acls: bool = _setting(
         Kind.FLAG,
-        "New buckets take access control lists (`BucketOwnerPreferred`) where their maker does not say otherwise, for programs "
-        "that store with `public-read`. AWS refuses such lists.",
+        "Enable ACLs on new buckets (object ownership `BucketOwnerPreferred`), for applications that upload with "
+        "`public-read`. By default ACLs are disabled, as in AWS.",
+        renamed="enable_acls",
         default=False,
     )
     ignore_canned_acls: bool = _setting(
@@ -263,11 +303,12 @@ class S3Settings:
     )
     default_storage_class: str = _setting(
         Kind.CHOICE,
-        "Storage class of what is uploaded without one. `REDUCED_REDUNDANCY` survives the loss of one directory or machine, for "
-        "1.5 bytes a byte on three of them instead of 3. What was stored before stays as it is. The same on all nodes.",
+        "Storage class of uploads that specify none. `REDUCED_REDUNDANCY` survives the loss of one drive or node; on three of "
+        "them it uses 1.5 times the object size instead of 3 times. Existing objects are not changed. Use the same value on "
+        "all nodes.",
         default="STANDARD",
         choices=("STANDARD", "REDUCED_REDUNDANCY"),
-        danger="Until a loss is made good, the next one takes data.",
+        danger="With `REDUCED_REDUNDANCY`, a second failure before the rebuild has finished loses data.",
     )
 
     @property
@@ -278,19 +319,19 @@ class S3Settings:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StorageSettings:
-    """Where the bytes live and how they are cut."""
+    """Data directories and storage layout."""
 
     dirs: tuple[Path, ...] = _setting(
         Kind.PATHS,
-        "Directories that hold the data, one a drive. Missing ones are created at the first start only.",
+        "Data directories, one per drive. Missing directories are created only at the first start.",
         default=(),
         flag="",
-        danger="Two directories on one disk look like two drives and are lost together.",
+        danger="Two directories on one disk count as two drives, but fail together.",
     )
     store_id: str = _setting(
         Kind.TEXT,
-        "Id of the only store to open (`cluster_id` of `/_/health/cluster`). Where the directories hold another one, or none "
-        "because nothing is mounted, the start is refused; without it empty directories may become a new store.",
+        "Start only if the directories contain the store with this ID (`cluster_id` in `/_/health/cluster`). This prevents a "
+        "new, empty store from being created when a volume is not mounted.",
         default="",
     )
     bucket_directories: bool = _setting(
@@ -300,41 +341,42 @@ class StorageSettings:
     )
     inline_limit_bytes: int | None = _setting(
         Kind.BYTES,
-        "Objects up to this size are kept in the metadata row: one write, one flush. At most 128 KiB, which is also what "
-        "one or two directories take where nothing is said; three and more, whose catalogue is replicated, take 16 KiB.",
-        danger="Inline bytes go through the log to every replica and grow the metadata files.",
+        "Objects up to this size are stored in the catalog, which takes one write and one fsync. The maximum is 128 KiB. The "
+        "default is 128 KiB with one or two directories, and 16 KiB with a replicated catalog.",
+        danger="Inline data is copied to every catalog replica and enlarges the catalog.",
     )
     block_bytes: int = _setting(
         Kind.BYTES,
-        "Larger objects are cut into blocks of this size. New objects only; a power of two from 64 KiB to 64 MiB.",
+        "Size of the blocks into which new objects are split: a power of two from 64 KiB to 64 MiB.",
         default=4 * MIB,
-        danger="Each upload in flight holds about two blocks in memory; where there are few, all together up to 24 MiB more.",
+        danger="Each in-flight upload buffers about two blocks. When few uploads run, they share up to 24 MiB more.",
     )
     trash_retention_s: float = _setting(
         Kind.SECONDS,
-        "How long the files of deleted data are kept before their space is given back.",
+        "How long the files of deleted objects are kept before their space is freed.",
         default=float(_DAY_S),
-        danger="0 gives space back at once and leaves no second chance after a mistake in the field.",
+        danger="0 frees space immediately, which rules out recovering the files after an operator error.",
     )
     sweep_age_s: float = _setting(
         Kind.SECONDS,
-        "Files on drives that nothing refers to are found and removed when the write that left them began so long ago, or before "
-        "the server was started.",
+        "Minimum age of orphaned shard files that the sweep removes, counted from the start of their write. A standalone "
+        "server also removes those from before its last start.",
         default=float(_DAY_S),
-        danger="No single upload or part may take longer: it is refused at its end.",
+        danger="An upload or part that takes longer than this is rejected when it finishes.",
     )
     sweep_every_s: float = _setting(
         Kind.SECONDS,
-        "How often drives are searched for such files.",
+        "Interval between sweeps for orphaned shard files.",
+        renamed="sweep_interval_s",
         default=6 * 3_600.0,
-        danger="A search lists every file and reads all of the metadata, slowly.",
+        danger="A sweep lists every file and reads the whole catalog, at a throttled rate.",
     )
     reserve_bytes: int = _setting(
         Kind.BYTES,
-        "Free space that a drive keeps: below it new data is refused, deletes still work. 0 takes 2 % of the filesystem, "
-        "at least 1 GiB, yet never more than a tenth of it.",
+        "Free space to keep on each drive. Below it, writes are rejected and deletes still work. 0 selects 2% of the "
+        "filesystem, at least 1 GiB and at most 10%.",
         default=0,
-        danger="A metadata store that runs out of space can take no deletes either: leave it some.",
+        danger="If the reserve is too small, the catalog can run out of space, and then deletes fail too.",
     )
 
     @property
@@ -345,24 +387,24 @@ class StorageSettings:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AccessSettings:
-    """Keys known from the start. Without root keys a random pair is made at the first start and kept."""
+    """Static credentials and OIDC. Without root keys, the first start generates and stores a random pair."""
 
     root_access_key: str = _setting(
         Kind.TEXT,
-        "Access key of root. Also from the file named by `root_access_key_file`.",
+        "The root access key. `root_access_key_file` reads it from a file.",
         default="",
         flag="",
     )
     root_secret_key: Secret = _setting(
         Kind.SECRET,
-        "Secret key of root, at least 8 characters. Also from the file named by `root_secret_key_file`.",
+        "The root secret key, at least 8 characters. `root_secret_key_file` reads it from a file.",
         default=Secret(""),
         flag="",
-        danger="Root may do everything. Prefer the file: the environment of a process can be read by its user.",
+        danger="Root has all permissions. Prefer the file, because other processes of the same user can read the environment.",
     )
     users: tuple[UserSettings, ...] = _setting(
         Kind.USERS,
-        "Users known at start: tables with `name`, `access_key` and `secret_key` or `secret_key_file`. TOML only.",
+        "Static users: tables with `name`, `access_key`, and `secret_key` or `secret_key_file`. TOML only.",
         default=(),
         flag="",
     )
@@ -374,27 +416,27 @@ class AccessSettings:
     )
     issuer_key_hosts: tuple[str, ...] = _setting(
         Kind.TEXTS,
-        "Hosts (`HOST` or `HOST:PORT`) from which keys of OpenID Connect issuers may be fetched beside the issuers themselves; "
-        "`www.googleapis.com` for Google.",
+        "Hosts (`HOST` or `HOST:PORT`) from which the signing keys (JWKS) of OIDC providers may be fetched, in addition to "
+        "the provider's own host. Google needs `www.googleapis.com`.",
         default=(),
         flag="--issuer-key-host",
-        danger="The server sends requests there when an issuer says so.",
+        danger="An OIDC provider can make the server send requests to these hosts.",
     )
     issuer_secrets_file: Path | None = _setting(
         Kind.PATH,
-        "File with a line for each OpenID Connect issuer that wants a client secret when people sign in to the console: "
-        "its URL, a space, and the secret. It is read at each such sign-in.",
-        danger="Whoever reads it can pose as the console at the issuer: mode 0600.",
+        "File with the OIDC client secrets for console sign-in. Each line has a provider URL, a space and the secret. It is "
+        "read at every sign-in.",
+        danger="Anyone who can read the file can impersonate the console to the provider. Use mode 0600.",
     )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterSettings:
-    """Other machines, which serve one store together."""
+    """Cluster membership."""
 
     peer_address: str = _setting(
         Kind.ADDRESS,
-        "The address at which other nodes reach this one: an IP address or name of this machine, with a port.",
+        "Address at which other nodes reach this node: an IP address or hostname of this machine, and a port.",
         default="",
     )
     join: tuple[str, ...] = _setting(
@@ -406,21 +448,22 @@ class ClusterSettings:
     )
     cluster_secret_file: Path | None = _setting(
         Kind.PATH,
-        "File that `objstore-node cluster secret` made, the same on all nodes.",
-        danger="Whoever reads it can join the cluster: mode 0600.",
+        "File with the cluster secret, which `objstore-node cluster secret` generates. All nodes need the same secret.",
+        danger="Anyone who can read the file can join the cluster. Use mode 0600.",
     )
     control: str = _setting(
         Kind.TEXT,
-        "The control store of the cluster. With `own`, one, three or five nodes run the `etcd` of their machine on the two ports "
-        "above that of `peer_address`. `etcd://HOST:2379,...` uses an existing one, with `?prefix=`, `ca=`, `cert=`, `key=`, "
-        "`user:password@`.",
+        "The cluster's control store. With `own`, one, three or five nodes run the installed `etcd` on the two ports above "
+        "that of `peer_address`. `etcd://HOST:2379,...` selects an external etcd, with the optional parts `user:password@`, "
+        "`?prefix=`, `ca=`, `cert=` and `key=`.",
         default="own",
-        danger="Everybody on the machine sees a password in a command: put it into the environment or the file.",
+        danger="All users of a machine can see command lines. Put a URL with a password into the environment or the settings "
+        "file.",
     )
     witness: bool = _setting(
         Kind.FLAG,
-        "This node has a vote, and copies of names, metadata and small objects, no other data. It is the third machine beside "
-        "two that hold it, and takes a directory.",
+        "Run as a witness: a node that votes and stores only metadata and small objects. Use it as the third node next to two "
+        "data nodes. It needs a directory.",
         default=False,
     )
     zone: str = _setting(
@@ -437,13 +480,13 @@ class LogSettings:
 
     log_level: str = _setting(
         Kind.CHOICE,
-        "Least weight of an event that is written. `info` writes no line for each request; `debug` does.",
+        "Minimum severity of logged events. `debug` also logs every request.",
         default="info",
         choices=("debug", "info", "warning", "error"),
     )
     log_format: str = _setting(
         Kind.CHOICE,
-        "`console` for people, `json` for collectors: one object a line.",
+        "Log format: `console` is plain text, and `json` is one JSON object per line.",
         default="console",
         choices=("console", "json"),
     )
@@ -471,19 +514,18 @@ class Settings:
     log: LogSettings = LogSettings()
     workers: int = _setting(
         Kind.COUNT,
-        "Processes that serve S3 on one port. The first one owns the data; with more than one, the others read the "
-        "same files and send their changes to it, and ask other nodes by themselves. One is the default on any machine: alone "
-        "it takes up to twice as many small writes, whose commits meet in the first process anyway. Large downloads gain from "
-        "a second one.",
+        "Number of processes that serve S3 on one port. Additional workers read the files directly and send changes to the "
+        "main process. Large downloads benefit from a second worker, but one process handles up to twice as many small "
+        "writes.",
         default=1,
-        danger="Each process takes about 100 MiB of memory, and `connections_max` holds for each of them.",
+        danger="Each process uses about 100 MiB of memory, and `max_connections` applies to each.",
     )
     dev: bool = _setting(
         Kind.FLAG,
-        "Development mode: root is `objstore` / `objstore-dev`, loopback addresses only, "
-        "temporary data unless a directory is given.",
+        "Development mode: the root keys are `objstore` and `objstore-dev`, only loopback addresses are allowed, and data is "
+        "temporary unless a directory is given.",
         default=False,
-        danger="Everybody on this machine knows the keys.",
+        danger="The keys are public, so every user of this machine has full access.",
     )
 
     @property
@@ -515,6 +557,7 @@ def _rows_of(part: type, group: str) -> Iterator[SettingRow]:
             described.danger,
             described.choices,
             flag,
+            described.renamed,
         )
 
 

@@ -11,13 +11,11 @@ from objstore.model.startup import StartupError
 
 __all__ = ["BACKLOG", "bind", "bind_first"]
 
-_OTHER_ADDRESS = (
-    "give an address of this machine, as --address 127.0.0.1:9000, or 0.0.0.0:9000 for all of them"
-)
+_OTHER_ADDRESS = "use an address of this machine, such as --address 127.0.0.1:9000, or 0.0.0.0:9000 for all of them"
 _NEXT_STEPS = {
-    errno.EADDRINUSE: "stop what uses it, or choose another with --address HOST:PORT",
-    errno.EACCES: "ports below 1024 are for root: choose another with --address HOST:PORT, and let a proxy or the container's "
-    "`-p 443:9000` lead to it",
+    errno.EADDRINUSE: "stop the process that uses the port, or choose another with --address HOST:PORT",
+    errno.EACCES: "ports below 1024 require root: choose another with --address HOST:PORT, and forward to it with a proxy or "
+    "a container port mapping such as `-p 443:9000`",
 }
 _NO_IPV6 = (errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL)
 """Where the machine has none, and names lead to addresses of it all the same, as `localhost` does in containers."""
@@ -42,7 +40,7 @@ def bind(address: Address, *, is_shared: bool = False) -> list[socket.socket]:
         )
     except socket.gaierror as error:
         raise StartupError(
-            f"the host of {address} is not known: {error.strerror}", next_step=_OTHER_ADDRESS
+            f"cannot resolve the host of {address}: {error.strerror}", next_step=_OTHER_ADDRESS
         ) from error
     bound: list[socket.socket] = []
     missing: OSError | None = None

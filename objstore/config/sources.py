@@ -40,7 +40,7 @@ __all__ = [
 CONFIG_ENV = "OBJSTORE_CONFIG"
 """Names the TOML file where `--config` does not."""
 
-_NEXT_STEP = "see `objstore-node serve --help` and docs/settings.md"
+_NEXT_STEP = "see `objstore-node serve --help`"
 _BYTE_UNITS = {
     "": Decimal(1),
     "b": Decimal(1),
@@ -95,15 +95,17 @@ def load_settings(
     wanted = [row for row in setting_rows() if not only or row.name in only]
     document = {} if file is None else _read_file(file, faults)
     given = _read_environment(environ)
+    by_name = {name: row for row in wanted for name in row.names}
+    by_env = {name: row for row in wanted for name in row.envs}
     if only:
-        document = {name: document[name] for name in only if name in document}
-        given = {row.env: given[row.env] for row in wanted if row.env in given}
+        document = {name: raw for name, raw in document.items() if name in by_name}
+        given = {name: raw for name, raw in given.items() if name in by_env}
     values = dict(defaults or {})
-    values.update(_read_named(document, {row.name: row for row in wanted}, f"{file}: ", faults))
-    values.update(_read_named(given, {row.env: row for row in wanted if row.env}, "", faults))
+    values.update(_read_named(document, by_name, f"{file}: ", faults))
+    values.update(_read_named(given, by_env, "", faults))
     rows = {row.name: row for row in setting_rows()}
     for name, raw in flags.items():
-        _put(values, rows[name], raw, rows[name].flag or "DIR", faults)
+        _put(values, rows[name], raw, (*rows[name].flags, "DIR")[0], faults)
     if faults:
         raise StartupError(*faults, next_step=_NEXT_STEP)
     return build_settings(values)
@@ -137,7 +139,7 @@ def _items(raw: object) -> tuple[str, ...]:
         return tuple(item for each in raw.split(",") if (item := plain(each)))
     if isinstance(raw, (list, tuple)) and all(isinstance(item, (str, Path)) for item in raw):
         return tuple(str(item) for item in raw)
-    msg = "is not a list of texts"
+    msg = "is not a list of strings"
     raise ValueError(msg)
 
 
@@ -149,18 +151,18 @@ def _texts(raw: object) -> tuple[str, ...]:
 def _text(raw: object) -> str:
     if isinstance(raw, (str, Path)):
         return unquoted(plain(str(raw)))
-    msg = "is not a text"
+    msg = "is not a string"
     raise ValueError(msg)
 
 
 def _secret(raw: object) -> Secret:
     """Read a key that somebody typed; no message shows it."""
     if not isinstance(raw, str):
-        msg = "is not a text"
+        msg = "is not a string"
         raise ValueError(msg)  # noqa: TRY004 - all faults of a value are one kind here
     text = plain(raw)
     if unquoted(text) != text:
-        msg = "is in quotes, which nothing takes away here: leave them out (a key that has quotes can be given as a file)"
+        msg = "is in quotes: remove them, or use the `_file` setting if they are part of the key"
         raise ValueError(msg)
     return Secret(text)
 
@@ -208,7 +210,7 @@ def _users(raw: object) -> tuple[UserSettings, ...]:
 def _user(entry: object, number: int) -> UserSettings:
     where = f"entry {number}"
     if not isinstance(entry, dict) or not all(isinstance(item, str) for item in entry.values()):
-        msg = f"{where} is not a table of texts"
+        msg = f"{where} is not a table of strings"
         raise ValueError(msg)
     unknown = sorted(set(entry) - _USER_KEYS)
     if unknown:
@@ -300,15 +302,15 @@ def _read_named(
     for name, raw in given.items():
         row = rows.get(name)
         if row is not None:
+            if row.renamed and row.name in values:
+                faults.append(f"{where}{name} is also set under its other name: remove one")
             _put(values, row, raw, where + name, faults)
             continue
         from_file = rows.get(name[: -len("_file")]) if name.lower().endswith("_file") else None
         if from_file is None or not from_file.takes_file:
             faults.append(f"{where}{name} is not a setting{_suggestion(name, _known_names(rows))}")
         elif name[: -len("_file")] in given:
-            faults.append(
-                f"{where}{name} and {name[: -len('_file')]} are both given: leave one out"
-            )
+            faults.append(f"{where}{name} and {name[: -len('_file')]} are both set: remove one")
         else:
             _put_from_file(values, from_file, str(raw), where + name, faults)
     return values

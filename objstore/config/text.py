@@ -32,7 +32,7 @@ def decode(data: bytes) -> str:
     mark, encoding = next((each for each in _MARKS if data.startswith(each[0])), (b"", "utf-8"))
     body = data[len(mark) :]
     if not mark and b"\0" in body:
-        msg = "holds zero bytes, as UTF-16 without a mark does: save the file in UTF-8"
+        msg = "contains null bytes, like UTF-16 without a byte order mark: save the file in UTF-8"
         raise ValueError(msg)
     try:
         text = body.decode(encoding)
@@ -63,5 +63,5 @@ def name_odd_character(text: str, line: int) -> str:
     """Name the first character of a line that only looks like a plain one, for a person who cannot see it; or nothing."""
     for character in "".join(text.split("\n")[line - 1 : line]):
         if not character.isascii() and unicodedata.category(character) in _LOOKALIKES:
-            return f"; line {line} has a {unicodedata.name(character).lower()}: type a plain one"
+            return f"; line {line} has a {unicodedata.name(character).lower()}: replace it with the ASCII character"
     return ""

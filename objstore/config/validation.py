@@ -37,14 +37,14 @@ _SECRET_KEY_MIN = 8
 _WORKERS_MAX = 64
 _REGION = re.compile(r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?", re.ASCII)
 _NOT_MEANT = (
-    (re.compile(r"^[\"']|[\"']$"), "is in quotes, which nothing takes away here: leave them out"),
-    (re.compile(r"\{.*\}"), "has braces, which nothing expands here: name each directory"),
-    (re.compile(r"\$"), "has a variable, which nothing replaces here: write what it stands for"),
-    (re.compile(r"[*?]"), "has a wildcard, which nothing expands here: name each directory"),
-    (re.compile(r"^[A-Za-z][A-Za-z0-9+.-]*:/"), "is a URL: name a directory of this machine"),
+    (re.compile(r"^[\"']|[\"']$"), "is in quotes: remove them"),
+    (re.compile(r"\{.*\}"), "has braces, which are not expanded: list each directory"),
+    (re.compile(r"\$"), "has a variable, which is not expanded: use its value"),
+    (re.compile(r"[*?]"), "has a wildcard, which is not expanded: list each directory"),
+    (re.compile(r"^[A-Za-z][A-Za-z0-9+.-]*:/"), "is a URL: name a local directory"),
     (
         re.compile(r"[\s;:]+[\"']?[/~]"),
-        "looks like several: put commas between them, and nothing else",
+        "looks like several directories: separate them with commas only",
     ),
 )
 """What people write where no shell reads it: unit files, env files, manifests. A directory may have such a name if it exists."""
@@ -68,7 +68,7 @@ def _addresses(settings: Settings) -> Iterator[str]:
             yield f"{name}: {error}"
             continue
         if settings.dev and not address.is_loopback:
-            yield f"{name}: {address} is not a loopback address, and --dev uses keys that everybody knows"
+            yield f"{name}: {address} is not a loopback address, and --dev uses publicly known keys"
 
 
 def _proxies(settings: Settings) -> Iterator[str]:
@@ -82,14 +82,14 @@ def _proxies(settings: Settings) -> Iterator[str]:
 def _tls(settings: Settings) -> Iterator[str]:
     cert, key = settings.listen.tls_cert, settings.listen.tls_key
     if (cert is None) != (key is None):
-        yield "tls_cert and tls_key belong together: give both or neither"
+        yield "tls_cert and tls_key must be set together"
     for name, file in (("tls_cert", cert), ("tls_key", key)):
         if file is None:
             continue
         if wrong := _unreachable(file):
             yield f"{name}: {wrong}"
         elif file.is_dir():
-            yield f"{name}: {file} is a directory; Docker makes one where the file to mount is missing"
+            yield f"{name}: {file} is a directory; Docker creates one if the mounted file does not exist"
         elif not file.is_file():
             yield f"{name}: there is no file {file}"
 
@@ -107,7 +107,7 @@ def _names(settings: Settings) -> Iterator[str]:
         if not _HOST.fullmatch(host):
             yield f"issuer_key_hosts: {host!r} is not HOST or HOST:PORT"
     if not _REGION.fullmatch(settings.s3.region):
-        yield f"region: {settings.s3.region!r} may hold a-z, 0-9 and -, 63 characters at most"
+        yield f"region: {settings.s3.region!r} must consist of at most 63 of a-z, 0-9 and -"
 
 
 def _buckets(settings: Settings) -> Iterator[str]:
@@ -125,22 +125,26 @@ def _buckets(settings: Settings) -> Iterator[str]:
 def _limits(settings: Settings) -> Iterator[str]:
     storage, listen = settings.storage, settings.listen
     if not 0 <= storage.inline_bytes_max <= INLINE_BYTES_MAX:
-        yield f"inline_limit_bytes: {storage.inline_bytes_max} is not within 0 and {INLINE_BYTES_MAX}"
+        yield f"inline_limit_bytes: {storage.inline_bytes_max} is not between 0 and {INLINE_BYTES_MAX}"
     block = storage.block_bytes
     if not _BLOCK_BYTES_MIN <= block <= _BLOCK_BYTES_MAX or block & (block - 1):
         yield f"block_bytes: {block} is not a power of two from 64 KiB to 64 MiB"
     for name in ("idle_timeout_s", "head_timeout_s", "stall_timeout_s", "drain_deadline_s"):
         if getattr(listen, name) <= 0:
-            yield f"{name}: must be more than 0"
+            yield f"{_documented(name)}: must be greater than 0"
     if listen.drain_delay_s < 0:
-        yield "drain_delay_s: must not be less than 0"
+        yield "drain_delay_s: must not be negative"
     for name in ("sweep_age_s", "sweep_every_s"):
         if getattr(storage, name) <= 0:
-            yield f"{name}: must be more than 0"
+            yield f"{_documented(name)}: must be greater than 0"
     if listen.connections_max < 1:
-        yield "connections_max: must be at least 1"
+        yield "max_connections: must be at least 1"
     if not 1 <= settings.workers <= _WORKERS_MAX:
         yield f"workers: {settings.workers} is not from 1 to {_WORKERS_MAX}"
+
+
+def _documented(name: str) -> str:
+    return next(row.names[0] for row in setting_rows() if row.name == name)
 
 
 def _choices(settings: Settings) -> Iterator[str]:
@@ -149,7 +153,7 @@ def _choices(settings: Settings) -> Iterator[str]:
             row.choices
             and (value := getattr(getattr(settings, row.group), row.name)) not in row.choices
         ):
-            yield f"{row.name}: {value!r} is none of {', '.join(row.choices)}"
+            yield f"{row.name}: {value!r} is not one of {', '.join(row.choices)}"
 
 
 def _directories(settings: Settings) -> Iterator[str]:
@@ -161,7 +165,7 @@ def _directories(settings: Settings) -> Iterator[str]:
             yield f"dirs: {path} is given {times} times"
     for path in dirs:
         if not _is_utf8(path):
-            yield f"dirs: {str(path)!r} is not in UTF-8, or this process has another locale: LC_ALL=C.UTF-8 helps there"
+            yield f"dirs: {str(path)!r} is not valid UTF-8 in this locale: rename it, or set LC_ALL=C.UTF-8"
         elif wrong := _unreachable(path):
             yield f"dirs: {wrong}"
         elif path.exists():
@@ -224,7 +228,7 @@ def _unreachable(path: Path) -> str:
     except (FileNotFoundError, NotADirectoryError):
         return ""
     except OSError as error:
-        return f"{path} cannot be reached by user {os.geteuid()}: {(error.strerror or str(error)).lower()}"
+        return f"{path} is not accessible to user {os.geteuid()}: {(error.strerror or str(error)).lower()}"
     return ""
 
 
@@ -239,7 +243,7 @@ def _is_utf8(path: Path) -> bool:
 def _misread(path: str) -> str:
     """Tell why the name of a directory is hardly what somebody meant."""
     if not path.isprintable():
-        return "has a character that cannot be seen"
+        return "has a non-printable character"
     return next((why for pattern, why in _NOT_MEANT if pattern.search(path)), "")
 
 
@@ -249,7 +253,7 @@ def _keys(settings: Settings) -> Iterator[str]:
     if secrets_file is not None and not secrets_file.is_file():
         yield f"issuer_secrets_file: there is no file {secrets_file}"
     if bool(access.root_access_key) != bool(access.root_secret_key):
-        yield "root_access_key and root_secret_key belong together: give both or neither"
+        yield "root_access_key and root_secret_key must be set together"
     if access.root_access_key:
         if not _ROOT_ACCESS_KEY.fullmatch(access.root_access_key):
             yield "root: an access key has 3 to 128 ASCII characters, without spaces, `/`, `,` or `=`"
@@ -267,7 +271,7 @@ def _secret_key(who: str, secret_key: Secret) -> Iterator[str]:
     if len(secret_key.reveal()) < _SECRET_KEY_MIN:
         yield f"{who}: a secret key has at least {_SECRET_KEY_MIN} characters"
     elif not secret_key.reveal().isprintable():
-        yield f"{who}: the secret key has a line break, or another character that cannot be seen"
+        yield f"{who}: the secret key has a line break or another non-printable character"
 
 
 def _repeated(what: str, values: Iterable[str]) -> Iterator[str]:

@@ -141,7 +141,7 @@ def _look(directory: Path) -> _Drive:
     if is_read_only:
         return _Drive(
             identity,
-            "its filesystem is mounted read-only, as it is after an error of its disk",
+            "its filesystem is mounted read-only, possibly after a disk error",
             copy,
         )
     can_write = os.access(directory, os.W_OK | os.X_OK)
@@ -152,7 +152,7 @@ def _why_not_written(directory: Path) -> str:
     """Name the users where that is why: what a first start with sudo made, no start without can write."""
     owner, user = directory.stat().st_uid, os.geteuid()
     if owner == user:
-        return f"its mode {directory.stat().st_mode & 0o7777:04o} lets its owner write nothing"
+        return f"its mode {directory.stat().st_mode & 0o7777:04o} does not allow its owner to write"
     return f"it belongs to user {user_name(owner)}, and user {user_name(user)} cannot write it"
 
 
@@ -228,7 +228,7 @@ def _seen(
             or _is_filesystem(real)
         )
         claims = (
-            f"{at} belongs to a store that keeps a part of it there"
+            f"{at} belongs to a store that has a drive at this path"
             for at, (_, paths) in neighbours.items()
             if path in paths
         )
@@ -312,13 +312,13 @@ def missing_mount(directory: Path, others: Iterable[Path], *, wanted: Path = _WA
     place = Path(os.path.realpath(directory))
     for point in _points(wanted):
         if point in (place, *place.parents) and not point.is_mount():
-            return f"nothing is mounted at {point}, which {wanted} names"
+            return f"nothing is mounted at {point}, although {wanted} lists it"
     while not place.exists():
         place = place.parent
     mounts = {_mount_above(Path(os.path.realpath(other))) for other in others}
     beside = [mount for mount in sorted(mounts) if mount.parent == place.parent != mount]
     if beside and place not in mounts and _is_empty(place):
-        return f"nothing is mounted at {place}, as there is at {beside[0]}"
+        return f"nothing is mounted at {place}, unlike at {beside[0]}"
     return ""
 
 

@@ -16,7 +16,7 @@ __all__ = ["NodeEndpoints"]
 
 _NO_SUCH_PATH = (
     '<?xml version="1.0" encoding="UTF-8"?>\n'
-    "<Error><Code>NoSuchPath</Code><Message>The server has no page of this name.</Message></Error>"
+    "<Error><Code>NoSuchPath</Code><Message>The server has no endpoint at this path.</Message></Error>"
 )
 _JSON = {"Cache-Control": "no-store", "Content-Type": "application/json"}
 

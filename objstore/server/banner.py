@@ -126,13 +126,13 @@ def _folded(text: str) -> list[str]:
 def _key_text(keys: RootKeys, *, is_kept: bool) -> str:
     match keys.origin:
         case KeyOrigin.MADE:
-            return f"made now, {'' if is_kept else 'shown this once, '}kept in {keys.file}"
+            return f"generated, {'' if is_kept else 'shown only once, '}saved in {keys.file}"
         case KeyOrigin.DEVELOPMENT:
-            return "DEVELOPMENT MODE: everybody on this machine knows them. Not for real data."
+            return "DEVELOPMENT MODE: the keys are public. Do not store real data."
         case KeyOrigin.STORED:
-            return f"{keys.access_key}, with its secret in {keys.file}"
+            return f"{keys.access_key}, secret key in {keys.file}"
         case KeyOrigin.GIVEN:
-            return f"{keys.access_key}, given by the settings"
+            return f"{keys.access_key}, from the settings"
 
 
 def _first_steps(
@@ -155,7 +155,7 @@ def _first_steps(
         *trust.exports,
         *_out_of_the_way(endpoint, host),
         "",
-        "then with the aws command:",
+        "then with the AWS CLI:",
         "",
         *_command(f"{aws} mb s3://first"),
         *_command(f"echo hello | {aws} cp - s3://first/hello"),

@@ -138,7 +138,7 @@ async def _open_backend(process: Process, settings: Settings) -> Backend:
 
     process.readiness.step = "opening the directories"
     directories, settings = await open_directories(process, settings)
-    process.readiness.step = "opening the catalogue"
+    process.readiness.step = "opening the catalog"
     if directories.is_replicated:
         from objstore.server.backends.multidrive import open_multidrive
 
@@ -178,7 +178,7 @@ async def _open_endpoints(
     from objstore.server.worker_setup import make_workers
     from objstore.server.workers.endpoints import register_endpoints
 
-    process.readiness.step = "starting processes"
+    process.readiness.step = "starting workers"
     workers = make_workers(process, backend, path, repairer.report_damage)
     endpoints = AdminApiRouter(health(gather=workers.gather), console)
     register_endpoints(workers.router, endpoints)

@@ -6,27 +6,30 @@ from collections.abc import Iterator
 from itertools import groupby
 from pathlib import Path
 
-from objstore.config.settings import Kind, Secret, SettingRow, setting_rows
+from objstore.config.settings import GROUP_TITLES, Kind, Secret, SettingRow, setting_rows
 
 __all__ = ["settings_page"]
 
 _OPENING = """\
 # Settings
 
-Made from the table in `objstore/config/settings.py` by `make docs`; do not edit by hand.
+This page describes the settings of `objstore-node serve`. `make docs` generates it; do not edit it by hand. For `MINIO_*`
+variables, see [Migrating from MinIO](migrating-from-minio.md).
 
-A setting has one name in the TOML file (`objstore-node serve --config FILE`, or `OBJSTORE_CONFIG=FILE`), in the
-environment and on the command line. The command line wins over the environment, the environment over the file, the
-file over the default. Unknown names are refused. Sizes are numbers of bytes or texts such as `16KiB`, `4MiB`, `10GB`;
-durations are numbers of seconds or texts such as `250ms`, `30s`, `5m`, `7d`. Lists are TOML lists, comma-separated in
-the environment, and repeated flags on the command line.
+Each setting has a TOML key, an environment variable and usually a flag. Flags override variables, and variables override the
+file (`--config FILE` or `OBJSTORE_CONFIG`). An unknown name is an error.
 
-Blanks, line breaks and quotes around a value are not part of it; a secret in quotes is refused. No shell reads values: a
-directory with braces, `$`, `*` or quotes in its name is taken only where it exists. The file is in UTF-8, or in UTF-16
-with its mark.
+| Type | Format |
+|---|---|
+| Size | bytes, or with a unit: `16KiB`, `4MiB`, `10GB` |
+| Duration | seconds, or with a unit: `250ms`, `30s`, `5m`, `7d` |
+| List | a TOML list, a comma-separated variable, or a repeated flag |
 
-`root_access_key` and `root_secret_key` may also be read from files: `root_secret_key_file` in TOML,
-`OBJSTORE_ROOT_SECRET_KEY_FILE` in the environment. Users have no environment name: they are tables of the file.
+Whitespace and quotes around a value are removed, but a quoted secret is an error. No shell expands values, so a directory name
+with braces, `$`, `*` or quotes is accepted only if it exists. The file must be UTF-8, or UTF-16 with a byte order mark.
+
+The root keys can also be read from files, for example with `root_secret_key_file` or `OBJSTORE_ROOT_SECRET_KEY_FILE`. Static
+users can be defined only in the TOML file:
 
     [[users]]
     name = "alice"
@@ -34,15 +37,6 @@ with its mark.
     secret_key_file = "/run/secrets/alice"
 
 """
-_TITLES = {
-    "listen": "Where and how connections are taken",
-    "s3": "What clients are told and what is taken from them",
-    "storage": "Where the bytes live and how they are cut",
-    "access": "Keys known from the start",
-    "cluster": "Other machines",
-    "log": "What is told to standard error",
-    "": "The node as a whole",
-}
 
 
 def settings_page() -> str:
@@ -52,24 +46,26 @@ def settings_page() -> str:
 
 def _sections() -> Iterator[str]:
     for group, rows in groupby(setting_rows(), key=lambda row: row.group):
-        yield f"## {_TITLES[group]}\n"
+        yield f"## {GROUP_TITLES[group]}\n"
         for row in rows:
             yield _entry(row)
 
 
 def _entry(row: SettingRow) -> str:
-    names = [f"`{row.env}`"] if row.env else []
+    names = [f"`{name}`" for name in row.envs[:1]]
     if row.flag:
-        names.append(f"`{row.flag}`")
+        names.append(f"`{row.flags[0]}`")
     elif row.kind is Kind.PATHS:
         names.append("`DIR...`")
     kind = " or ".join(f"`{choice}`" for choice in row.choices) or row.kind.value
-    lines = [f"### `{row.name}`", "", row.meaning, ""]
-    lines.append(f"- Kind: {kind}. Default: {_default(row)}.")
+    lines = [f"### `{row.names[0]}`", "", row.meaning, ""]
+    lines.append(f"- Type: {kind}. Default: {_default(row)}.")
     if names:
-        lines.append(f"- Also: {', '.join(names)}.")
+        lines.append(f"- Set with: {', '.join(names)}.")
+    if row.renamed:
+        lines.append(f"- Former names, which still work: `{row.name}`, `{row.env}`, `{row.flag}`.")
     if row.danger:
-        lines.append(f"- Danger: {row.danger}")
+        lines.append(f"- Caution: {row.danger}")
     return "\n".join([*lines, ""])
 
 

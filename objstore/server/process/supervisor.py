@@ -42,7 +42,7 @@ class Supervisor:
     def say_ready(self) -> None:
         """Tell that everything is open."""
         self._is_busy = False
-        self._tell("READY=1", "STATUS=serves")
+        self._tell("READY=1", "STATUS=serving")
 
     @contextmanager
     def reloading(self) -> Iterator[None]:
@@ -56,7 +56,7 @@ class Supervisor:
         """Tell that the end has begun, and what it may take."""
         self._is_busy = True
         self._tell(
-            "STOPPING=1", "STATUS=lets requests in flight finish", _more_time(limit_s + GRACE_S)
+            "STOPPING=1", "STATUS=draining in-flight requests", _more_time(limit_s + GRACE_S)
         )
 
     async def keep_told(self) -> None:

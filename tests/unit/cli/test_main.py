@@ -28,8 +28,8 @@ def test_help_of_serve_names_each_setting_with_its_environment() -> None:
     text = " ".join(CliRunner().invoke(cli, ["serve", "--help"]).output.split())
     for row in setting_rows():
         if row.flag:
-            assert row.flag in text
-            assert row.env in text
+            assert row.flags[0] in text
+            assert row.envs[0] in text
 
 
 def test_secrets_have_no_flag() -> None:

@@ -1,0 +1,138 @@
+"""The behavior that `objstore-node server` turns on, in a node in this process."""
+
+from __future__ import annotations
+
+import json
+from contextlib import asynccontextmanager
+from urllib.parse import urlencode
+
+import anyio
+
+from objstore.cli.server import open_translated, translate
+from objstore.observability.health import Readiness
+from objstore.testing.raw_client import RawCall
+from tests.http.conftest import Clock, Web
+
+USER, PASSWORD = "admin@example.com", "password"
+PUBLIC = [("x-amz-acl", "public-read")]
+ORIGIN = ("origin", "https://app.example")
+PREFLIGHT = (ORIGIN, ("access-control-request-method", "PUT"))
+
+
+@asynccontextmanager
+async def server(directory, **environ):
+    environ |= {"MINIO_ROOT_USER": USER, "MINIO_ROOT_PASSWORD": PASSWORD}
+    translation, clock = translate([str(directory)], {}, environ), Clock()
+    async with open_translated(translation, translation.settings, Readiness(), clock=clock) as node:
+        yield Web(node, clock, USER, PASSWORD)
+
+
+async def anonymous(web, method, path, headers=(), query=()):
+    return await web.send(RawCall(method, path, query, (("host", "store.example"), *headers)))
+
+
+async def query(web, service, **parameters):
+    form = [("content-type", "application/x-www-form-urlencoded")]
+    return await web.ask("POST", "/", (), form, urlencode(parameters).encode(), service=service)
+
+
+async def until(condition):
+    with anyio.fail_after(120):
+        while not await condition():  # noqa: ASYNC110 - the job has no event
+            await anyio.sleep(0.05)
+
+
+def test_cors_acls_and_default_buckets(tmp_path):
+    async def main():
+        async with server(tmp_path, MINIO_DEFAULT_BUCKETS="box,open:download") as web:
+            for answer in (
+                await anonymous(web, "OPTIONS", "/box/k", PREFLIGHT),
+                await anonymous(web, "OPTIONS", "/missing", PREFLIGHT),
+                await web.ask("PUT", "/box/k", headers=[ORIGIN, *PUBLIC], body=b"v"),
+                await web.ask("PUT", "/new", headers=[ORIGIN, *PUBLIC]),
+            ):
+                assert answer.status == 200
+                assert answer.headers["access-control-allow-origin"] == ORIGIN[1]
+            assert (await anonymous(web, "GET", "/box/k")).status == 403
+            assert (await web.ask("PUT", "/box/k", [("acl", "")], PUBLIC)).status == 400
+
+            await web.ask("PUT", "/open/k", body=b"v")
+            assert (await anonymous(web, "GET", "/open/k")).body == b"v"
+            assert (await anonymous(web, "DELETE", "/open/k")).status == 403
+
+            await web.ask("PUT", "/acls", headers=[("x-amz-object-ownership", "ObjectWriter")])
+            await web.ask("PUT", "/acls/k", headers=PUBLIC, body=b"v")
+            assert (await anonymous(web, "GET", "/acls/k")).status == 200
+        async with server(tmp_path, MINIO_API_CORS_ALLOW_ORIGIN="https://*.other") as web:
+            assert (await anonymous(web, "OPTIONS", "/box/k", PREFLIGHT)).status == 403
+
+    anyio.run(main)
+
+
+def test_health_routes_leave_the_bucket_minio_reachable(tmp_path):
+    async def main():
+        async with server(tmp_path, MINIO_DEFAULT_BUCKETS="minio", MINIO_UPDATE="off") as web:
+            assert "IGNORED       MINIO_UPDATE" in web.node.notices
+            assert "Status:         1 Online, 0 Offline." in web.node.notices
+            await web.ask("PUT", "/minio/health/live", body=b"object")
+            assert (await web.ask("GET", "/minio/health/live")).body == b"object"
+            assert (await web.send(web.presigned("GET", "/minio/health/live"))).body == b"object"
+            maintenance = (("maintenance", "true"),)
+            assert (
+                await anonymous(web, "GET", "/minio/health/cluster", (), maintenance)
+            ).status > 400
+
+            async def statuses():
+                paths = [f"/minio/health/{n}" for n in ("live", "ready", "cluster", "cluster/read")]
+                return [(await anonymous(web, "HEAD", path)).status for path in paths]
+
+            assert await statuses() == [200, 200, 200, 200]
+            web.node.readiness.announce_drain()
+            assert await statuses() == [200, 503, 503, 503]
+
+    anyio.run(main)
+
+
+def test_a_made_up_role_is_ignored_only_while_there_are_no_roles(tmp_path):
+    role = {"RoleArn": "arn:aws:iam::123456789012:role/unused", "RoleSessionName": "test"}
+    trust = {"Effect": "Allow", "Principal": {"AWS": "*"}, "Action": "sts:AssumeRole"}
+    document = json.dumps({"Version": "2012-10-17", "Statement": [trust]})
+
+    async def main():
+        async with server(tmp_path) as web:
+            assert (await query(web, "sts", Action="AssumeRole", **role)).element("SessionToken")
+            created = await query(
+                web, "iam", Action="CreateRole", RoleName="real", AssumeRolePolicyDocument=document
+            )
+            assert created.status == 200
+            assert (await query(web, "sts", Action="AssumeRole", **role)).code == "AccessDenied"
+
+    anyio.run(main)
+
+
+def test_empty_directories_become_buckets(tmp_path):
+    (tmp_path / "before" / "prefix").mkdir(parents=True)
+
+    async def main():
+        async with server(tmp_path) as web:
+
+            async def exists():
+                return (await web.ask("HEAD", "/during")).status == 200
+
+            async def is_removed():
+                return not await anyio.Path(tmp_path, "before").exists()
+
+            assert (await web.ask("DELETE", "/before")).status == 204
+            (tmp_path / "during").mkdir()
+            await until(exists)
+            await until(is_removed)
+        for name in ("later", "files", "Not_Valid"):
+            (tmp_path / name).mkdir()
+        (tmp_path / "files" / "a.txt").write_text("kept")
+        async with server(tmp_path) as web:
+            names = ("later", "before", "files")
+            assert [(await web.ask("HEAD", f"/{n}")).status for n in names] == [200, 404, 404]
+            assert sum(line.startswith("NOT SERVED") for line in web.node.notices) == 2
+
+    anyio.run(main)
+    assert (tmp_path / "files" / "a.txt").read_text() == "kept"
