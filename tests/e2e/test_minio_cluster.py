@@ -57,7 +57,7 @@ def cluster(root: Path, hosts, port, password, etcd_program):
                     node.wait(60)
                 node.kill()
                 node.wait()
-                print(log.read_text())
+                sys.stdout.write(log.read_text())  # pytest shows it if the test fails
 
 
 def succeeds(client, call, body=b""):

@@ -10,7 +10,7 @@ import anyio
 
 from objstore.cli.server import open_translated, translate
 from objstore.observability.health import Readiness
-from objstore.testing.raw_client import RawCall
+from objstore.testing.raw_client import RawCall, RawClient
 from tests.http.conftest import Clock, Web
 
 USER, PASSWORD = "admin@example.com", "password"
@@ -33,7 +33,13 @@ async def anonymous(web, method, path, headers=(), query=()):
 
 async def query(web, service, **parameters):
     form = [("content-type", "application/x-www-form-urlencoded")]
-    return await web.ask("POST", "/", (), form, urlencode(parameters).encode(), service=service)
+
+    class ServiceClient(RawClient):
+        def _scope(self, moment):
+            return super()._scope(moment).replace("/s3/", f"/{service}/")
+
+    web.client = ServiceClient("store.example", 80, USER, PASSWORD)
+    return await web.ask("POST", "/", (), form, urlencode(parameters).encode())
 
 
 async def until(condition):

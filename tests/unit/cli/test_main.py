@@ -124,7 +124,7 @@ def test_healthcheck_without_a_server_fails(closed_address) -> None:
     """A container without a server is not healthy."""
     done = run("healthcheck", "--url", f"http://{closed_address}")
     assert done.returncode == 1
-    assert "does not answer" in done.stderr
+    assert "does not respond" in done.stderr
 
 
 @pytest.mark.parametrize(
@@ -155,4 +155,4 @@ def test_a_system_that_is_no_linux_is_told(monkeypatch, tmp_path) -> None:
     """Elsewhere calls that durability hangs on mean something else: one sentence, instead of a fault at the first upload."""
     monkeypatch.setattr(sys, "platform", "darwin")
     refusal = CliRunner().invoke(cli, ["serve", str(tmp_path)]).exception
-    assert "a server that keeps data needs Linux" in str(refusal)
+    assert "persistent storage requires Linux" in str(refusal)

@@ -27,9 +27,9 @@ def test_an_etcd_is_named_with_all_that_it_takes(tmp_path):
 @pytest.mark.parametrize(
     ("text", "reason"),
     [
-        ("http://10.0.0.1:2379", "neither `own` nor like etcd://"),
+        ("http://10.0.0.1:2379", "neither `own` nor a URL such as etcd://"),
         ("etcd://", "neither"),
-        ("etcd://h1:2379/?perfix=a", "'perfix' is no option"),
+        ("etcd://h1:2379/?perfix=a", "'perfix' is not an etcd option"),
         ("etcd://h1:2379/?prefix=", "not empty"),
         ("etcd://h1:2379/?ca=/none.pem", "no file /none.pem"),
         ("etcd://h1:2379/?cert=a", "`ca`, `cert` and `key`"),

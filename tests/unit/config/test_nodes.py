@@ -67,15 +67,15 @@ def test_one_machine_alone_needs_nothing_of_this() -> None:
 @pytest.mark.parametrize(
     ("change", "why"),
     [
-        ({"cluster_secret_file": None}, "belong together: cluster_secret_file missing"),
+        ({"cluster_secret_file": None}, "must be set together: cluster_secret_file missing"),
         ({"join": ("10.0.0.1", "10.0.0.1:9002")}, "10.0.0.1:9002 is given 2 times"),
         ({"join": ("10.0.0.1", "10.0.0.2:port")}, "'10.0.0.2:port' is not HOST:PORT"),
         ({"join": ("10.0.0.1", "http://10.0.0.2")}, "is not HOST:PORT"),
-        ({"peer_address": "0.0.0.0:9002"}, "no address at which others reach a node"),
-        ({"peer_address": "10.0.0.1"}, "no address at which others reach a node"),
-        ({"peer_address": "10.0.0.1:0"}, "no address at which others reach a node"),
+        ({"peer_address": "0.0.0.0:9002"}, "not reachable by other nodes"),
+        ({"peer_address": "10.0.0.1"}, "not reachable by other nodes"),
+        ({"peer_address": "10.0.0.1:0"}, "not reachable by other nodes"),
         ({"join": ("store..example",)}, "not a valid host name"),
-        ({"zone": "a\nb"}, "no name"),
+        ({"zone": "a\nb"}, "printable characters"),
     ],
 )
 def test_a_typo_is_told_before_anything_happens(change, why) -> None:

@@ -120,7 +120,7 @@ def test_keys_may_come_from_files(tmp_path) -> None:
 def test_key_and_key_file_together_are_refused(tmp_path) -> None:
     """Nobody could tell which of the two is meant."""
     text = causes(tmp_path, OBJSTORE_ROOT_SECRET_KEY="a", OBJSTORE_ROOT_SECRET_KEY_FILE="/b")
-    assert "are both given" in text
+    assert "are both set" in text
 
 
 @pytest.mark.parametrize("end", ["\n", "\r\n", " ", "\N{NO-BREAK SPACE}"])

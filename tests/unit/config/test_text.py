@@ -18,7 +18,7 @@ def test_files_are_read_as_editors_save_them(encoding, line_end) -> None:
 
 @pytest.mark.parametrize(
     ("encoding", "complaint"),
-    [("latin-1", r"line 2 is not in UTF-8 \(byte 0xf6\)"), ("utf-16-le", "zero bytes")],
+    [("latin-1", r"line 2 is not in UTF-8 \(byte 0xf6\)"), ("utf-16-le", "null bytes")],
 )
 def test_what_has_no_mark_is_not_guessed(encoding, complaint) -> None:
     """A byte of an old code page is another letter in each of them: a directory would get another name."""

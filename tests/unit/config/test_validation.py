@@ -26,13 +26,13 @@ ALICE = UserSettings(name="alice", access_key="ALICE", secret_key=KEY)
         ({"dirs": (Path("file:///a"),)}, "is a URL"),
         ({"dirs": (Path("/a /b"),)}, "'/a /b' looks like several"),
         ({"dirs": (Path("/a:/b"),)}, "looks like several"),
-        ({"dirs": (Path("/gr\udcf6sse"),)}, "is not in UTF-8"),
-        ({"dirs": (Path("/a\N{NO-BREAK SPACE}b"),)}, "cannot be seen"),
+        ({"dirs": (Path("/gr\udcf6sse"),)}, "is not valid UTF-8"),
+        ({"dirs": (Path("/a\N{NO-BREAK SPACE}b"),)}, "non-printable"),
         ({"address": "9000"}, "address: '9000' is not HOST:PORT"),
         ({"address": "::1:9000"}, "in brackets"),
         ({"address": "127.0.0.1:70000"}, "not HOST:PORT"),
         ({"dev": True, "address": "0.0.0.0:9000"}, "not a loopback address"),
-        ({"tls_cert": Path(__file__)}, "belong together"),
+        ({"tls_cert": Path(__file__)}, "must be set together"),
         ({"tls_cert": Path("/nowhere"), "tls_key": Path(__file__)}, "there is no file /nowhere"),
         ({"domains": ("S3.example.com",)}, "not a domain name"),
         ({"issuer_key_hosts": ("https://h/keys",)}, "is not HOST or HOST:PORT"),
@@ -43,11 +43,11 @@ ALICE = UserSettings(name="alice", access_key="ALICE", secret_key=KEY)
         ({"inline_limit_bytes": 1 << 20}, "inline_limit_bytes"),
         ({"block_bytes": 3_000_000}, "power of two"),
         ({"idle_timeout_s": 0.0}, "idle_timeout_s"),
-        ({"connections_max": 0}, "connections_max"),
+        ({"connections_max": 0}, "max_connections"),
         ({"workers": 0}, "workers: 0 is not from 1 to 64"),
         ({"workers": 65}, "workers: 65 is not from 1 to 64"),
-        ({"log_level": "loud"}, "none of debug, info, warning, error"),
-        ({"root_access_key": "root"}, "belong together"),
+        ({"log_level": "loud"}, "not one of debug, info, warning, error"),
+        ({"root_access_key": "root"}, "must be set together"),
         ({"root_access_key": "root", "root_secret_key": Secret("short")}, "at least 8"),
         ({"root_access_key": "root", "root_secret_key": Secret("1234\n56789")}, "a line break"),
         ({"root_access_key": "ro/ot", "root_secret_key": KEY}, "access key has"),
@@ -78,7 +78,7 @@ def test_what_lies_behind_a_closed_folder_is_told_as_such(tmp_path, monkeypatch)
     settings = build_settings({"dirs": (behind,), "tls_cert": behind, "tls_key": Path(__file__)})
     said = [line.partition(": ") for line in check(settings)]
     assert [name for name, _, _ in said] == ["dirs", "tls_cert"]
-    assert all(f"{behind} cannot be reached by user" in cause for _, _, cause in said)
+    assert all(f"{behind} is not accessible to user" in cause for _, _, cause in said)
     assert all(cause.endswith("permission denied") for _, _, cause in said)
 
 

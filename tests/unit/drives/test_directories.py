@@ -211,7 +211,7 @@ def test_a_neighbour_that_knows_an_empty_directory_keeps_it_from_becoming_a_stor
     """All that is mounted of a store was not named: a new one in its place would hide it."""
     b = pair[1]
     shutil.rmtree(b)
-    with pytest.raises(StartupError, match="keeps a part of it there"):
+    with pytest.raises(StartupError, match="has a drive at this path"):
         start(b)
     assert not b.exists()
 

@@ -33,7 +33,7 @@ def test_a_mount_that_the_machine_names_is_missed(tmp_path, mounts):
         f"# comment\n/dev/sda1 / ext4\nUUID=1 {str(point).replace(' ', chr(92) + '040')} ext4\nswap\n"
     )
     for directory in (point, point / "data"):
-        assert "which" in missing_mount(directory, [directory], wanted=table)
+        assert "lists it" in missing_mount(directory, [directory], wanted=table)
     assert missing_mount(tmp_path / "other", [], wanted=table) == ""
     mounts.add(point)
     assert missing_mount(point, [point], wanted=table) == ""
@@ -75,7 +75,7 @@ def test_a_directory_of_another_user_is_told_so(tmp_path, monkeypatch):
     tmp_path.chmod(0o500)
     owner = user_name(os.geteuid())
     for user, cause in {
-        os.geteuid(): "its mode 0500 lets its owner write nothing",
+        os.geteuid(): "its mode 0500 does not allow its owner to write",
         4_123_456_789: f"it belongs to user {owner}, and user 4123456789 cannot write it",
     }.items():
         monkeypatch.setattr(os, "geteuid", lambda user=user: user)

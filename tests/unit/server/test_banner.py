@@ -70,7 +70,7 @@ def test_a_collector_of_json_gets_one_event() -> None:
         "1970-01-01T00:16:40.500000Z",
     )
     assert event["notices"] == ["Durability one copy"]
-    assert event["root_keys"] == "made now, kept in /data/root-keys.toml"
+    assert event["root_keys"] == "generated, saved in /data/root-keys.toml"
 
 
 def test_endpoint_is_an_address_that_works_from_here() -> None:
