@@ -212,7 +212,7 @@ def read_settings(
     return settings
 
 
-def prepare_start(settings: Settings) -> None:
+def prepare_start(settings: Settings, command: str = "serve") -> None:
     """Open the log and validate the settings. Raises `StartupError`."""
     from objstore.config.validation import check  # noqa: PLC0415 - see the module docstring
     from objstore.observability.logs import configure_logs, startup_errors_logged  # noqa: PLC0415
@@ -223,7 +223,7 @@ def prepare_start(settings: Settings) -> None:
     configure_logs(settings.log)
     with startup_errors_logged(settings.log):
         if problems := check(settings):
-            raise StartupError(*problems, next_step="see `objstore-node serve --help`")
+            raise StartupError(*problems, next_step=f"see `objstore-node {command} --help`")
 
 
 def announce(text: str) -> None:

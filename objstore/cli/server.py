@@ -86,7 +86,7 @@ def server(volumes: tuple[str, ...], **options: Any) -> int:
     from objstore.clock import SystemClock  # noqa: PLC0415 - keeps `--help` fast
 
     translation = translate(volumes, options, os.environ)
-    prepare_start(translation.settings)
+    prepare_start(translation.settings, "server")
     return run_node(
         translation.settings, partial(open_translated, translation, clock=SystemClock())
     )

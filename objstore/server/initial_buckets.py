@@ -41,9 +41,14 @@ async def _create(path: RequestPath, name: str, policy: bytes = b"") -> None:
     if await gateway.registry.find(name) is not None:
         return
     root, now = gateway.identities.identity_of(parts.root_keys.access_key), parts.clock.now()
-    await gateway.services.buckets.create_bucket(
-        Call(identity=root, now=now), CreateBucketInput(BucketName(name))
-    )
+    try:
+        await gateway.services.buckets.create_bucket(
+            Call(identity=root, now=now), CreateBucketInput(BucketName(name))
+        )
+    except ObjstoreError:
+        if await gateway.registry.find(name) is None:
+            raise
+        return  # Another node has created it in the meantime.
     if policy and (bucket := await gateway.registry.find(name)) is not None:
         access = BucketAccessService(gateway.registry, PrincipalIds(gateway.directory))
         await access.put_bucket_policy(

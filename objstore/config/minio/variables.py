@@ -31,11 +31,14 @@ _PROTECTIONS: Final = {
     "MINIO_KMS_": "objstore has no server-side encryption; encrypt the volume instead",
     "MINIO_SSE_": "objstore has no server-side encryption; encrypt the volume instead",
     "MINIO_IDENTITY_OPENID_": "register the OIDC provider through the IAM API instead",
+    "MINIO_IAM_JWKS_": "register the OIDC provider through the IAM API instead",
     "MINIO_IDENTITY_LDAP_": "objstore has no LDAP support",
     "MINIO_IDENTITY_TLS_": "objstore has no client certificate authentication",
     "MINIO_IDENTITY_PLUGIN_": "objstore has no authentication plugins",
-    "MINIO_POLICY_": "objstore has no authorization plugins",
-    "MINIO_IAM_": "objstore has no authorization plugins",
+    **dict.fromkeys(
+        ("MINIO_POLICY_PLUGIN_", "MINIO_POLICY_OPA_", "MINIO_IAM_OPA_"),
+        "objstore has no authorization plugins",
+    ),
     "MINIO_AUDIT_": "objstore has no audit targets; set OBJSTORE_AUDIT_LOG to a file or `-` instead",
     "MINIO_WORM": "objstore has no WORM mode",
 }

@@ -105,6 +105,7 @@ def test_variables_become_settings_and_the_rest_is_listed():
         "MINIO_BROWSER": "off",
         "MINIO_SERVER_URL": "https://s3.example",
         "MINIO_DEFAULT_BUCKETS": "one; two:download",
+        "MINIO_POLICY_NAME": "of an init script",
         "MINIO_PORT": "tcp://10.0.0.1:9000",
         "MINIO_KMS_SERVICE_HOST": "10.0.0.2",
         "MINIO_KMS_SECRET_KEY_FILE": "kms_master_key",
@@ -123,6 +124,7 @@ def test_variables_become_settings_and_the_rest_is_listed():
         "MINIO_ACCESS_KEY",
         "MINIO_IDENTITY_LDAP_ENABLE",
         "MINIO_IDENTITY_LDAP_SERVER_ADDR",
+        "MINIO_POLICY_NAME",
     ]
 
 
