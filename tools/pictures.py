@@ -28,12 +28,13 @@ from tests.needs import BROWSERS, PLAYWRIGHT, ROOT
 FOLDER = Path("/tmp/objstore-pictures")
 """Pages show where drives are: a short name."""
 IMAGES = ROOT / "docs" / "images"
-SIZE = {"width": 1120, "height": 640}
+SIZE = {"width": 1280, "height": 760}
 SIZE_OF_A_CLUSTER = {"width": 1280, "height": 690}
 """Three nodes beside each other."""
 Picture = tuple[str, str, str, str]
 """File, colours, place, and a text that tells when it is drawn."""
 OF_A_STORE: tuple[Picture, ...] = (
+    ("console-overview.png", "light", "#/overview", "Raw capacity"),
     ("console-objects.png", "light", "#/browse/photos", "hills.png"),
     ("console-object.png", "dark", "#/object/photos/hills.png", "Dolomites"),
     ("console-drives.png", "light", "#/cluster", "Drive 6"),

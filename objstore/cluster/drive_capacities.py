@@ -5,6 +5,7 @@ They are separate from the drive records, because older releases rewrite those a
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Final
 
 import msgspec
@@ -13,7 +14,14 @@ from objstore.cluster.control.store import ControlStore
 from objstore.model.names import DriveId
 from objstore.model.versioned import RecordCodec
 
-__all__ = ["CAPACITIES", "DriveCapacity", "read_capacities", "record_capacity"]
+__all__ = [
+    "CAPACITIES",
+    "DriveCapacity",
+    "read_capacities",
+    "read_drive_counts",
+    "record_capacity",
+    "sum_filesystems",
+]
 
 CAPACITIES: Final = "capacities/"
 _GROWN: Final = 1.05
@@ -31,14 +39,25 @@ class DriveCapacity(msgspec.Struct, frozen=True, array_like=True):
 _CODEC = RecordCodec(DriveCapacity, version=1)
 
 
+async def _read(control: ControlStore) -> dict[DriveId, DriveCapacity]:
+    items = await control.list(CAPACITIES)
+    return {DriveId(item.key.removeprefix(CAPACITIES)): _CODEC.decode(item.value) for item in items}
+
+
 async def read_capacities(control: ControlStore) -> dict[DriveId, int]:
     """Return the capacity in bytes of every slot that has reported one."""
-    capacities = {}
-    for item in await control.list(CAPACITIES):
-        record = _CODEC.decode(item.value)
-        slot = DriveId(item.key.removeprefix(CAPACITIES))
-        capacities[slot] = record.filesystem_bytes // record.drives_count
-    return capacities
+    records = await _read(control)
+    return {slot: one.filesystem_bytes // one.drives_count for slot, one in records.items()}
+
+
+async def read_drive_counts(control: ControlStore) -> dict[str, int]:
+    """Return the number of drives on the filesystem of every slot that has reported it."""
+    return {slot: record.drives_count for slot, record in (await _read(control)).items()}
+
+
+def sum_filesystems(bytes_by_slot: Mapping[str, float], drive_counts: Mapping[str, int]) -> int:
+    """Add up a filesystem figure that every drive reports, so that a shared filesystem counts once."""
+    return round(sum(value / drive_counts.get(slot, 1) for slot, value in bytes_by_slot.items()))
 
 
 async def record_capacity(

@@ -7,12 +7,14 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from typing import Final
 
 import msgspec
 import structlog
 
 from objstore.cluster.control.store import ControlStore
+from objstore.cluster.drive_capacities import read_drive_counts, sum_filesystems
 from objstore.jobs.job import Job, JobState, Scope
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Clock, Instant
@@ -75,6 +77,7 @@ class History(Job):
         self._before = metrics.totals()
         self._began = clock.now()
         self._is_loaded = False
+        self._drive_counts: dict[str, int] = {}
         self._of_hour: list[Point] = []
         self.minutes: deque[Point] = deque(maxlen=_MINUTES)
         self.hours: deque[Point] = deque(maxlen=_HOURS)
@@ -108,6 +111,10 @@ class History(Job):
 
     async def note(self) -> None:
         """Take note of what happened since the last time; keep everything when an hour is full."""
+        with suppress(
+            ObjstoreError
+        ):  # Use the previous counts while the control store is unavailable.
+            self._drive_counts = await read_drive_counts(self._control)
         point = self._point()
         self.minutes.append(point)
         self._of_hour.append(point)
@@ -126,7 +133,7 @@ class History(Job):
         totals, before = self._metrics.totals(), self._before
         self._before = totals
         sizes, free = (
-            sum(self._metrics.value(f"objstore_drive_{name}_bytes").values())
+            sum_filesystems(self._metrics.value(f"objstore_drive_{name}_bytes"), self._drive_counts)
             for name in ("size", "free")
         )
         done = Totals(
@@ -136,7 +143,7 @@ class History(Job):
             bytes_in=totals.bytes_in - before.bytes_in,
             bytes_out=totals.bytes_out - before.bytes_out,
         )
-        return Point(self._clock.now(), done, int(sizes - free), int(free))
+        return Point(self._clock.now(), done, sizes - free, free)
 
 
 def _joined(points: Sequence[Point]) -> Point:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from objstore.console.admin.activity import activity_operation
+from objstore.console.admin.capacity import capacity_operation
 from objstore.console.admin.explain import ExplainAsked, Explainer, Explanation
 from objstore.console.admin.history import history_operation
 from objstore.console.admin.operation import Operation
@@ -25,7 +26,7 @@ def store_operations(
     activity: JobActivity,
     history: History,
 ) -> Iterator[Operation]:
-    yield from StoreView(
+    store = StoreView(
         directories=backend.directories,
         remote_directories=backend.remote_directories,
         drives=backend.drives,
@@ -33,11 +34,15 @@ def store_operations(
         is_reduced=backend.settings.s3.is_reduced,
         readiness=readiness,
         metrics=path.parts.metrics,
-    ).operations()
+    )
+    yield from store.operations()
+    yield capacity_operation(
+        store.list_drives, backend.control, path.gateway.registry, backend.catalog
+    )
     yield Operation(
         method="GET",
         path="explain",
-        meaning="Where an object is stored: hash, partitions, drives, and the state of its shards.",
+        meaning="Get an object's placement: hash, partitions, drives and shard states.",
         serve=Explainer(
             path.gateway.registry, backend.catalog, backend.rings, backend.drives
         ).explain,

@@ -60,7 +60,7 @@ def configured(go, s3, iam, bucket):
         (f"settings/{bucket}", "Edit policy", r"bucket-access"),
         (f"settings/{bucket}", "Edit CORS", r"\?cors"),
         (f"settings/{bucket}", "Edit quota", r"\?quota"),
-        (f"object/{bucket}/k", "Edit tags", r"\?tagging"),
+        (f"object/{bucket}/k", "Edit tags", r"[?&]tagging"),
         ("policies", bucket, r"GetPolicyVersion"),
     )
 

@@ -7,6 +7,7 @@ import pytest
 from tests.console.conftest import watched
 
 PLACES = (
+    "overview",
     "buckets",
     "browse/BUCKET",
     "browse/no-such-bucket",
@@ -14,6 +15,7 @@ PLACES = (
     "settings/BUCKET",
     "transfers",
     "shares",
+    "keys",
     "people",
     "person/BUCKET",
     "group/BUCKET-group",
@@ -25,6 +27,11 @@ PLACES = (
 )
 FIRST_PAGE_BYTES_MAX = 100_000
 NARROWEST = 320
+COVERED_CONTROLS = """(selector) => [...document.querySelectorAll(selector)].filter((control) => {
+  const box = control.getBoundingClientRect();
+  const x = box.left + box.width / 2;
+  return [box.top + 1, box.bottom - 1].some((y) => !control.contains(document.elementFromPoint(x, y)));
+}).map((control) => control.outerHTML)"""
 GREW = "+3 MiB"
 
 
@@ -112,7 +119,7 @@ def test_a_drive_that_is_away_is_said_on_every_page(browser, console, cookies):
     def without_a_drive(route):
         answer = route.fetch()
         cluster = answer.json()
-        cluster["drives"][0] |= {"is_up": False, "cause": "its catalogue is damaged: x (drive=a)"}
+        cluster["drives"][0] |= {"is_up": False, "cause": "its catalog is damaged: x (drive=a)"}
         route.fulfill(response=answer, json=cluster)
 
     with watched(browser, storage_state=cookies, locale="zh-CN") as page:
@@ -122,3 +129,32 @@ def test_a_drive_that_is_away_is_said_on_every_page(browser, console, cookies):
         page.get_by_role("heading", name="磁盘").first.wait_for()
         page.get_by_text("目录已损坏").wait_for()
         page.unroute_all(behavior="wait")
+
+
+def test_no_panel_covers_a_control(go, page, s3, bucket):
+    """The selection bar, the upload panel and an error toast are shown together, on a desktop and on a phone."""
+    for number in range(20):
+        s3.put_object(Bucket=bucket, Key=f"{number:02}.txt", Body=b"x")
+    existing = {"name": "00.txt", "mimeType": "text/plain", "buffer": b"y"}
+    go(f"browse/{bucket}").get_by_label("Files", exact=True).set_input_files(existing)
+    page.get_by_role("link", name="1 upload needs attention").wait_for()
+    page.get_by_role("checkbox", name="Select 01.txt").click()
+    page.evaluate(
+        """async () => {
+          const main = document.querySelector("script[type=module]").src;
+          (await import(new URL("parts/toast.js", main))).say("An error. ".repeat(12), { isError: true });
+        }"""
+    )
+    page.locator(".toast").wait_for()
+    bars = ":is(.selection, .tray) :is(a, button)"
+    for width in (1280, 375):
+        page.set_viewport_size({"width": width, "height": 700})
+        for top, controls in (
+            (0, bars),
+            (10_000, f"{bars}, tbody tr:last-child :is(a, input, button)"),
+        ):
+            assert page.locator(controls).count() >= 7
+            page.wait_for_function(
+                f"([top, selector]) => (scrollTo(0, top), ({COVERED_CONTROLS})(selector).length === 0)",
+                arg=[top, controls],
+            )

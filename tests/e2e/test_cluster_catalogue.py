@@ -208,21 +208,21 @@ def test_a_node_is_drained_in_the_browser_and_taken_back(nodes, pattern):
         nodes[0].client().put_object(Bucket=bucket, Key="k", Body=pattern(1_000_000))
         page.goto(f"http://{nodes[0].console}/#/cluster")
         sign_in(page, nodes[0])
-        page.get_by_text("All 4 nodes are there.").wait_for()
+        page.get_by_text("4 of 4 nodes online.").wait_for()
         box = page.locator(".nodes > li").filter(has=page.get_by_role("heading", name=address))
-        box.get_by_text("Holds 33 % of the data").wait_for()
+        box.get_by_text("Stores 33% of the data").wait_for()
         assert Axe().run(page).response["violations"] == []
-        box.get_by_role("button", name="Drain…").click()
-        dialog = page.get_by_role("dialog", name=f"Drain {address}?")
-        copied = dialog.get_by_text("2 MB will be copied")  # two nodes keep two copies
+        box.get_by_role("button", name="Drain node…").click()
+        dialog = page.get_by_role("dialog", name=f"Drain node {address}?")
+        copied = dialog.get_by_text("will copy 1.9 MiB")  # two nodes keep two copies
         copied.wait_for()
-        dialog.get_by_text("33 % → 0 %").wait_for()
-        dialog.get_by_role("button", name="Drain", exact=True).click()
-        box.get_by_text("Empty: all its data is on the others").wait_for()
-        box.get_by_role("button", name="Let it hold data…").click()
-        page.get_by_role("dialog").get_by_role("button", name="Move data there").click()
-        box.get_by_text("Holds 33 % of the data").wait_for()
-        page.get_by_text("Data is moving").wait_for(state="hidden")
+        dialog.get_by_text("33% → 0%").wait_for()
+        dialog.get_by_role("button", name="Drain node", exact=True).click()
+        box.get_by_text("Drained: all its data has moved").wait_for()
+        box.get_by_role("button", name="Add node…").click()
+        page.get_by_role("dialog").get_by_role("button", name="Add node").click()
+        box.get_by_text("Stores 33% of the data").wait_for()
+        page.get_by_text("Rebalance in progress").wait_for(state="hidden")
 
 
 def test_a_changed_setting_and_a_made_user_are_known_at_once(pair):

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
+import shutil
+
+import pytest
 
 from tests.kit.clients.browser import Browser
 
@@ -57,3 +61,26 @@ def test_the_store_tells_how_it_is(run):
         assert (small["is_inline"], small["blocks"]) == (True, [])
 
     run(story)
+
+
+@pytest.mark.parametrize("directories", [1, 2, 4])
+def test_capacity_counts_a_shared_filesystem_once(run, directories):
+    """All directories of the test server are on one filesystem."""
+
+    async def story(web):
+        browser = Browser(web)
+        await browser.sign_in()
+        await browser.ask("PUT", "/s3/box/k", body=bytes(1000))
+        async with asyncio.timeout(60):  # Drive usage is polled in the background.
+            while True:
+                drives = (await browser.api("GET", "cluster"))[1]["drives"]
+                if all(drive["size_bytes"] for drive in drives):
+                    break
+                await asyncio.sleep(0.05)
+        capacity = (await browser.api("GET", "capacity"))[1]
+        size = shutil.disk_usage(drives[0]["directory"]).total
+        assert capacity["size_bytes"] == pytest.approx(size, rel=0.25)
+        assert 0 < capacity["free_bytes"] < capacity["size_bytes"]
+        assert (capacity["stored_bytes"], capacity["objects"], capacity["buckets"]) == (1000, 1, 1)
+
+    run(story, directories=directories)

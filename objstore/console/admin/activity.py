@@ -26,7 +26,7 @@ class OtherJob(msgspec.Struct, frozen=True):
     left: int | None
     """Remaining items, counted up to 1,000; null if unknown."""
     done: int | None
-    """Of the current or the last run."""
+    """Items completed in the current or last run."""
     ended: str | None
     error: str = ""
     """Why the last attempt failed; empty if it succeeded. The job is retried."""
@@ -64,7 +64,7 @@ def activity_operation(activity: JobActivity) -> Operation:
     return Operation(
         method="GET",
         path="activity",
-        meaning="Repair, rebalancing and other background jobs.",
+        meaning="Get the status of repair, rebalancing and other background jobs.",
         serve=serve,
         gives=Activity,
         action="objstore:GetActivity",

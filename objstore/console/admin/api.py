@@ -35,8 +35,8 @@ class AdminApi:
             MethodRoute("GET", "/openapi.json", self._openapi),
             *(MethodRoute(row.method, f"/{row.path}", partial(_serve, row)) for row in rows),
         ]
-        v1 = strict_router(routes, "The API has no operation of this name and method.")
-        self._router = strict_router([Mount("/v1", v1)], "The API begins with v1/.")
+        v1 = strict_router(routes, "No admin API operation has this path and method.")
+        self._router = strict_router([Mount("/v1", v1)], "Admin API paths start with v1/.")
 
     def app(self, authenticate: Callable[[Request], Awaitable[AdminPrincipal]]) -> ASGIApp:
         """Return an application to mount. It authenticates each request before routing it."""

@@ -32,12 +32,12 @@ class DataRing(ShardLocations, Protocol):
     """Shard locations, plus the ring partition of a block, which the console draws."""
 
     def partition(self, block_id: bytes, ring_version: int) -> PartitionId:
-        """Return the arc of a ring that a block lies on."""
+        """Return the ring partition of a block."""
         ...
 
 
 class ExplainAsked(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Which object."""
+    """The object to locate."""
 
     bucket: str
     key: str
@@ -45,44 +45,44 @@ class ExplainAsked(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Shard(msgspec.Struct, frozen=True):
-    """A shard, or a copy."""
+    """A shard or a full copy of a block."""
 
     number: int
     slot: str | None
-    """The drive, as `cluster` names it; null where no drive has it."""
+    """The drive's slot, as in `GET cluster`; null if no drive has the shard."""
     state: State
 
 
 class Block(msgspec.Struct, frozen=True):
-    """A piece of the object that is spread as a whole."""
+    """A part of the object that is replicated or erasure-coded as a unit."""
 
     part: int
     number: int
     partition: int
-    """Of the data ring."""
+    """The data ring partition."""
     ring_version: int
     shards: list[Shard]
 
 
 class Explanation(msgspec.Struct, frozen=True):
-    """Where it lies."""
+    """An object's placement."""
 
     size: int
     hash: str
-    """Of the key."""
+    """The hash of the object key."""
     partition: int
-    """Of the catalogue."""
+    """The catalog partition."""
     is_inline: bool
-    """Its bytes are in the catalogue."""
+    """The object data is stored in the catalog."""
     scheme: str | None
-    """`k+m`: any k shards of a block are enough."""
+    """`k+m`: k data shards and m parity shards."""
     blocks_count: int
     blocks: list[Block]
-    """The first ones."""
+    """The first 32 blocks."""
 
 
 class Explainer:
-    """Serves it."""
+    """The handler of `GET explain`."""
 
     def __init__(
         self,
@@ -97,10 +97,10 @@ class Explainer:
         self._drives = drives
 
     async def explain(self, principal: AdminPrincipal, asked: ExplainAsked) -> Explanation:
-        """Look an object up and ask its drives. Raises `ConsoleError` for one that is not there."""
+        """Look up an object and query its drives. Raises `ConsoleError` if it does not exist."""
         bucket = await self._registry.find(asked.bucket)
         if bucket is None:
-            raise ConsoleError(404, "NoSuchBucket", "There is no such bucket.")
+            raise ConsoleError(404, "NoSuchBucket", "The bucket does not exist.")
         if bucket.owner != principal.caller.identity.canonical_id:
             # The answer shows existence and size, which another tenant has to permit.
             principal.require("ListObjectsV2", bucket, query={"prefix": asked.key})
@@ -108,7 +108,7 @@ class Explainer:
         version_id = None if asked.version_id is None else VersionId(asked.version_id)
         version = (await self._catalog.find(bucket, key, version_id)).version
         if version is None or version.is_delete_marker:
-            raise ConsoleError(404, "NoSuchKey", "There is no such object.")
+            raise ConsoleError(404, "NoSuchKey", "The object does not exist.")
         extents, count = await self._extents(bucket, version)
         blocks = islice(
             ((extent, number) for extent in extents for number in range(extent.blocks_count)),

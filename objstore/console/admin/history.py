@@ -16,37 +16,37 @@ __all__ = ["History", "HistoryAsked", "Point", "history_operation"]
 
 
 class HistoryAsked(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Which past."""
+    """The time span to return."""
 
     span: Literal["hour", "day", "month"] = "hour"
 
 
 class Point(msgspec.Struct, frozen=True):
-    """What happened in one step."""
+    """The totals of one time step."""
 
     at: str
     """The end of the step."""
     requests: int
     errors: int
-    """Answers that tell of a fault of the server."""
+    """Responses that report a server error."""
     seconds: float
-    """Of all requests together."""
+    """The total duration of all requests."""
     bytes_in: int
     bytes_out: int
     used_bytes: int
-    """On the filesystems of all drives, at the end of the step."""
+    """Used space at the end of the step, on the filesystems of this node's drives. Each filesystem counts once."""
     free_bytes: int
 
 
 class History(msgspec.Struct, frozen=True):
-    """The past of this node, the oldest step first."""
+    """The metrics history of this node, oldest step first."""
 
     step_s: int
     since: str
-    """Nothing is known of before."""
+    """The start of the recorded history."""
     points: list[Point]
     node: str = ""
-    """Its address, where it is one of several."""
+    """The node's address; empty on a standalone node."""
 
 
 def history_operation(recorder: Recorder, address: str) -> Operation:
@@ -68,7 +68,7 @@ def history_operation(recorder: Recorder, address: str) -> Operation:
     return Operation(
         method="GET",
         path="metrics",
-        meaning="Requests, bytes and drive usage of the last hour, day or month.",
+        meaning="Get requests, traffic and filesystem usage for the last hour, day or month.",
         serve=serve,
         takes=HistoryAsked,
         gives=History,

@@ -16,17 +16,17 @@ from objstore.service.iam.permission import require
 __all__ = ["flattened", "iam_operations"]
 
 _DOCUMENTS: Final = frozenset({"AssumeRolePolicyDocument", "Document", "PolicyDocument"})
-"""Members that AWS percent-encodes in its answers."""
+"""Members that AWS percent-encodes in its responses."""
 
 
 def iam_operations(
     actions: Mapping[str, Mapping[str, Handler]], directory: Directory
 ) -> Iterator[Operation]:
-    """Yield an operation for each action of each service that needs somebody who asks."""
+    """Yield an operation for each action that requires an authenticated caller."""
     for service, handlers in actions.items():
         for name in sorted(handlers.keys() - UNSIGNED):
             handler = handlers[name]
-            meaning = (handler.__doc__ or f"{name}, as AWS has it.").partition("\n")[0]
+            meaning = (handler.__doc__ or f"The AWS action {name}.").partition("\n")[0]
             yield Operation(
                 method="POST",
                 path=f"{service}/{name}",

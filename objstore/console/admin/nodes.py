@@ -27,51 +27,51 @@ __all__ = [
     "put_together",
 ]
 
-_THERE: Final = frozenset({"self", "alive", "suspect"})
+_ONLINE: Final = frozenset({"self", "alive", "suspect"})
 NextLoss: TypeAlias = Literal["nothing", "writes", "pause", "data"]
-"""What the loss of one more node would cost: nothing; new large objects until it is back; a pause until it is back; or data."""
+"""The effect of losing one more node: none, no large writes, unavailability until a node returns, or data loss."""
 
 
 class Node(msgspec.Struct, frozen=True, kw_only=True):
-    """A node."""
+    """A cluster node."""
 
     address: str
     node_id: str
-    """Empty for one that was never heard."""
+    """Empty if the node has never connected."""
     zone: str
     version: str
     state: str
-    """`self` for the one that answers, `alive`, `suspect`, `down`, `out`, `refused`, `unreached`, or `unlisted`: it holds data,
-    and is no longer in the list that nodes are started with."""
+    """`self` (the responding node), `alive`, `suspect`, `down`, `out`, `refused`, `unreached`, or `unlisted` (it stores data
+    but is no longer in `--join`)."""
     problem: str
-    """What somebody should do something about."""
+    """A problem that needs operator action; empty if there is none."""
     holds_data: bool
-    """It has drives."""
+    """The node has drives."""
     out: str
-    """Why it gets no data: `new`, nobody has asked for that; `drained`; `absent`, or `removed` for good. Empty where it does."""
+    """Why the node receives no data: `new` (not added yet), `drained`, `absent` (marked out) or `removed`. Otherwise empty."""
     share: float
-    """Of all data, as the newest ring has it."""
+    """The node's fraction of all data in the latest ring."""
 
 
 class Nodes(msgspec.Struct, frozen=True, kw_only=True):
-    """All nodes, and where data is on its way."""
+    """All nodes, and the rebalance status."""
 
     nodes: list[Node]
     next_loss: NextLoss
     is_in_place: bool
-    """All data is where it belongs."""
+    """The data is balanced."""
     pace: int
-    """How many hundredths of the time a move may take; 0 stops it."""
+    """The rebalance throttle, in percent of time; 0 pauses it."""
     move: MoveProgress | None
-    """Of the present ring; null where none has begun."""
+    """Rebalance progress for the current ring; null if none has started."""
 
 
 class ChangeAsked(ChangeRequest, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Which nodes are to hold data, and how fast it may move there."""
+    """A request to add, drain or remove a node, or to set the rebalance throttle."""
 
 
 class NodesView:
-    """Serves them."""
+    """Handlers of the node operations."""
 
     def __init__(
         self,
@@ -86,11 +86,10 @@ class NodesView:
         self._redundancy = redundancy
 
     def operations(self) -> Iterator[Operation]:
-        """Yield what the admin API does with nodes."""
         yield Operation(
             method="GET",
             path="nodes",
-            meaning="The nodes of a cluster, what the next loss would cost, and how far data is that moves.",
+            meaning="Get the cluster nodes, the effect of another node failure, and rebalance progress.",
             serve=self.nodes,
             gives=Nodes,
             action="objstore:GetCluster",
@@ -98,7 +97,7 @@ class NodesView:
         yield Operation(
             method="POST",
             path="nodes",
-            meaning="Let nodes hold data or give it away, and say how fast it moves; or see what that would be (`is_trial`).",
+            meaning="Add, drain or remove a node, or throttle the rebalance. `is_trial` requests a dry run.",
             serve=self.change,
             takes=ChangeAsked,
             gives=Outlook,
@@ -106,7 +105,6 @@ class NodesView:
         )
 
     async def nodes(self, _: AdminPrincipal, __: Nothing) -> Nodes:
-        """Tell how all nodes are, and how far data is that moves."""
         outlook = await self._changes.carry_out(ChangeRequest(is_trial=True))
         nodes = list(put_together(self._views(), outlook.nodes))
         move = outlook.move
@@ -123,12 +121,12 @@ class NodesView:
         )
 
     async def change(self, _: AdminPrincipal, asked: ChangeAsked) -> Outlook:
-        """Carry out a change, or say what it would be."""
+        """Apply a change, or return its plan for a dry run."""
         return await self._changes.carry_out(asked)
 
 
 def put_together(views: Sequence[NodeView], holding: Sequence[HoldingNode]) -> Iterator[Node]:
-    """Yield each node that is in the list or has data. One that was drained and taken out of the list is gone."""
+    """Yield each node that is in `--join` or still stores data."""
     left = {node.address: node for node in holding}
     for view in views:
         held = left.pop(view.address, None)
@@ -159,10 +157,10 @@ def put_together(views: Sequence[NodeView], holding: Sequence[HoldingNode]) -> I
 
 
 def next_loss(nodes: Sequence[Node], outlook: Outlook, scheme: Scheme) -> NextLoss:
-    """Say what the loss of one more node would cost."""
+    """Return the effect of losing one more node."""
     holding = [node for node in nodes if node.holds_data]
-    there = [node for node in holding if node.state in _THERE]
-    # What was on a node that is away is made anew elsewhere, and counts until that is done.
+    there = [node for node in holding if node.state in _ONLINE]
+    # An offline node counts until its data has been rebuilt elsewhere.
     away = [
         node for node in holding if node not in there and (node.share or not outlook.is_in_place)
     ]

@@ -19,13 +19,12 @@ _ERROR: Final = {
     "properties": {
         "code": {"type": "string"},
         "message": {"type": "string"},
-        "action": {"type": "string", "description": "What the caller would have to be allowed."},
+        "action": {"type": "string", "description": "The permission that the caller lacks."},
     },
 }
 
 
 def describe(operations: Iterable[Operation]) -> dict[str, Any]:
-    """Return the document."""
     rows = tuple(operations)
     kinds = dict.fromkeys(kind for row in rows for kind in (row.takes, row.gives))
     schemas, components = msgspec.json.schema_components(kinds, ref_template=_SCHEMAS)
@@ -35,8 +34,8 @@ def describe(operations: Iterable[Operation]) -> dict[str, Any]:
         paths.setdefault(f"/{row.path}", {})[row.method.lower()] = _operation(row, schema_of)
     return {
         "openapi": "3.1.0",
-        "info": {"title": "objstore: administration", "version": __version__},
-        "servers": [{"url": "/_/api/v1", "description": "On the port of S3."}],
+        "info": {"title": "objstore admin API", "version": __version__},
+        "servers": [{"url": "/_/api/v1", "description": "The S3 port."}],
         "security": [{"signature": []}],
         "paths": paths,
         "components": {
@@ -46,7 +45,7 @@ def describe(operations: Iterable[Operation]) -> dict[str, Any]:
                     "type": "apiKey",
                     "in": "header",
                     "name": "Authorization",
-                    "description": "Signature Version 4 for the service s3, as of `curl --aws-sigv4 aws:amz:REGION:s3`.",
+                    "description": "AWS Signature Version 4 for the service s3, as in `curl --aws-sigv4 aws:amz:REGION:s3`.",
                 }
             },
         },
@@ -70,12 +69,12 @@ def _operation(row: Operation, schema_of: dict[type[Any], dict[str, Any]]) -> di
         content = {"application/json": {"schema": schema_of[row.takes]}}
         shown["requestBody"] = {"content": content}
     if row.action:
-        shown["description"] = f"Needs `{row.action}`."
+        shown["description"] = f"Requires the permission `{row.action}`."
     answer = {"application/json": {"schema": schema_of[row.gives]}}
     error = {"application/json": {"schema": {"$ref": _SCHEMAS.format(name="Error")}}}
     shown["responses"] = {
-        "200": {"description": "Done.", "content": answer},
-        "default": {"description": "Refused.", "content": error},
+        "200": {"description": "Success.", "content": answer},
+        "default": {"description": "Error.", "content": error},
     }
     return shown
 

@@ -14,23 +14,23 @@ __all__ = ["Nothing", "Operation"]
 
 
 class Nothing(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """No parameters, or no answer."""
+    """No parameters, or an empty response."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Operation:
-    """A request and what serves it."""
+    """An admin API route and its handler."""
 
     method: str
     path: str
-    """Behind `/api/v1/`; `{name}` is a parameter."""
+    """Relative to `/api/v1/`; `{name}` is a parameter."""
     meaning: str
-    """A line for the documentation."""
+    """The OpenAPI summary."""
     serve: Callable[[AdminPrincipal, Any], Awaitable[Any]]
     takes: type[Any] = Nothing
-    """Parameters: of the query for GET, of the JSON document for others."""
+    """The parameter type: the query string for GET and DELETE, otherwise the JSON body."""
     gives: type[Any] = Nothing
     action: str = ""
-    """What the caller must be allowed in the whole store; others judge by what they are about."""
+    """The store-wide permission that the caller needs. If empty, the handler authorizes the request."""
     is_long: bool = False
-    """It ends when the client is gone."""
+    """The handler is cancelled when the client disconnects."""

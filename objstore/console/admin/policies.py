@@ -67,7 +67,7 @@ class PolicyViews:
         yield Operation(
             method="GET",
             path="bucket-access",
-            meaning="The policy of a bucket and its public access. Needs s3:GetBucketPolicy.",
+            meaning="Get a bucket's policy and public access. Requires s3:GetBucketPolicy.",
             serve=self._bucket_access,
             takes=BucketAccessQuery,
             gives=BucketAccess,
@@ -75,7 +75,7 @@ class PolicyViews:
         yield Operation(
             method="GET",
             path="policy-warnings",
-            meaning="Stored policies with unsupported parts, among those that the caller may read.",
+            meaning="List the policies that the caller can read and that have unsupported parts.",
             serve=self._warnings,
             gives=PolicyWarnings,
             is_long=True,
@@ -86,7 +86,7 @@ class PolicyViews:
     ) -> BucketAccess:
         bucket = await self._registry.find(query.bucket)
         if bucket is None:
-            raise ConsoleError(404, "NoSuchBucket", "There is no such bucket.")
+            raise ConsoleError(404, "NoSuchBucket", "The bucket does not exist.")
         principal.require("GetBucketPolicy", bucket)
         principals = PrincipalIds(self._directory)
         text = await principals.shown(bucket.policy.decode(), bucket.policy_ids, bucket.owner)

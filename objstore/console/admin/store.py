@@ -25,53 +25,53 @@ from objstore.storage import Drive as StoreDrive
 __all__ = ["Cluster", "Drive", "RingShape", "StoreView"]
 
 _ARCS_SHOWN: Final = 256
-_ANSWER_S: Final = 2.0
-_NO_ROOM: Final = {"size_bytes": 0, "free_bytes": 0, "reserve_bytes": 0, "errors": 0}
+_TIMEOUT_S: Final = 2.0
+_NO_USAGE: Final = {"size_bytes": 0, "free_bytes": 0, "reserve_bytes": 0, "errors": 0}
 
 
 class Drive(msgspec.Struct, frozen=True):
-    """A directory that holds data."""
+    """A data directory."""
 
     slot: str
-    """Its name in the rings; empty for one that was never in service."""
+    """The drive's ID in the rings; empty if it was never in service."""
     directory: str
     is_up: bool
     cause: str
-    """Why it is away."""
+    """Why the drive is offline."""
     size_bytes: int
     free_bytes: int
     reserve_bytes: int
-    """Kept free for deletes and repairs."""
+    """Space reserved for deletes and repairs."""
     errors: int
-    """Since it was opened."""
+    """Errors since the drive was opened."""
     node: str = ""
-    """Address of its node, which `directory` begins with; empty for the one that answers."""
+    """The node's address, which also prefixes `directory`; empty for drives of the responding node."""
 
 
 class RingShape(msgspec.Struct, frozen=True):
-    """The ring that new data is placed by."""
+    """The ring that determines the placement of new data."""
 
     version: int
     partitions: int
     width: int
     homes: list[list[int]]
-    """Of 256 arcs of equal size, the drives of the first partition in each, as places in `slots`."""
+    """For each of 256 equal arcs, the primary drives of its first partition, as indexes into `slots`."""
     slots: list[str]
 
 
 class Cluster(msgspec.Struct, frozen=True):
-    """What the store is made of, and how it is."""
+    """The drives, ring and health of the store."""
 
     cluster_id: str
     node_id: str
     state: str
     """`ready`, `starting` or `draining`."""
     scheme: str
-    """`k+m`: any k shards of a block are enough."""
+    """`k+m`: k data shards and m parity shards."""
     durable_shards_min: int
-    """So many are on the drives when a write is acknowledged."""
+    """The number of shards that must be durable before a write is acknowledged."""
     problems: dict[str, str]
-    """What fails at present, and what somebody should do."""
+    """Current problems by subject, with the recommended action."""
     drives: list[Drive]
     ring: RingShape
 
@@ -93,7 +93,7 @@ class StoreView:
         yield Operation(
             method="GET",
             path="cluster",
-            meaning="The drives, the ring and the health of the store.",
+            meaning="Get the drives, ring and health of the store.",
             serve=self._cluster,
             gives=Cluster,
             action="objstore:GetCluster",
@@ -109,14 +109,18 @@ class StoreView:
             scheme=f"{scheme.k}+{scheme.m}",
             durable_shards_min=scheme.durable_shards_min,
             problems={**readiness.problems(), **readiness.notices()},
-            drives=[*self._drives(), *await self._remote_drives()],
+            drives=await self.list_drives(),
             ring=_shape(self.rings.current),
         )
+
+    async def list_drives(self) -> list[Drive]:
+        """Return the drives of all nodes."""
+        return [*self._drives(), *await self._remote_drives()]
 
     def _drives(self) -> list[Drive]:
         """Return the local drives with the usage that was last polled."""
         names = ("size_bytes", "free_bytes", "reserve_bytes", "errors")
-        room = {name: self.metrics.value(f"objstore_drive_{name}") for name in names}
+        usage = {name: self.metrics.value(f"objstore_drive_{name}") for name in names}
         sites = self.directories
         found = [(site.slot, site.path, site.drive is not None, site.cause) for site in sites.sites]
         found += [
@@ -129,7 +133,7 @@ class StoreView:
                 is_up=is_up,
                 cause=cause,
                 node="",
-                **{name: int(values.get(slot, 0)) for name, values in room.items()},
+                **{name: int(values.get(slot, 0)) for name, values in usage.items()},
             )
             for slot, path, is_up, cause in found
         ]
@@ -158,11 +162,11 @@ async def _remote_drive(drive: StoreDrive, site: PublishedDirectory) -> Drive:
     """Query the usage of a remote drive. One that does not respond is reported as offline."""
     node = site.directory.partition(" ")[0]
     try:
-        async with asyncio.timeout(_ANSWER_S):
+        async with asyncio.timeout(_TIMEOUT_S):
             usage = await drive.usage()
     except (ObjstoreError, TimeoutError) as error:
-        cause = site.cause or getattr(error, "message", "") or "no answer"
-        return Drive(site.slot, site.directory, is_up=False, cause=cause, node=node, **_NO_ROOM)
+        cause = site.cause or getattr(error, "message", "") or "no response"
+        return Drive(site.slot, site.directory, is_up=False, cause=cause, node=node, **_NO_USAGE)
     return Drive(
         site.slot,
         site.directory,

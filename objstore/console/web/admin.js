@@ -86,6 +86,11 @@ export const search = (query, signal) =>
 /** @param {AbortSignal} [signal] */
 export const readCluster = (signal) => /** @type {Promise<Cluster>} */ (ask("GET", "api/v1/cluster", undefined, signal));
 
+/** @typedef {{size_bytes: number, free_bytes: number, stored_bytes: number, objects: number, buckets: number}} Capacity */
+
+/** @param {AbortSignal} [signal] */
+export const readCapacity = (signal) => /** @type {Promise<Capacity>} */ (ask("GET", "api/v1/capacity", undefined, signal));
+
 /**
  * @typedef {object} ClusterNode
  * @property {string} address

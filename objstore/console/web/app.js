@@ -1,4 +1,4 @@
-// The frame: who one is, where one can go, and the page that is open.
+// The application frame: navigation, account menu and the open page.
 
 import { Button } from "./parts/button.js";
 import { Dialog, Dialogs, openDialog } from "./parts/dialog.js";
@@ -7,7 +7,7 @@ import { Icon, Mark } from "./parts/icon.js";
 import { Menu } from "./parts/menu.js";
 import { Waiting } from "./parts/page.js";
 import { say, Toasts } from "./parts/toast.js";
-import { Fragment, h, useEffect, useState } from "./preact.js";
+import { Fragment, h, useEffect, useRef, useState } from "./preact.js";
 import { href, usePlace } from "./router.js";
 import { areKeysOn, KeysHelp, useKeys } from "./keys.js";
 import { Dock } from "./pages/dock.js";
@@ -23,10 +23,12 @@ import { LANGUAGES, speak, t, useLanguage } from "./texts.js";
 
 /** @type {Record<string, () => Promise<{Page: Page}>>} */
 const PAGES = {
+  overview: () => import("./pages/overview.js"),
   buckets: () => import("./pages/buckets.js"),
   browse: () => import("./pages/objects.js"),
   object: () => import("./pages/object.js"),
   settings: () => import("./pages/settings.js"),
+  keys: () => import("./pages/my_keys.js"),
   people: () => import("./pages/people.js"),
   person: () => import("./pages/person.js"),
   group: () => import("./pages/group.js"),
@@ -44,10 +46,12 @@ const PAGES = {
  *   action?: string, ofSeveral?: import("./texts.js").TextKey}[]} `ofSeveral`: the text of a cluster
  */
 const MENU = [
+  { page: "overview", icon: "home", text: "nav.overview" },
   { page: "buckets", icon: "bucket", text: "nav.buckets", also: ["browse", "object", "settings"] },
   { page: "transfers", icon: "transfers", text: "nav.transfers" },
   { page: "shares", icon: "link", text: "nav.shares" },
-  { page: "people", icon: "key", text: "nav.people", also: ["person", "group"], action: "iam:ListUsers" },
+  { page: "keys", icon: "key", text: "nav.my-keys" },
+  { page: "people", icon: "users", text: "nav.people", also: ["person", "group"], action: "iam:ListUsers" },
   { page: "policies", icon: "policy", text: "nav.policies", action: "iam:ListPolicies" },
   { page: "refused", icon: "deny", text: "nav.refused", action: "iam:ListRefusedRequests" },
   { page: "cluster", icon: "cluster", text: "nav.cluster", ofSeveral: "nav.nodes", action: "objstore:GetCluster" },
@@ -64,7 +68,19 @@ export function App() {
     return h("main", { class: "alone" }, h(Failure, { error: new Error(t("error.NoConnection")), retry }), h(Toasts, null));
   }
   if (!session.signed_in) return h(Fragment, null, h(SignIn, null), h(Toasts, null));
-  return h(Fragment, null, h(Frame, null), h(Dialogs, null), isOver && h(EndedSession, null), h(Toasts, null));
+  return h(Fragment, null, h(Frame, null), h(Dialogs, null), isOver && h(EndedSession, null), h(Tray, null));
+}
+
+/** The bar at the bottom that holds toasts and upload progress. The page reserves its height, so it hides no control. */
+function Tray() {
+  const element = useRef(/** @type {HTMLDivElement | null} */ (null));
+  useEffect(() => {
+    const tray = /** @type {HTMLDivElement} */ (element.current);
+    const observer = new ResizeObserver(() => document.documentElement.style.setProperty("--tray", `${tray.offsetHeight}px`));
+    observer.observe(tray);
+    return () => observer.disconnect();
+  }, []);
+  return h("div", { class: "tray", ref: element }, h(Toasts, null), h(Dock, null));
 }
 
 function Frame() {
@@ -91,7 +107,6 @@ function Frame() {
       h("div", { class: "nav-foot" }, h(Preferences, null), h(Account, null)),
     ),
     h("main", { id: "content", tabIndex: -1 }, h(Notice, null), h(OpenPage, { place })),
-    h(Dock, null),
   );
 }
 

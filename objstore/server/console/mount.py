@@ -139,7 +139,7 @@ def _operations(parts: GatewayParts, gateway: Gateway) -> Iterator[Operation]:
     yield Operation(
         method="GET",
         path="buckets",
-        meaning="Buckets with what is in them.",
+        meaning="List buckets with their usage, quota and public access.",
         serve=buckets.list,
         takes=BucketsAsked,
         gives=Buckets,
@@ -147,7 +147,7 @@ def _operations(parts: GatewayParts, gateway: Gateway) -> Iterator[Operation]:
     yield Operation(
         method="POST",
         path="may",
-        meaning="What the caller may do with buckets and objects.",
+        meaning="Check the caller's permissions on buckets and objects.",
         serve=buckets.may,
         takes=MayAsked,
         gives=MayAnswers,
@@ -155,7 +155,7 @@ def _operations(parts: GatewayParts, gateway: Gateway) -> Iterator[Operation]:
     yield Operation(
         method="GET",
         path="search",
-        meaning="The newest or largest objects below a prefix, or those with a word in their name.",
+        meaning="Search the objects under a prefix by name, sorted by name, date or size.",
         serve=search.search,
         takes=SearchAsked,
         gives=Found,
@@ -176,12 +176,12 @@ def _share_operations(parts: GatewayParts, gateway: Gateway) -> Iterator[Operati
         gateway.services.lists.find_version,
     )
     yield Operation(
-        method="GET", path="shares", meaning="Links to objects.", serve=shares.working, gives=Shares
+        method="GET", path="shares", meaning="List share links.", serve=shares.working, gives=Shares
     )
     yield Operation(
         method="POST",
         path="shares",
-        meaning="Make a link to an object that the caller may read.",
+        meaning="Create a share link (presigned URL) for an object that the caller can read.",
         serve=shares.create,
         takes=NewShare,
         gives=ShownShare,
@@ -189,7 +189,7 @@ def _share_operations(parts: GatewayParts, gateway: Gateway) -> Iterator[Operati
     yield Operation(
         method="DELETE",
         path="shares/{id}",
-        meaning="Revoke a link.",
+        meaning="Revoke a share link.",
         serve=shares.revoke,
         takes=ShareNamed,
     )

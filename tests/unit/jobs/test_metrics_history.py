@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from objstore.cluster.control.sqlite_store import SqliteControlStore
+from objstore.cluster.drive_capacities import DriveCapacity, record_capacity
 from objstore.jobs.metrics_history import History
 from objstore.model.instant import Instant
 from objstore.observability.metrics import Gauge, Metrics
@@ -53,6 +54,25 @@ def test_minutes_add_up_to_hours_and_the_oldest_go(tmp_path) -> None:
             assert (last.used_bytes, last.free_bytes) == (70, 80)
             assert sum(hour.done.requests for hour in history.hours) == 25 * 60 * 3
             assert (history.hours[-1].done.bytes_out, history.hours[-1].at) == (360, clock.at)
+
+    asyncio.run(story())
+
+
+def test_a_shared_filesystem_counts_once(tmp_path) -> None:
+    """Drives a and b are directories of one filesystem; c has its own."""
+
+    async def story() -> None:
+        async with SqliteControlStore.open(tmp_path / "control.sqlite") as control:
+            metrics = Metrics()
+            for name, values in (("size", (100, 100, 50)), ("free", (30, 30, 10))):
+                by_slot = dict(zip("abc", values, strict=True))
+                metrics.add(Gauge(f"objstore_drive_{name}_bytes", "", by_slot.copy, "drive"))
+            for slot, size, count in (("a", 100, 2), ("b", 100, 2), ("c", 50, 1)):
+                capacity = DriveCapacity(slot, size, count)
+                await record_capacity(control, slot, capacity, is_count_complete=True)
+            history = History(metrics, Clock(), control, "node")
+            await history.note()
+            assert (history.minutes[0].used_bytes, history.minutes[0].free_bytes) == (110, 40)
 
     asyncio.run(story())
 

@@ -94,7 +94,7 @@ export function Access({ bucket }) {
       { class: "actions" },
       !isPrivate(access) && h(Button, { onClick: () => void restrict() }, t("private.make")),
       !access.grants.length && h(Button, { onClick: publish }, `${t("public.make")}…`),
-      h(Button, { kind: "quiet", icon: "policy", onClick: () => edit(access) }, t("policy.edit")),
+      h(Button, { icon: "policy", onClick: () => edit(access) }, t("policy.edit")),
     ),
   ]);
 }

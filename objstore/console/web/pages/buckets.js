@@ -15,11 +15,9 @@ import { Search } from "../parts/search.js";
 import { say } from "../parts/toast.js";
 import { h, useState } from "../preact.js";
 import { go, href } from "../router.js";
-import { createBucket } from "../s3.js";
 import { useLoaded } from "../state/loading.js";
 import { may, useSession } from "../state/session.js";
 import { t } from "../texts.js";
-import { openBucketDeletion } from "./bucket_deletion.js";
 import { ByName, prefixHref } from "./by_name.js";
 import { FirstSteps } from "./first_steps.js";
 import { GrowthCell, spanOf } from "./growth.js";
@@ -198,6 +196,7 @@ function CreateBucket({ close }) {
     // S3 makes a bucket again for its owner, who would take old objects for new ones.
     const { buckets } = await listBuckets({ prefix: name, limit: 1 });
     if (buckets[0]?.name === name) throw new Error(t("error.BucketAlreadyOwnedByYou"));
+    const { createBucket } = await import("../s3.js");
     await createBucket(name);
     say(t("bucket.created", { name: quoted(name) }), { action: copyCommand(createBucketCommand(name)) });
     go(href("browse", name));
@@ -215,3 +214,14 @@ function CreateBucket({ close }) {
     }),
   );
 }
+
+/**
+ * Load the deletion dialog on demand, which keeps it and the S3 client out of the first page.
+ *
+ * @type {typeof import("./bucket_deletion.js").openBucketDeletion}
+ */
+const openBucketDeletion = (bucket, changed) =>
+  void import("./bucket_deletion.js").then(
+    (module) => module.openBucketDeletion(bucket, changed),
+    () => say(t("error.upgraded"), { isError: true }),
+  );

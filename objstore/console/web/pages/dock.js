@@ -1,4 +1,4 @@
-// What is being sent, at the foot of every page, for as long as there is something to say.
+// The upload progress panel at the bottom of every page.
 
 import { formatBytes, formatDuration } from "../format.js";
 import { Button } from "../parts/button.js";
@@ -52,6 +52,7 @@ export function Dock() {
         "p",
         null,
         text,
+        text && sum.problems > 0 && " · ",
         sum.problems > 0 && h("a", { class: "bad", href: href("transfers") }, t("problems", { count: sum.problems })),
       ),
       sum.left > 0 && [
@@ -61,6 +62,6 @@ export function Dock() {
     ),
     isDone
       ? h(Button, { kind: "quiet", icon: "close", label: t("close"), onClick: () => setSeen(true) })
-      : h("a", { class: "button quiet", href: href("transfers") }, t("details")),
+      : h("a", { class: "button plain", href: href("transfers") }, t("details")),
   );
 }

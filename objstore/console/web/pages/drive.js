@@ -77,3 +77,13 @@ function Strip({ ring: { homes, slots, partitions }, slot, places }) {
     found !== undefined && h("path", { class: "found", d: `M${found + 0.5} 0V${STRIP_HEIGHT}` }),
   );
 }
+
+/** @param {import("../admin.js").ClusterNode} node */
+export const isOnline = ({ state }) => ["self", "alive", "suspect"].includes(state);
+
+/**
+ * Return the nodes that should be online but are not.
+ *
+ * @param {{nodes: import("../admin.js").ClusterNode[]}} cluster
+ */
+export const offlineNodes = ({ nodes }) => nodes.filter((node) => !isOnline(node) && !node.out);

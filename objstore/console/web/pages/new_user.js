@@ -12,7 +12,7 @@ import { may } from "../state/session.js";
 import { t } from "../texts.js";
 import { NewKey } from "./new_key.js";
 
-/** @typedef {"read" | "write" | "read-bucket" | "write-bucket" | "admin" | "none"} Preset */
+/** @typedef {"read" | "write" | "read-bucket" | "write-bucket" | "own-keys" | "admin" | "none"} Preset */
 /** @typedef {Preset | `arn:${string}`} Rights a preset, or the ARN of a managed policy */
 
 /** @type {Partial<Record<Rights, string>>} */
@@ -47,6 +47,18 @@ export function bucketPolicy(bucket, mayWrite) {
   };
 }
 
+/** Lets each user manage their own access keys. The second resource matches users that have a path. */
+const OWN_KEYS_POLICY = {
+  Version: "2012-10-17",
+  Statement: [
+    {
+      Effect: "Allow",
+      Action: ["iam:ListAccessKeys", "iam:CreateAccessKey", "iam:UpdateAccessKey", "iam:DeleteAccessKey"],
+      Resource: ["arn:aws:iam::*:user/${aws:username}", "arn:aws:iam::*:user/*/${aws:username}"],
+    },
+  ],
+};
+
 /** @param {Rights} rights */
 export const needsBucket = (rights) => rights === "read-bucket" || rights === "write-bucket";
 
@@ -63,18 +75,19 @@ export async function allow(kind, name, rights, bucket, inline = []) {
   const holder = { [`${kind}Name`]: name };
   const arn = rights.startsWith("arn:") ? rights : READY_MADE[rights] && BUILT_IN + READY_MADE[rights];
   if (arn) await iam(`Attach${kind}Policy`, { ...holder, PolicyArn: arn });
-  if (!needsBucket(rights)) return;
-  const [read, write] = [false, true].map((mayWrite) => JSON.stringify(bucketPolicy(bucket, mayWrite)));
-  const taken = inline.filter(({ document }) => document !== read && document !== write).map((policy) => policy.name);
-  let PolicyName = `bucket-${bucket}`;
+  if (!needsBucket(rights) && rights !== "own-keys") return;
+  const presets = rights === "own-keys" ? [OWN_KEYS_POLICY] : [bucketPolicy(bucket, false), bucketPolicy(bucket, true)];
+  const texts = presets.map((policy) => JSON.stringify(policy));
+  const taken = inline.filter(({ document }) => !texts.includes(document)).map((policy) => policy.name);
+  let PolicyName = rights === "own-keys" ? "own-access-keys" : `bucket-${bucket}`;
   while (taken.includes(PolicyName)) PolicyName += "_";
-  await iam(`Put${kind}Policy`, { ...holder, PolicyName, PolicyDocument: rights === "write-bucket" ? write : read });
+  await iam(`Put${kind}Policy`, { ...holder, PolicyName, PolicyDocument: texts[rights === "write-bucket" ? 1 : 0] });
 }
 
 /** @param {{rights: Rights, setRights: (rights: Rights) => void, bucket: string, setBucket: (bucket: string) => void}} props */
 export function RightsFields({ rights, setRights, bucket, setBucket }) {
   const { data: policies = [], error } = useLoaded(async (signal) => (may("iam:ListPolicies") ? listPolicies(signal) : []), []);
-  const presets = /** @type {const} */ (["read-bucket", "write-bucket", "read", "write", "admin", "none"]);
+  const presets = /** @type {const} */ (["read-bucket", "write-bucket", "read", "write", "own-keys", "admin", "none"]);
   const options = /** @type {[string, string][]} */ ([
     ...presets.map((name) => [name, t(`rights.${name}`)]),
     ...policies.map(({ Arn, PolicyName: name }) => [

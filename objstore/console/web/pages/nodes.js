@@ -14,7 +14,7 @@ import { useLoaded } from "../state/loading.js";
 import { useRepeated } from "../state/repeated.js";
 import { may } from "../state/session.js";
 import { said, t } from "../texts.js";
-import { DriveCell, schemeWords } from "./drive.js";
+import { DriveCell, isOnline, offlineNodes, schemeWords } from "./drive.js";
 import { openNodeChange } from "./node_change.js";
 
 /** @typedef {import("../admin.js").Cluster} Cluster */
@@ -27,7 +27,6 @@ const LOOK_MS = 10_000;
 const LOOK_AT_MOVE_MS = 2000;
 const USUAL_PACE = 50;
 const PACES = [5, 10, 25, USUAL_PACE, 75, 100];
-const THERE = ["self", "alive", "suspect"];
 
 /** @param {Cluster & {places?: Places, children?: import("../preact.js").ComponentChildren}} props */
 export function Nodes({ scheme, drives, ring, problems, places, children }) {
@@ -64,15 +63,15 @@ export function Nodes({ scheme, drives, ring, problems, places, children }) {
  * @param {Drive} drive
  * @param {ClusterNode} node
  */
-const withoutNode = (drive, { state }) => ({
+const withoutNode = (drive, node) => ({
   ...drive,
   directory: drive.directory.replace(`${drive.node} `, ""),
-  cause: THERE.includes(state) ? drive.cause : "",
+  cause: isOnline(node) ? drive.cause : "",
 });
 
 /** @param {ClusterNodes & Pick<Cluster, "scheme" | "problems">} props */
 function Standing({ nodes, next_loss: nextLoss, scheme, problems }) {
-  const away = nodes.filter(({ state, out }) => !THERE.includes(state) && !out).length;
+  const away = offlineNodes({ nodes }).length;
   const title = away ? t("nodes.away", { count: away, all: nodes.length }) : t("nodes.all", { count: nodes.length });
   const { nodes: _, ...others } = problems; // each box says its own
   const kind = away || nextLoss === "data" ? "bad" : nextLoss === "nothing" ? "good" : "warn";
@@ -127,7 +126,7 @@ function Move({ pace, move, changed }) {
  */
 function NodeBox({ node, cluster, changed, children }) {
   const { address, state, problem, zone, out, share } = node;
-  const isThere = THERE.includes(state);
+  const isThere = isOnline(node);
   const zones = new Set(cluster.nodes.map((one) => one.zone));
   const holds = out && t(out === "drained" && cluster.is_in_place ? "node-out.empty" : `node-out.${out}`);
   const about = [

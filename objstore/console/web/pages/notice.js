@@ -27,6 +27,7 @@ function Line() {
   const { page } = usePlace();
   const { data, reload } = useLoaded(look, []);
   useRepeated(reload, LOOK_MS);
+  if (page === "overview") return null; // it lists the same conditions
   if (data?.away && page !== "cluster") {
     const text = t("drives.away", { count: data.away, all: data.all });
     return h(

@@ -56,7 +56,7 @@ export function OpenUploads({ bucket, bytes, changed }) {
         { class: "lines" },
         uploads.slice(0, limit).map((upload) => h(Row, { upload, discard: () => void discard(upload), key: upload.id })),
       ),
-    uploads.length > limit && h(Button, { kind: "quiet", onClick: () => setLimit(limit * 5) }, t("more")),
+    uploads.length > limit && h(Button, { onClick: () => setLimit(limit * 5) }, t("more")),
     uploads.length > 1 && h(Button, { icon: "trash", onClick: askFirst }, `${t("uploads.discard-all")}…`),
   ]);
 }
@@ -69,5 +69,5 @@ const Row = ({ upload: { key, begun }, discard }) =>
     h(Name, null, key),
     h("span", { class: "quiet", title: formatFullTime(begun) }, t("uploads.since", { time: formatTime(begun) })),
     h("span", { class: "space" }),
-    h(Button, { kind: "quiet", label: t("uploads.discard", { name: visible(key) }), onClick: discard }, t("discard")),
+    h(Button, { label: t("uploads.discard", { name: visible(key) }), onClick: discard }, t("discard")),
   );

@@ -1,4 +1,4 @@
-// Everybody who has keys, beside root.
+// The list of IAM users with their policies, groups and access keys.
 
 import { formatTime, quoted } from "../format.js";
 import { listAll } from "../iam.js";
@@ -8,15 +8,17 @@ import { Icon } from "../parts/icon.js";
 import { Name } from "../parts/name.js";
 import { Empty, Heading, showLoaded } from "../parts/page.js";
 import { Search } from "../parts/search.js";
-import { h } from "../preact.js";
+import { h, useState } from "../preact.js";
 import { go, href } from "../router.js";
 import { useLoaded } from "../state/loading.js";
 import { may } from "../state/session.js";
-import { t } from "../texts.js";
+import { language, t } from "../texts.js";
 import { Groups } from "./groups.js";
 import { CreateUser } from "./new_user.js";
 
 /** @typedef {import("../iam.js").User} User */
+
+const PAGE_ROWS = 25;
 
 /** @param {{place: import("../router.js").Place}} props */
 export function Page({ place }) {
@@ -43,27 +45,74 @@ export function Page({ place }) {
   );
 }
 
-/** @param {{users: User[]}} props */
-const Table = ({ users }) =>
-  h(
-    "table",
-    { class: "rows" },
-    h("caption", { class: "unseen" }, t("nav.people")),
-    h("thead", null, h("tr", null, h("th", { scope: "col" }, t("name")), h("th", { scope: "col" }, t("created")))),
+/**
+ * Each row costs four IAM requests, so rows are shown in pages.
+ *
+ * @param {{users: User[]}} props
+ */
+function Table({ users }) {
+  const [limit, setLimit] = useState(PAGE_ROWS);
+  const columns = /** @type {const} */ (["name", "nav.policies", "groups", "keys", "created"]);
+  return [
     h(
-      "tbody",
-      null,
-      users.map(({ UserName: name, CreateDate: created }) =>
+      "table",
+      { class: "rows users" },
+      h("caption", { class: "unseen" }, t("nav.people")),
+      h(
+        "thead",
+        null,
         h(
           "tr",
-          { key: name },
-          h(
-            "th",
-            { scope: "row" },
-            h("a", { class: "row-link", href: href("person", name) }, h(Icon, { name: "user" }), h(Name, null, name)),
-          ),
-          h("td", null, formatTime(new Date(created))),
+          null,
+          columns.map((text) => h("th", { scope: "col", key: text }, t(text))),
         ),
       ),
+      h(
+        "tbody",
+        null,
+        users.slice(0, limit).map((user) => h(Row, { ...user, key: user.UserName })),
+      ),
     ),
+    users.length > limit && h("div", { class: "more" }, h(Button, { onClick: () => setLimit(limit + PAGE_ROWS) }, t("more"))),
+  ];
+}
+
+/**
+ * Return the texts of a user's policy, group and key columns. Each fails separately, because each needs its own permission.
+ *
+ * @param {string} UserName
+ * @param {AbortSignal} signal
+ */
+function readColumns(UserName, signal) {
+  /** @type {(action: string, member: string) => Promise<any[]>} */
+  const list = (action, member) => listAll(action, member, { UserName }, signal);
+  const policies = Promise.all([list("ListAttachedUserPolicies", "AttachedPolicies"), list("ListUserPolicies", "PolicyNames")]);
+  const columns = [
+    policies.then(([attached, inline]) => [...attached.map((policy) => policy.PolicyName), ...inline]),
+    list("ListGroupsForUser", "Groups").then((groups) => groups.map((group) => group.GroupName)),
+    list("ListAccessKeys", "AccessKeyMetadata").then((keys) => {
+      const active = keys.filter((key) => key.Status === "Active").length;
+      const inactive = keys.length - active;
+      return [active && t("keys.active", { count: active }), inactive && t("keys.inactive", { count: inactive })].filter(Boolean);
+    }),
+  ];
+  const texts = columns.map((column) => column.then((names) => names.join(", ") || t("none")));
+  return Promise.all(texts.map((text) => text.catch(() => t("unavailable"))));
+}
+
+/** @param {User} props */
+function Row({ UserName: name, CreateDate: created }) {
+  const { data = [], isLoading } = useLoaded((signal) => readColumns(name, signal), [name, language.get()]);
+  const columns = /** @type {const} */ (["nav.policies", "groups", "keys"]);
+  return h(
+    "tr",
+    { "aria-busy": isLoading },
+    h(
+      "th",
+      { scope: "row" },
+      h("a", { class: "row-link", href: href("person", name) }, h(Icon, { name: "user" }), h(Name, null, name)),
+    ),
+    columns.map((label, at) => h("td", { "data-label": t(label), key: label }, data[at])),
+    h("td", { class: "time", "data-label": t("created") }, formatTime(new Date(created))),
   );
+}

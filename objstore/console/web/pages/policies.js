@@ -81,7 +81,7 @@ export function Page() {
     showLoaded(loaded, (policies) =>
       h(
         "ul",
-        { class: "lines" },
+        { class: "lines policies" },
         policies.map((policy) => h(Row, { policy, unsupported: partsOf(policy), reload: loaded.reload, key: policy.Arn })),
       ),
     ),
@@ -110,11 +110,14 @@ function Row({ policy, unsupported, reload }) {
   return h(
     "li",
     null,
-    h("button", { type: "button", class: "row-link plain-link", onClick: show }, h(Name, null, name)),
-    isOurs && h("span", { class: "state" }, t("policy.ready")),
-    unsupported && h("span", { class: "state warn" }, t("unsupported.badge")),
-    h("span", { class: "space" }),
-    h("span", { class: "quiet" }, t("policy.uses", { count })),
+    h(
+      "div",
+      null,
+      h("button", { type: "button", class: "row-link plain-link", onClick: show }, h(Name, null, name)),
+      h("span", { class: "state" }, t(isOurs ? "policy.ready" : "policy.custom")),
+      unsupported && h("span", { class: "state warn" }, t("unsupported.badge")),
+      h("span", { class: "quiet" }, t("policy.uses", { count })),
+    ),
     !isOurs &&
       h(Menu, {
         label: t("actions-for", { name }),

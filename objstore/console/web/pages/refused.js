@@ -47,7 +47,7 @@ export function Page() {
 const Table = ({ rows }) =>
   h(
     "table",
-    { class: "rows" },
+    { class: "rows denials" },
     h("caption", { class: "unseen" }, t("nav.refused")),
     h(
       "thead",
@@ -95,7 +95,7 @@ function Row({
     h("td", { title: reason }, reason.startsWith(NOTHING_ALLOWS) ? t("test.nothing") : h(Name, null, reason)),
     h(
       "td",
-      { title: formatFullTime(time) },
+      { class: "time", title: formatFullTime(time) },
       formatTime(time),
       Number(times) > 1 && [h("br", null), h("span", { class: "quiet" }, t("times", { count: Number(times) }))],
     ),
@@ -106,7 +106,7 @@ function Row({
         h(
           "a",
           {
-            class: "button quiet",
+            class: "button plain small",
             href: href("person", name, "", { action, resource }),
             "aria-label": t("refused.explain", { name: visible(action) }),
           },
@@ -116,7 +116,7 @@ function Row({
         reason.startsWith(NOTHING_ALLOWS) &&
         h(
           Button,
-          { kind: "quiet", onClick: () => openDialog((close) => h(Allowing, { name, action, resource, close })) },
+          { onClick: () => openDialog((close) => h(Allowing, { name, action, resource, close })) },
           t("refused.allow"),
         ),
     ),

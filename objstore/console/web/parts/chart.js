@@ -1,70 +1,93 @@
-// A line over time, with a sentence for everybody and a table for whoever wants the numbers.
+// A line chart over time, with a value axis and a text summary.
 
 import { formatFullTime, formatTime } from "../format.js";
 import { h, useState } from "../preact.js";
-import { t } from "../texts.js";
 
 const WIDTH = 640;
 const HEIGHT = 160;
+const INTERVALS_MAX = 4;
 
-/** @typedef {{at: Date, value: number}} Spot */
+/** @typedef {{at: Date, value: number}} Sample */
 
 /**
- * Return the line through all spots. Where nothing was measured for longer than a step, it is broken.
+ * Return round axis values from 0 to at least `max`. Byte values step by a power of two, others by 1, 2 or 5 times a power of 10.
  *
- * @param {Spot[]} spots
+ * @param {number} max
+ * @param {boolean} isBytes
+ */
+export function axisTicks(max, isBytes) {
+  if (!(max > 0)) return [0];
+  const least = max / INTERVALS_MAX;
+  const power = 10 ** Math.floor(Math.log10(least));
+  const step = isBytes
+    ? 2 ** Math.max(0, Math.ceil(Math.log2(least)))
+    : power * ([1, 2, 5].find((factor) => factor * power >= least) ?? 10);
+  return Array.from({ length: Math.ceil(max / step) + 1 }, (_, index) => index * step);
+}
+
+/**
+ * Return the SVG path through the samples. It has a gap wherever samples are missing.
+ *
+ * @param {Sample[]} samples at least two
  * @param {number} top
  * @param {number} step_ms
  */
-export function lineThrough(spots, top, step_ms) {
-  const [begin, end] = [spots[0].at.getTime(), spots[spots.length - 1].at.getTime()];
+function pathThrough(samples, top, step_ms) {
+  const [begin, end] = [samples[0].at.getTime(), samples[samples.length - 1].at.getTime()];
   let before = Number.NEGATIVE_INFINITY;
-  return spots
+  return samples
     .map(({ at, value }) => {
       const time = at.getTime();
       const x = end > begin ? ((time - begin) / (end - begin)) * WIDTH : WIDTH;
-      const y = HEIGHT - (value / top) * (HEIGHT - 8);
       const isFirst = time - before > 1.5 * step_ms;
       before = time;
-      return `${isFirst ? "M" : "L"}${x.toFixed(1)} ${y.toFixed(1)}`;
+      return `${isFirst ? "M" : "L"}${x.toFixed(1)} ${(HEIGHT * (1 - value / top)).toFixed(1)}`;
     })
     .join("");
 }
 
 /**
- * @param {{title: string, lines: {name: string, spots: Spot[]}[], format: (value: number) => string, step_s: number,
- *   summary: string}} props
+ * Return the index of the sample closest to the pointer.
+ *
+ * @param {Sample[]} samples
+ * @param {PointerEvent} event
  */
-export function Chart({ title, lines, format, step_s, summary }) {
+function sampleAt(samples, event) {
+  const box = /** @type {Element} */ (event.currentTarget).getBoundingClientRect();
+  const times = samples.map(({ at }) => at.getTime());
+  const time = times[0] + ((event.clientX - box.left) / box.width) * (times[times.length - 1] - times[0]);
+  const distances = times.map((one) => Math.abs(one - time));
+  return distances.indexOf(Math.min(...distances));
+}
+
+/**
+ * @param {{title: string, lines: {name: string, samples: Sample[]}[], format: (value: number) => string, step_s: number,
+ *   summary: string, isBytes?: boolean}} props
+ */
+export function Chart({ title, lines, format, step_s, summary, isBytes = false }) {
   const [at, setAt] = useState(-1);
-  const top = Math.max(...lines.flatMap(({ spots }) => spots.map(({ value }) => value)), 1e-9);
-  const [{ spots }] = lines;
-  const shown = spots[at];
-  const onMove = (/** @type {PointerEvent} */ event) => {
-    const box = /** @type {Element} */ (event.currentTarget).getBoundingClientRect();
-    setAt(Math.round(((event.clientX - box.left) / box.width) * (spots.length - 1)));
-  };
+  const ticks = axisTicks(Math.max(...lines.flatMap(({ samples }) => samples.map(({ value }) => value))), isBytes);
+  const top = ticks[ticks.length - 1] || 1;
+  const [{ samples }] = lines;
+  const pointed = samples[at] && [
+    formatTime(samples[at].at),
+    ...lines.map((line) => `${line.name} ${format(line.samples[at].value)}`),
+  ];
+  const ends = [samples[0].at, samples[samples.length - 1].at];
   return h(
     "figure",
     { class: "chart" },
+    h("figcaption", null, h("h2", null, title), h("p", { class: "quiet" }, pointed ? pointed.join(" · ") : summary)),
     h(
-      "figcaption",
-      null,
-      h("h2", null, title),
-      h(
-        "p",
-        { class: "quiet" },
-        shown
-          ? [formatTime(shown.at), ...lines.map((line) => `${line.name} ${format(line.spots[at].value)}`)].join(" · ")
-          : summary,
-      ),
+      "ul",
+      { class: "legend" },
+      lines.length > 1 && lines.map((line, number) => h("li", { class: `legend-${number}`, key: line.name }, line.name)),
     ),
-    lines.length > 1 &&
-      h(
-        "ul",
-        { class: "legend" },
-        lines.map((line, number) => h("li", { class: `legend-${number}`, key: line.name }, line.name)),
-      ),
+    h(
+      "div",
+      { class: "chart-axis quiet", "aria-hidden": "true" },
+      ticks.map((tick) => h("span", { key: tick }, format(tick))),
+    ),
     h(
       "svg",
       {
@@ -72,29 +95,18 @@ export function Chart({ title, lines, format, step_s, summary }) {
         preserveAspectRatio: "none",
         role: "img",
         "aria-label": `${title}: ${summary}`,
-        onPointerMove: onMove,
+        onPointerMove: (/** @type {PointerEvent} */ event) => setAt(sampleAt(samples, event)),
         onPointerLeave: () => setAt(-1),
       },
-      [0.25, 0.5, 0.75, 1].map((part) =>
-        h("line", {
-          class: "grid",
-          x1: 0,
-          x2: WIDTH,
-          y1: HEIGHT - part * (HEIGHT - 8),
-          y2: HEIGHT - part * (HEIGHT - 8),
-          key: part,
-        }),
-      ),
+      h("path", { class: "grid", d: ticks.map((tick) => `M0 ${HEIGHT * (1 - tick / top)}H${WIDTH}`).join("") }),
       lines.map((line, number) =>
-        h("path", { class: `line line-${number}`, d: lineThrough(line.spots, top, step_s * 1000), key: line.name }),
+        h("path", { class: `line line-${number}`, d: pathThrough(line.samples, top, step_s * 1000), key: line.name }),
       ),
     ),
     h(
       "p",
       { class: "chart-ends quiet" },
-      h("span", { title: formatFullTime(spots[0].at) }, formatTime(spots[0].at)),
-      h("span", null, t("chart.top", { value: format(top) })),
-      h("span", null, formatTime(spots[spots.length - 1].at)),
+      ends.map((time) => h("span", { title: formatFullTime(time) }, formatTime(time))),
     ),
   );
 }

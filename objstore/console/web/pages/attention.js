@@ -1,0 +1,83 @@
+// The overview's list of conditions that need attention, computed from admin API responses.
+
+import { formatBytes, quoted } from "../format.js";
+import { href } from "../router.js";
+import { said, t, textOr } from "../texts.js";
+import { offlineNodes } from "./drive.js";
+
+/** @typedef {{kind: "bad" | "warn", text: string, href: string}} Alert */
+/** @typedef {import("../admin.js").BucketRow} BucketRow */
+
+const NEARLY_FULL = 0.9;
+const NAMES_SHOWN = 3;
+
+/** @type {(kind: Alert["kind"], text: string, href: string) => Alert} */
+const alert = (kind, text, href) => ({ kind, text, href });
+
+/** @param {string[]} names */
+function some(names) {
+  const rest = names.length - NAMES_SHOWN;
+  return names.slice(0, NAMES_SHOWN).map(quoted).join(", ") + (rest > 0 ? ` ${t("transfers.more", { count: rest })}` : "");
+}
+
+/** @param {import("../admin.js").Cluster} cluster */
+export function* driveAlerts({ drives, problems }) {
+  const link = href("cluster");
+  const offline = drives.filter((drive) => !drive.is_up);
+  const online = drives.filter((drive) => drive.is_up && drive.size_bytes);
+  const full = online.filter((drive) => drive.free_bytes <= Math.max(drive.reserve_bytes, drive.size_bytes * (1 - NEARLY_FULL)));
+  const failing = online.filter((drive) => drive.errors);
+  const about = (/** @type {typeof drives} */ found) => ({ count: found.length, names: some(found.map((one) => one.directory)) });
+  if (offline.length) yield alert("bad", t("attention.offline", about(offline)), link);
+  for (const problem of Object.values(problems)) yield alert("bad", said(problem), link);
+  if (full.length) yield alert("warn", t("attention.full", about(full)), link);
+  if (failing.length) yield alert("warn", t("attention.errors", about(failing)), link);
+  if (drives.length === 1) yield alert("warn", t("drives.one"), link);
+}
+
+/** @param {import("../admin.js").ClusterNodes} cluster */
+export function* nodeAlerts({ nodes, next_loss: nextLoss, is_in_place: isBalanced, pace }) {
+  const link = href("cluster");
+  const count = offlineNodes({ nodes }).length;
+  if (count) yield alert("bad", t("nodes.away", { count, all: nodes.length }), link);
+  if (nextLoss !== "nothing") yield alert(nextLoss === "data" ? "bad" : "warn", t(`next-loss.${nextLoss}`), link);
+  if (!isBalanced && !pace) yield alert("warn", t("moving.stopped"), link);
+}
+
+/** @param {import("../admin.js").Job[]} jobs */
+export function* jobAlerts(jobs) {
+  for (const { name, error, left } of jobs) {
+    const job = textOr(`job.${name}`, name);
+    if (error) yield alert("bad", t("attention.job", { job, error }), href("activity"));
+    else if (left && ["repair", "rebuild"].includes(name)) {
+      yield alert("warn", `${job}: ${t("job.left", { count: left })}`, href("activity"));
+    }
+  }
+}
+
+/** @param {import("../admin.js").Point[]} points of the last hour */
+export function* trafficAlerts(points) {
+  const count = points.reduce((all, point) => all + point.errors, 0);
+  if (count) yield alert("warn", t("attention.server-errors", { count }), href("metrics"));
+}
+
+/** @param {BucketRow[]} buckets */
+export function* bucketAlerts(buckets) {
+  for (const bucket of buckets) {
+    const { quota_bytes: bytesMax, quota_objects: objectsMax } = bucket;
+    if (bucket.bytes === null) continue;
+    const limits = [
+      bytesMax !== null && bucket.bytes + (bucket.upload_bytes ?? 0) >= NEARLY_FULL * bytesMax && formatBytes(bytesMax),
+      objectsMax !== null && (bucket.versions ?? 0) >= NEARLY_FULL * objectsMax && t("objects.count", { count: objectsMax }),
+    ];
+    const limit = limits.find(Boolean);
+    if (limit) yield alert("warn", t("attention.quota", { name: quoted(bucket.name), limit }), href("settings", bucket.name));
+  }
+  const names = buckets.filter((bucket) => bucket.is_public).map((bucket) => bucket.name);
+  if (names.length) yield alert("warn", t("attention.public", { count: names.length, names: some(names) }), href("buckets"));
+}
+
+/** @param {import("../admin.js").PolicyWarning[]} warnings */
+export function* policyAlerts({ length: count }) {
+  if (count) yield alert("warn", t("attention.policies", { count }), href("policies"));
+}

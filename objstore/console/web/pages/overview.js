@@ -1,0 +1,211 @@
+// The Overview page: health, capacity, traffic and connection details. Each part appears only if the user may read its source.
+
+import { listBuckets, listPolicyWarnings, readActivity, readCapacity, readCluster, readMetrics, readNodes } from "../admin.js";
+import { formatBytes } from "../format.js";
+import { Button } from "../parts/button.js";
+import { copy } from "../parts/clipboard.js";
+import { Failure } from "../parts/failure.js";
+import { Icon } from "../parts/icon.js";
+import { Name } from "../parts/name.js";
+import { Heading, showLoaded, Waiting } from "../parts/page.js";
+import { h } from "../preact.js";
+import { useLoaded } from "../state/loading.js";
+import { useRepeated } from "../state/repeated.js";
+import { isCluster, may, useSession } from "../state/session.js";
+import { t } from "../texts.js";
+import { bucketAlerts, driveAlerts, jobAlerts, nodeAlerts, policyAlerts, trafficAlerts } from "./attention.js";
+import { RequestsChart, TrafficChart } from "./charts.js";
+import { offlineNodes, schemeWords } from "./drive.js";
+
+/** @typedef {import("../admin.js").BucketRow} BucketRow */
+/** @typedef {import("../preact.js").ComponentChildren} Children */
+/** @template T @typedef {import("../state/loading.js").Loaded<T>} Loaded */
+
+const REFRESH_MS = 15_000;
+/** For sources whose cost grows with the number of buckets. */
+const SLOW_REFRESH_MS = 120_000;
+
+/**
+ * Load a source and keep it fresh. Its data is null if the user may not read it.
+ *
+ * @template T
+ * @param {boolean} isAllowed
+ * @param {(signal: AbortSignal) => Promise<T>} read
+ */
+function useSource(isAllowed, read, refresh_ms = REFRESH_MS) {
+  const loaded = useLoaded(async (signal) => (isAllowed ? read(signal) : null), [isAllowed]);
+  useRepeated(loaded.reload, refresh_ms);
+  return loaded;
+}
+
+/** @param {AbortSignal} signal */
+async function listAllBuckets(signal) {
+  /** @type {BucketRow[]} */
+  const all = [];
+  for (let after = /** @type {string | null} */ (""); after !== null; ) {
+    const page = await listBuckets({ after, limit: 1000 }, signal);
+    all.push(...page.buckets);
+    after = page.next;
+  }
+  return all;
+}
+
+export function Page() {
+  const isOperator = may("objstore:GetCluster");
+  const cluster = useSource(isOperator, readCluster);
+  const nodes = useSource(isOperator && isCluster(), readNodes);
+  const activity = useSource(may("objstore:GetActivity"), readActivity);
+  const metrics = useSource(may("objstore:GetMetrics"), (signal) => readMetrics("hour", signal));
+  const capacity = useSource(isOperator, readCapacity, SLOW_REFRESH_MS);
+  const buckets = useSource(true, listAllBuckets, SLOW_REFRESH_MS);
+  const warnings = useSource(may("iam:ListPolicies"), listPolicyWarnings, SLOW_REFRESH_MS);
+  const sources = [cluster, nodes, activity, metrics, buckets, warnings];
+  const refresh = () => [...sources, capacity].forEach((source) => void source.reload());
+  const alerts = [
+    ...(nodes.data ? nodeAlerts(nodes.data) : []),
+    ...(cluster.data ? driveAlerts(cluster.data) : []),
+    ...(activity.data ? jobAlerts([...activity.data.jobs, ...activity.data.other_jobs]) : []),
+    ...trafficAlerts(metrics.data?.points ?? []),
+    ...bucketAlerts(buckets.data ?? []),
+    ...policyAlerts(warnings.data ?? []),
+  ];
+  return h(
+    "div",
+    { class: "page overview" },
+    h(
+      Heading,
+      { title: t("nav.overview"), name: t("nav.overview") },
+      h(Button, { icon: "retry", onClick: refresh }, t("reload")),
+    ),
+    h(
+      "div",
+      { class: "tiles" },
+      isOperator
+        ? [
+            tile("overview.health", cluster, (data) => h(Health, { ...data, nodes: nodes.data })),
+            tile("overview.stored", capacity, (data) => h(Stored, data)),
+            tile("overview.capacity", capacity, (data) => h(Capacity, data)),
+          ]
+        : tile("overview.own", buckets, (data) => h(Stored, totalsOf(data))),
+    ),
+    h(Attention, { alerts, sources, refresh }),
+    metrics.data && h(Traffic, metrics.data),
+    h(Connection, null),
+  );
+}
+
+/**
+ * @template T
+ * @param {import("../texts.js").TextKey} title
+ * @param {Loaded<T | null>} loaded
+ * @param {(data: T) => Children} draw
+ */
+const tile = (title, loaded, draw) =>
+  h(
+    "section",
+    { class: "tile" },
+    h("h2", null, t(title)),
+    showLoaded(loaded, (data) => data && draw(data)),
+  );
+
+/** @param {import("../admin.js").Cluster & {nodes?: import("../admin.js").ClusterNodes | null}} props */
+function Health({ state, drives, problems, scheme, nodes }) {
+  const offline = drives.filter((drive) => !drive.is_up).length;
+  const isHealthy = state === "ready" && !offline && !Object.keys(problems).length && !(nodes && offlineNodes(nodes).length);
+  return [
+    h("p", { class: `figure ${isHealthy ? "good" : "bad"}` }, t(isHealthy ? "overview.healthy" : "overview.degraded")),
+    h("p", null, offline ? t("drives.away", { count: offline, all: drives.length }) : t("drives.all", { count: drives.length })),
+    h("p", { class: "quiet" }, schemeWords(scheme)),
+  ];
+}
+
+/** @param {BucketRow[]} buckets */
+const totalsOf = (buckets) => ({
+  stored_bytes: buckets.reduce((all, bucket) => all + (bucket.bytes ?? 0) + (bucket.upload_bytes ?? 0), 0),
+  objects: buckets.reduce((all, bucket) => all + (bucket.objects ?? 0), 0),
+  buckets: buckets.filter((bucket) => bucket.objects !== null).length,
+});
+
+/** @param {{stored_bytes: number, objects: number, buckets: number}} props */
+const Stored = ({ stored_bytes: bytes, objects, buckets }) => [
+  h("p", { class: "figure" }, formatBytes(bytes)),
+  h("p", null, t("overview.objects", { objects, buckets })),
+  h("p", { class: "quiet" }, t("overview.stored.about")),
+];
+
+/** @param {import("../admin.js").Capacity} props */
+const Capacity = ({ size_bytes: size, free_bytes: free }) => [
+  h("p", { class: "figure" }, t("overview.free", { size: formatBytes(free) })),
+  h("progress", { value: size - free, max: size || 1, "aria-label": t("drive.used") }),
+  h("p", { class: "quiet" }, t("overview.used", { used: formatBytes(size - free), size: formatBytes(size) })),
+];
+
+/**
+ * "No issues" appears only after every source has loaded: a failed check is not a passed one.
+ *
+ * @param {{alerts: import("./attention.js").Alert[], sources: Loaded<unknown>[], refresh: () => void}} props
+ */
+function Attention({ alerts, sources, refresh }) {
+  const error = sources.find((source) => source.error)?.error;
+  const isComplete = sources.every((source) => source.data !== undefined);
+  const rows = ["bad", "warn"].flatMap((kind) => alerts.filter((alert) => alert.kind === kind));
+  return h(
+    "section",
+    null,
+    h("h2", null, t("attention")),
+    error && h(Failure, { error, retry: refresh }),
+    rows.length > 0 &&
+      h(
+        "ul",
+        { class: "lines alerts" },
+        rows.map(({ kind, text, href }) =>
+          h("li", { key: text }, h(Icon, { name: "warning", class: kind }), h("a", { href }, text)),
+        ),
+      ),
+    !error && !isComplete && h(Waiting, null),
+    !error && isComplete && !rows.length && h("p", { class: "note good" }, t("attention.none")),
+  );
+}
+
+/** @param {import("./charts.js").History & {node: string}} props */
+const Traffic = ({ points, step_s, node }) =>
+  h(
+    "section",
+    null,
+    h("h2", null, t(node ? "overview.traffic.node" : "overview.traffic", { node })),
+    points.length < 2
+      ? h("p", { class: "note" }, t("overview.traffic.none"))
+      : h("div", { class: "charts" }, h(RequestsChart, { points, step_s }), h(TrafficChart, { points, step_s })),
+  );
+
+function Connection() {
+  const { server, user } = useSession() ?? {};
+  const rows = /** @type {const} */ ([
+    ["overview.endpoint", server?.s3_url],
+    ["overview.region", server?.region],
+    ["overview.account", user?.account_id],
+    ["overview.version", server?.version],
+  ]);
+  return h(
+    "section",
+    { class: "facts" },
+    h("h2", null, t("overview.connection")),
+    h(
+      "dl",
+      null,
+      rows.map(([label, value = ""]) =>
+        h(
+          "div",
+          { class: "copyable", key: label },
+          h("dt", null, t(label)),
+          h(
+            "dd",
+            null,
+            h(Name, null, value),
+            h(Button, { kind: "quiet", icon: "copy", label: t("copy.of", { name: t(label) }), onClick: () => void copy(value) }),
+          ),
+        ),
+      ),
+    ),
+  );
+}
