@@ -28,7 +28,7 @@ from tests.needs import require
 ROOT = Path(__file__).resolve().parents[2]
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "objstore-containers"
 RELEASE = "12"
-INPUTS = ("objstore", "deploy/image", "requirements/run.lock", "pyproject.toml")
+INPUTS = ("objstore", "deploy/image", "requirements", "pyproject.toml")
 TIMEOUT_S = 300
 # These settings also work without systemd, with hybrid cgroups, and where limits cannot be raised.
 CONTAINERS_CONF = """\

@@ -47,6 +47,18 @@ test ! -e /etc/objstore
 dpkg --install objstore.deb
 has_data
 
+# The hardened service can also run etcd, as a node of a cluster.
+(umask 077 && objstore-node cluster secret > /etc/objstore/cluster.key)
+chown objstore /etc/objstore/cluster.key
+cat >> /etc/objstore/objstore.toml << END
+peer_address = "127.0.0.1:9002"
+join = ["127.0.0.1"]
+cluster_secret_file = "/etc/objstore/cluster.key"
+END
+systemctl restart objstore
+pgrep --uid objstore etcd
+has_data
+
 # A startup error is not retried.
 echo 'no_such_setting = 1' >> /etc/objstore/objstore.toml
 if systemctl restart objstore; then exit 1; fi

@@ -1,19 +1,35 @@
-"""The Debian package, installed and used on a Debian system that systemd-nspawn boots."""
+"""The Debian package, installed in a container. With `OBJSTORE_BOOT=1` it also runs on a system that systemd-nspawn boots."""
 
 from __future__ import annotations
 
+import os
 import shutil
 from pathlib import Path
 
 import pytest
 
-from tests.deploy.containers import base_archive, built_package, run
+from tests.deploy.containers import base_archive, built_image, built_package, podman, run
 
 pytestmark = pytest.mark.system
 
+WITHOUT_SYSTEMD = """
+    rm -r /usr/lib/objstore /usr/bin/objstore-node
+    unset OBJSTORE_ADDRESS OBJSTORE_CONSOLE_ADDRESS
+    # procps is needed only by the unit's reload command.
+    dpkg --install --ignore-depends=procps /objstore.deb
+    test -L /etc/systemd/system/multi-user.target.wants/objstore.service
+    install --directory --owner objstore /var/lib/objstore
+    setpriv --reuid objstore --regid objstore --clear-groups $(sed -n 's/^ExecStart=//p' /lib/systemd/system/objstore.service) &
+    until objstore-node healthcheck; do kill -0 $!; sleep 0.5; done
+    kill $!
+    wait $!
+    dpkg --purge objstore
+    test ! -e /usr/lib/objstore
+    test -s /var/lib/objstore/root-keys.toml
+"""
 DEPENDENCIES = """
     apt-get -qq update &&
-    apt-get -qq satisfy --no-install-recommends systemd curl "$(dpkg-deb --field /check/objstore.deb Depends)"
+    apt-get -qq satisfy --no-install-recommends systemd curl etcd-server "$(dpkg-deb --field /check/objstore.deb Depends)"
 """
 CHECK_UNIT = """\
 [Unit]
@@ -27,9 +43,15 @@ StandardOutput=file:/check/log
 """
 
 
-def test_the_service_keeps_its_data_through_restart_upgrade_and_purge(tmp_path) -> None:
+def test_the_package_serves_and_keeps_its_data_when_it_is_purged(tmp_path) -> None:
     package = built_package(tmp_path / "dist")
-    system = tmp_path / "system"
+    options = ["--rm", "--network=none", "--timeout=280", f"--volume={package}:/objstore.deb:ro"]
+    podman("run", *options, built_image(), "sh", "-euxc", WITHOUT_SYSTEMD)
+    if os.environ.get("OBJSTORE_BOOT"):
+        check_on_a_booted_system(package, tmp_path / "system")
+
+
+def check_on_a_booted_system(package: Path, system: Path) -> None:
     (system / "check").mkdir(parents=True)
     run("tar", "--extract", "--file", base_archive(), "--directory", system)
     shutil.copy(package, system / "check/objstore.deb")

@@ -17,6 +17,7 @@ from tests.deploy.containers import (
     podman,
     wait_until_healthy,
 )
+from tests.kit.clients.certificates import make_certificates
 
 pytestmark = pytest.mark.system
 
@@ -89,6 +90,7 @@ def test_the_image_has_its_programs_and_nothing_of_the_build() -> None:
     assert "objstore-healthcheck" in json.dumps(details)
     script = """
         etcd --version
+        /usr/lib/objstore/bin/python -c "import opentelemetry.exporter.otlp.proto.http.trace_exporter"
         docker-entrypoint.sh version | grep objstore
         test ! -e /etc/pip.conf -a ! -e /source -a ! -e /builder
         test -z "$(find /usr/lib/objstore/lib -name '*.py' -printf '%h\\n' | sort -u | while read -r folder; do
@@ -101,3 +103,33 @@ def test_the_image_has_its_programs_and_nothing_of_the_build() -> None:
         objstore-healthcheck | grep 'no objstore server'
     """
     podman("run", "--rm", "--network=none", image, "sh", "-euxc", script)
+
+
+def test_the_default_command_serves_tls_from_the_certificate_directory_of_minio(tmp_path) -> None:
+    """The health check has to find both the scheme and the port in MINIO_ADDRESS."""
+    tls = make_certificates(tmp_path)
+    options = ["--network=none", "--env=MINIO_ADDRESS=:9443", *KEYS]
+    options += [f"--volume={tls.cert}:/root/.minio/certs/public.crt:ro"]
+    options += [f"--volume={tls.key}:/root/.minio/certs/private.key:ro"]
+    with Containers() as containers:
+        server = containers.start(built_image(), options=options)
+        wait_until_healthy(server)
+        podman("healthcheck", "run", server)
+        assert "https://127.0.0.1:9443" in podman("exec", server, "objstore-healthcheck").stdout
+        assert "TEMPORARY" in logs(server)
+
+
+@pytest.mark.parametrize(
+    ("options", "command", "cause"),
+    [
+        ([], "minio server --no-such-flag /export", "--no-such-flag"),
+        (["--user=1234:1234"], "server /export", "/export"),
+        ([], "serve /export minio server /data", "minio"),
+    ],
+)
+def test_a_bad_start_names_the_cause_and_formats_nothing(options, command, cause, tmp_path) -> None:
+    options = ["--rm", "--network=none", "--timeout=120", f"--volume={tmp_path}:/export", *options]
+    done = podman("run", *options, built_image(), *command.split(), check=False)
+    assert done.returncode == 2, done.stdout
+    assert cause in done.stdout
+    assert not list(tmp_path.iterdir())

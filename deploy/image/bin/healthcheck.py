@@ -36,8 +36,6 @@ def find_server() -> tuple[list[str], dict[str, str]] | None:
 def server_url(arguments: Sequence[str], environ: Mapping[str, str]) -> str:
     """Return the S3 endpoint of a server that was started with these arguments and variables."""
     address = _option(arguments, "--address")
-    if arguments[0] == "server":
-        address = address or environ.get("OBJSTORE_ADDRESS") or environ.get("MINIO_ADDRESS")
     overrides = {"OBJSTORE_ADDRESS": address} if address else {}
     config = _option(arguments, "--config")
     return own_url({**environ, **overrides}, Path(config) if config else None)

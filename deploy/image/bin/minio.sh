@@ -21,12 +21,12 @@ case "${1-}" in -*)
     set -- $command "$@"
 esac
 
-# The default command names no directory. Setups for Bitnami's image mount their volume below /bitnami.
-if [ "$*" = server ] && [ -z "${MINIO_VOLUMES-}${OBJSTORE_DIRS-}${OBJSTORE_CONFIG-}" ]; then
-    if [ -d /bitnami ]; then
-        set -- server /bitnami/minio/data
-    else
-        set -- server /data
-    fi
+# The default command names no directory. Setups for Bitnami's image mount theirs below /bitnami or set MINIO_DATA_DIR.
+configured=${MINIO_VOLUMES-}${MINIO_CONFIG_ENV_FILE-}${OBJSTORE_DIRS-}${OBJSTORE_JOIN-}${OBJSTORE_CONFIG-}
+if [ "$*" = server ] && [ -z "$configured" ]; then
+    directory=/data
+    [ ! -d /bitnami ] || directory=/bitnami/minio/data
+    set -- server "${MINIO_DATA_DIR:-$directory}"
+    unset MINIO_DATA_DIR
 fi
 exec objstore-node "$@"
