@@ -42,16 +42,16 @@ class Chart(NamedTuple):
 
 
 CHARTS = (
-    Chart("keys", "A bucket grows", "keys in the bucket"),
-    Chart("store", "The store grows, the bucket does not", "objects on the store"),
+    Chart("keys", "Cost by keys in a bucket", "keys in the bucket"),
+    Chart("store", "Cost by objects in other buckets", "objects in the store"),
     Chart("versions", "Versions of a key", "versions of each key"),
     Chart("parts", "Parts of an upload", "parts"),
     Chart("connections", "Active connections, 4 KiB", "connections"),
     Chart("directories", "Directories", "directories"),
-    Chart("memory size", "Peak of memory, 4 connections", "MiB of an object", "rss_mib"),
+    Chart("memory size", "Peak memory, 4 connections", "object size in MiB", "rss_mib"),
     Chart(
         "memory connections",
-        "Peak of memory, objects of 1 MiB",
+        "Peak memory, objects of 1 MiB",
         "active connections",
         "rss_mib",
         is_log_x=False,

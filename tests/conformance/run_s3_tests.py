@@ -52,9 +52,9 @@ USER_FILES = ("s3tests/functional/test_iam.py", "s3tests/functional/test_sts.py"
 FILES = (*OBJECT_FILES, *USER_FILES)
 USERS = ("main", "alt", "tenant", "iam", "iam root", "iam alt root")
 KINDS = {
-    "later": "Not built yet",
-    "aws": "S3 itself answers otherwise",
-    "foreign": "Extensions of another store",
+    "later": "Missing features",
+    "aws": "Tests that expect something other than AWS's behavior",
+    "foreign": "Ceph extensions",
     "unknown": "Not explained",
 }
 
@@ -259,13 +259,13 @@ def write_page(rows: dict[str, tuple[str, str]], commit: str) -> None:
         "# Conformance",
         "",
         (
-            "Results of the public S3 suite ceph/s3-tests "
-            f"(snapshot {commit}; `test_s3`, `test_headers`, `test_iam` and `test_sts`), made by `make conformance S3_TESTS=DIR`."
+            "These are the results of the public test suite ceph/s3-tests "
+            f"(snapshot {commit}; `test_s3`, `test_headers`, `test_iam` and `test_sts`), from `make conformance S3_TESTS=DIR`."
         ),
-        f"The names with their results stand in `tests/conformance/{RESULTS.name}`.",
-        "Numbers in brackets are [rules of S3](s3-rules.md).",
+        f"The result of each test is in `tests/conformance/{RESULTS.name}`.",
+        "Numbers in parentheses refer to the rules in [S3 behavior](s3-rules.md).",
         "",
-        f"**{passed} of {len(rows)} tests pass.** A test that passed once and fails later is an error.",
+        f"**{passed} of {len(rows)} tests pass.** The command fails if a test that used to pass no longer does. The tables explain the other tests.",
     ]
     for kind, title in KINDS.items():
         found = sorted(((n, t) for (k, t), n in by_reason.items() if k == kind), reverse=True)

@@ -1,4 +1,4 @@
-"""The snippets of README.md and docs/clients.md, run as they stand: what we tell users works."""
+"""The examples of the getting started, client and browser guides, run as printed."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ pytestmark = pytest.mark.system
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = (ROOT / "docs" / "clients.md").read_text(encoding="utf-8")
 LABELLED = re.compile(r"^```(\w+) (\w+)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
-README = (ROOT / "README.md").read_text(encoding="utf-8")
-FIRST_STEPS = {name: (language, text) for language, name, text in LABELLED.findall(README)}
+GETTING_STARTED = (ROOT / "docs" / "getting-started.md").read_text(encoding="utf-8")
+FIRST_STEPS = {name: (language, text) for language, name, text in LABELLED.findall(GETTING_STARTED)}
 SNIPPETS = {name: (language, text) for language, name, text in LABELLED.findall(PAGE)}
 IN_OUR_ENVIRONMENT = ("boto3", "minio")
 IN_MORE_CLIENTS = ("polars", "deltalake")
@@ -76,7 +76,7 @@ def test_pages_for_browsers(shell):
     shell.run_python(snippet, python=sys.executable)
 
 
-def test_readme_has_its_first_steps():
+def test_getting_started_has_its_examples():
     """A snippet that lost its label would silently not be run any more."""
     assert set(FIRST_STEPS) == {"aws", "boto3", "rclone"}
 
@@ -91,7 +91,7 @@ def test_first_steps_work(shell, name):
     text = text.replace("http://127.0.0.1:9000", server.endpoint_url)
     for page in ("README.md", "docs/clients.md"):
         (shell.folder / page).parent.mkdir(exist_ok=True)
-        (shell.folder / page).write_text(README, encoding="utf-8")
+        (shell.folder / page).write_text(GETTING_STARTED, encoding="utf-8")
     unset = ("AWS_ENDPOINT_URL", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_REGION")
     unset += ("AWS_CA_BUNDLE",) if name == "rclone" else ()
     without = ("env", *(f"--unset={setting}" for setting in unset))
@@ -119,7 +119,7 @@ def test_the_table_names_the_locked_versions():
         lock.read_text() for lock in (folder / "dev.lock", *folder.glob("*clients*.lock"))
     )
     locked = set(re.findall(r"^([a-z0-9-]+)==(\S+)", locks, re.MULTILINE))
-    row = r"^\| ([a-z0-9-]+) \| ([^|]+) \| (?:always|by `make clients-all`) \|"
-    rows = re.findall(row, PAGE, re.MULTILINE)
+    row = r"^\| ([a-z0-9-]+) \| ([^|]+) \| (?:CI|optional) \|"
+    rows = re.findall(row, PAGE.partition("### Other clients")[0], re.MULTILINE)
     assert len(rows) == 20
     assert set(rows) <= locked

@@ -33,17 +33,3 @@ def test_there_is_a_mutant_for_every_rule():
     assert len(MUTANTS) >= 25
     assert {f"rule {number}" for number in range(1, 8)} <= {m.rule for m in MUTANTS.values()}
     assert all(mutant.budget or mutant.directed for mutant in MUTANTS.values())
-
-
-def test_the_page_tells_how_many_schedules_each_mutant_took():
-    """A table that nobody compares tells of a search that is long gone."""
-    page = (Path(__file__).parents[2] / "docs" / "protocol.md").read_text(encoding="utf-8")
-    section = page.partition("### What random schedules have run")[2].partition("###")[0]
-    rows = [line.strip("|").split("|") for line in section.splitlines() if line.startswith("|")]
-    cells = [cell.strip() for row in rows[2:] for cell in row]
-    told = {
-        name: int(count.replace(",", ""))
-        for name, count in zip(cells[::2], cells[1::2], strict=True)
-        if name
-    }
-    assert told == {name: seed + 1 for name, seed in known_seeds().items()}

@@ -7,6 +7,7 @@ from objstore.model import errors, limits
 from objstore.s3.errors import ERROR_CODES
 from objstore.s3.operations import OPERATIONS, check_table
 from tools.pages.limits import kept_part, limits_page
+from tools.pages.operations import operations_page
 from tools.pages.settings import settings_page
 
 
@@ -40,6 +41,10 @@ def test_limits_page_is_what_the_constants_say(root) -> None:
     assert "| `PART_BYTES_MIN` | 5 MiB |" in page
     assert "| `CLOCK_SKEW_MS_MAX` | 15 minutes |" in page
     assert "| `PARTS_MAX` | 10,000 |" in page
+
+
+def test_operations_page_is_current(root) -> None:
+    assert (root / "docs" / "s3-operations.md").read_text(encoding="utf-8") == operations_page()
 
 
 def test_every_limit_is_applied(sources) -> None:
