@@ -265,7 +265,7 @@ def write_page(rows: dict[str, tuple[str, str]], commit: str) -> None:
         f"The result of each test is in `tests/conformance/{RESULTS.name}`.",
         "Numbers in parentheses refer to the rules in [S3 behavior](s3-rules.md).",
         "",
-        f"**{passed} of {len(rows)} tests pass.** The command fails if a test that used to pass no longer does. The tables explain the other tests.",
+        f"**{passed} of {len(rows)} tests pass.** The command fails if a test that used to pass no longer does.",
     ]
     for kind, title in KINDS.items():
         found = sorted(((n, t) for (k, t), n in by_reason.items() if k == kind), reverse=True)

@@ -33,8 +33,8 @@ def operations_page() -> str:
     lines = [
         "# S3 operations",
         "",
-        f"This page lists all {len(model)} operations of the S3 API and their status in objstore. `make docs` generates it from the",
-        "table that routes requests. [S3 features](s3-features.md) describes the same by feature.",
+        f"This page lists all {len(model)} operations of the S3 API and their status in objstore.",
+        "`make docs` generates it from the table that routes requests. See also [S3 features](s3-features.md).",
         "",
         "| Status | Operations | Meaning |",
         "|---|---|---|",
