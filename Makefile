@@ -22,7 +22,7 @@ COVERAGE ?=
 unexport PYTHONHOME PYTHONPATH PYTHONSAFEPATH PYTHONSTARTUP PYTHONOPTIMIZE PYTHONWARNINGS CDPATH
 # Without cached bytecode, every pytest worker rewrites the assertions of all test modules on every run.
 unexport PYTHONDONTWRITEBYTECODE
-.PHONY: always help run cluster test test-system setup check fmt lint format-check contracts types tidy gates needs build smoke bench bench-scale sim sim-campaign sim-exhaustive fuzz conformance conformance-keycloak docs pictures vendor clients client-programs clients-all etcd fresh-machines clean
+.PHONY: always help run cluster test test-system setup check fmt lint format-check contracts types tidy gates needs build image deb chart smoke bench bench-scale sim sim-campaign sim-exhaustive fuzz conformance conformance-keycloak docs pictures vendor clients client-programs clients-all etcd fresh-machines clean
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 22
@@ -110,6 +110,12 @@ etcd: setup ## Download etcd into .tools/ unless it is installed
 build: setup ## Build the wheel into dist/
 	rm -rf dist
 	$(BIN)/python -m build --wheel --no-isolation --outdir dist . > /dev/null
+
+image: ## Build the container image `objstore` with Podman or Docker (ARGS="--base debian:13-slim --tag NAME")
+	@$(PYTHON) deploy/image/build.py image $(ARGS)
+
+deb: ## Build the Debian package into dist/ with Podman or Docker (ARGS="--base debian:13-slim")
+	@$(PYTHON) deploy/image/build.py deb $(ARGS)
 
 smoke: build ## Install and test the wheel on the oldest and newest Python (PYTHONS="3.12 /opt/bin/python3.14")
 	$(BIN)/python tools/smoke.py $(PYTHONS)
