@@ -151,6 +151,7 @@ docs: setup ## Regenerate the generated documentation pages
 	$(BIN)/python -m tools.pages.settings
 	$(BIN)/python -m tools.pages.limits
 	$(BIN)/python -m tools.pages.operations
+	$(BIN)/python -m tools.pages.cli
 	$(BIN)/python -m tools.pages.preloads
 
 pictures: .venv-clients-browser/.objstore-stamp etcd ## Retake the web console screenshots in docs/images/

@@ -1,12 +1,17 @@
-"""Pages lead where they say, and their lines can be typed by whoever reads them."""
+"""The links and commands in the Markdown pages are valid."""
 
 from __future__ import annotations
 
 import re
 
+import click
+
+from objstore.cli.main import cli
+
 BLOCK = re.compile(r"^ *```.*?^ *```$", re.DOTALL | re.MULTILINE)
 LINK = re.compile(r"\]\((?!\w+:)([^)#]*)#?([^)]*)\)")
 OF_THE_ENVIRONMENT = re.compile(r"^ *(?:nohup )?(?:objstore-node|python) ", re.MULTILINE)
+COMMAND_LINE = re.compile(r"objstore-node ([a-z][^`|>;&#\n]*)")
 
 
 def anchors(text: str) -> set[str]:
@@ -32,3 +37,33 @@ def test_commands_of_the_environment_are_on_the_path_of_the_reader(root, files) 
         text = page.read_text(encoding="utf-8")
         if any(OF_THE_ENVIRONMENT.search(block) for block in BLOCK.findall(text)):
             assert ". .venv/bin/activate" in text, f"{page} does not say where its commands are"
+
+
+def unknown_words(words: list[str]) -> list[str]:
+    """Return the subcommands and options of a command line that do not exist or are only old aliases."""
+    command, context = cli, click.Context(cli)
+    while isinstance(command, click.Group) and words and re.fullmatch("[a-z]+", words[0]):
+        command = command.get_command(context, words[0])
+        if command is None or command.hidden:
+            return words[:1]
+        words = words[1:]
+    options = {
+        name for each in command.get_params(context) for name in (*each.opts, *each.secondary_opts)
+    }
+    return [
+        word
+        for word in words
+        if word.startswith("--") and word.partition("=")[0] not in {*options, "--help"}
+    ]
+
+
+def test_every_documented_command_and_option_exists(root, files) -> None:
+    assert unknown_words(["cluster", "wait", "--no-such-option"]) == ["--no-such-option"]
+    unknown = [
+        f"{file}: objstore-node {line}: {words}"
+        for file in files
+        if file.endswith(".md")
+        for line in COMMAND_LINE.findall((root / file).read_text(encoding="utf-8"))
+        if (words := unknown_words(line.split()))
+    ]
+    assert not unknown
