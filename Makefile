@@ -117,6 +117,9 @@ image: ## Build the container image `objstore` with Podman or Docker (ARGS="--ba
 deb: ## Build the Debian package into dist/ with Podman or Docker (ARGS="--base debian:13-slim")
 	@$(PYTHON) deploy/image/build.py deb $(ARGS)
 
+chart: ## Package the Helm chart into dist/ (needs helm)
+	helm package deploy/helm/objstore --destination dist
+
 smoke: build ## Install and test the wheel on the oldest and newest Python (PYTHONS="3.12 /opt/bin/python3.14")
 	$(BIN)/python tools/smoke.py $(PYTHONS)
 
