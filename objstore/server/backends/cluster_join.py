@@ -27,7 +27,7 @@ from objstore.membership.cluster_recovery import ClusterRecovery, ThisNode
 from objstore.membership.control_store import ClusterControl, open_cluster_control
 from objstore.membership.etcd_node import needed_program
 from objstore.membership.expulsion import enforce_expulsion
-from objstore.membership.gateways import keep_gateway_registered
+from objstore.membership.gateways import deregister_gateway, keep_gateway_registered
 from objstore.membership.join import find_cluster, listening, nodes_notice
 from objstore.membership.local_drives import (
     DriveOwner,
@@ -97,6 +97,7 @@ async def join_cluster_node(
         await expulsion.check()  # Before this node registers with a current control store.
         await members.load()
     if not paths:
+        stack.push_async_callback(deregister_gateway, control, node_id)
         await process.start(partial(keep_gateway_registered, control, node_id, cluster))
     return peers, etcd, DriveOwner(control.cluster, node_id)
 

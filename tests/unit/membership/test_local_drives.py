@@ -6,6 +6,7 @@ import asyncio
 import dataclasses
 import shutil
 from contextlib import asynccontextmanager
+from functools import partial
 
 import pytest
 from msgspec.structs import replace
@@ -16,7 +17,7 @@ from objstore.cluster.drive_records import DRIVES, records_in
 from objstore.cluster.nodes import GATEWAY, NEW, NODES, REMOVED, list_nodes, record_node
 from objstore.config.settings import build_settings
 from objstore.drives.cluster_drives import DIRECTORIES, register_drives
-from objstore.membership.gateways import keep_gateway_registered
+from objstore.membership.gateways import deregister_gateway, keep_gateway_registered
 from objstore.membership.local_drives import (
     DriveOwner,
     had_catalog_replica,
@@ -210,6 +211,18 @@ def test_a_gateway_that_was_forgotten_registers_again(settings, monkeypatch) -> 
                         await asyncio.sleep(0.01)
                 assert (await list_nodes(control))["g"].address == "b:1"
                 await control.delete(NODES + "g")
+
+    serve(settings, scenario)
+
+
+def test_a_stopping_gateway_deletes_its_record_unless_it_was_removed(settings) -> None:
+    async def scenario(start):
+        control = start.control
+        for node, out in (("stopping", ""), ("removed", REMOVED)):
+            await record_node(control, node, partial(replace, out=out))
+            assert node in await list_nodes(control)
+            await deregister_gateway(control, node)
+        assert (await list_nodes(control)).keys() == {"removed"}
 
     serve(settings, scenario)
 
