@@ -30,7 +30,7 @@ def test_every_need_is_one_of_a_test(sources) -> None:
     """The start of `make test` would ask a user for something that nothing uses."""
     texts = "".join(source.text for source in sources if source.path.startswith("tests/"))
     asked = set(re.findall(r"""(?:require|built)\("([\w-]+)"\)""", texts))
-    assert asked <= set(NEEDS)
+    assert asked == set(NEEDS)
 
 
 def test_the_end_of_a_report_counts_what_was_left_out(monkeypatch) -> None:
