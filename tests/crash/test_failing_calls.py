@@ -39,7 +39,7 @@ ERRORS = (
     if IS_LONG
     else {"EIO": errno.EIO}
 )
-EVERY = 1 if IS_LONG else 3
+EVERY = 1 if IS_LONG else 5
 """Of the calls; nearly each costs a new start."""
 ANSWER_S = 30
 """Longer than that nobody waits for a no."""

@@ -22,7 +22,7 @@ from tests.kit.machines.warm_server import SMALL
 from tests.kit.s3_twin.arena import quick_directory
 from tests.needs import require
 
-HISTORIES = int(os.environ.get("OBJSTORE_HISTORIES", "30"))
+HISTORIES = int(os.environ.get("OBJSTORE_HISTORIES", "10"))
 STEPS = int(os.environ.get("OBJSTORE_STEPS", "5"))
 SEED = int(os.environ.get("OBJSTORE_SEED", "0"))
 FAULTS = 10

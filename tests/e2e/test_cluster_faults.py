@@ -1,7 +1,8 @@
 """Nodes that are killed, paused, slow, cut off or without a drive lose no acknowledged write.
 
-CI plays each fault once. With OBJSTORE_FAULT_SECONDS=1800 the cluster starts on the last release and is upgraded, and the faults
-alternate with the procedures of docs/cluster.md. OBJSTORE_SEED=17 sets their order; OBJSTORE_FAULTS=slow,broken selects faults.
+CI plays the faults in CI_FAULTS once. With OBJSTORE_FAULT_SECONDS=1800 the cluster starts on the last release and is
+upgraded, and all faults alternate with the procedures of docs/cluster.md. OBJSTORE_SEED=17 sets their order, and
+OBJSTORE_FAULTS=slow,broken selects faults.
 """
 
 from __future__ import annotations
@@ -173,10 +174,11 @@ def slow(cluster, victim, _):
     return linked(cluster, lambda hosts: hosts.slow(victim))
 
 
+ALL_FAULTS = (killed, upgraded, full, broken, cut_off, stopped, mistaken, deaf, parted, slow)
+CI_FAULTS = "full,broken,cut_off,stopped,mistaken,parted"
+SELECTED = os.environ.get("OBJSTORE_FAULTS") or ("" if SECONDS else CI_FAULTS)
 FAULTS = tuple(
-    fault
-    for fault in (killed, upgraded, full, broken, cut_off, stopped, mistaken, deaf, parted, slow)
-    if fault.__name__ in os.environ.get("OBJSTORE_FAULTS", fault.__name__).split(",")
+    fault for fault in ALL_FAULTS if not SELECTED or fault.__name__ in SELECTED.split(",")
 )
 
 

@@ -29,8 +29,8 @@ _HELP_OF_GENERATION = """Generate the secret that authenticates the nodes of a c
 Run it once, and copy the file to every node. The secret gives full access to the cluster, so only the user that runs the server
 may read the file.
 
-To rotate it, append a new secret, copy the file to all nodes and restart them one at a time. Then delete the old line, and
-copy and restart again.
+To rotate the secret, append a new one to the file, copy the file to all nodes and restart them one at a time. Then delete the
+old secret from the file, copy the file to all nodes again and restart them again.
 
 \b
 Examples:
@@ -89,7 +89,8 @@ _CHANGE_EXIT_CODES = (
 )
 _HELP_OF_ADD = f"""Add a node to data placement, and rebalance its share of the data to it.
 
-The first nodes of a cluster store data automatically. A node that joins later waits for this command. Without NODE, it adds all
+A cluster's initial nodes store data automatically, but a node that joins later stores none until you add it. Without NODE,
+the command adds all
 nodes that are waiting or drained.
 
 {_CHANGE_EXIT_CODES}
