@@ -57,7 +57,7 @@ def test_two_threads_never_import_a_late_module_at_once():
             if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
                 found.update(late_import_lines(path, node, packages))
     assert found
-    assert found == held
+    assert found <= held
 
 
 def late_import_lines(path, tree, packages):

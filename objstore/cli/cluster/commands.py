@@ -90,8 +90,7 @@ _CHANGE_EXIT_CODES = (
 _HELP_OF_ADD = f"""Add a node to data placement, and rebalance its share of the data to it.
 
 A cluster's initial nodes store data automatically, but a node that joins later stores none until you add it. Without NODE,
-the command adds all
-nodes that are waiting or drained.
+the command adds all nodes that are waiting or drained.
 
 {_CHANGE_EXIT_CODES}
 

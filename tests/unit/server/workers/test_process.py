@@ -26,4 +26,4 @@ def test_a_worker_whose_owner_is_gone_ends() -> None:
         )
     page.close()
     assert ended.returncode != 0
-    assert b"closed the stream" in ended.stderr
+    assert b"closed the connection" in ended.stderr
