@@ -106,9 +106,12 @@ def test_the_image_has_its_programs_and_nothing_of_the_build() -> None:
 
 
 def test_the_default_command_serves_tls_from_the_certificate_directory_of_minio(tmp_path) -> None:
-    """The health check has to find both the scheme and the port in MINIO_ADDRESS."""
+    """The health check has to find the scheme and the port. The variables' file names the data directory."""
+    (tmp_path / "store").mkdir()
+    (tmp_path / "env").write_text("MINIO_ADDRESS=:9443\nMINIO_VOLUMES=/store\n")
     tls = make_certificates(tmp_path)
-    options = ["--network=none", "--env=MINIO_ADDRESS=:9443", *KEYS]
+    options = ["--network=none", "--env=MINIO_CONFIG_ENV_FILE=/etc/config.env", *KEYS]
+    options += [f"--volume={tmp_path}/env:/etc/config.env", f"--volume={tmp_path}/store:/store"]
     options += [f"--volume={tls.cert}:/root/.minio/certs/public.crt:ro"]
     options += [f"--volume={tls.key}:/root/.minio/certs/private.key:ro"]
     with Containers() as containers:
@@ -116,7 +119,12 @@ def test_the_default_command_serves_tls_from_the_certificate_directory_of_minio(
         wait_until_healthy(server)
         podman("healthcheck", "run", server)
         assert "https://127.0.0.1:9443" in podman("exec", server, "objstore-healthcheck").stdout
-        assert "TEMPORARY" in logs(server)
+        alias = ["mc", "alias", "set", "local", "https://localhost:9443", "admin", "admin-secret"]
+        assert "CERTIFICATE_VERIFY_FAILED" in podman("exec", server, *alias, check=False).stdout
+        podman("exec", server, *alias, "--insecure")
+        podman("exec", server, "mc", "ready", "local", "--insecure")
+        assert "TEMPORARY" not in logs(server)
+        assert list((tmp_path / "store").iterdir())
 
 
 @pytest.mark.parametrize(

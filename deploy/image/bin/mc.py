@@ -18,7 +18,7 @@ import ssl
 import sys
 import tempfile
 import time
-from http.client import HTTPException
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from importlib.metadata import version
 from pathlib import Path
 from typing import NamedTuple, NoReturn
@@ -54,15 +54,11 @@ class Alias(NamedTuple):
         url = urlsplit(self.url)
         if url.scheme not in {"http", "https"} or not url.hostname or url.path.strip("/"):
             raise CommandError(f"{self.url!r} is not a server URL such as http://localhost:9000")
-        is_secure = url.scheme == "https"
-        paths = ssl.get_default_verify_paths()
+        connection = HTTPConnection(url.netloc, timeout=TIMEOUT_S)
+        if url.scheme == "https":
+            connection = HTTPSConnection(url.netloc, timeout=TIMEOUT_S, context=tls_context())
         with RawClient(
-            url.hostname,
-            url.port or (443 if is_secure else 80),
-            self.access_key,
-            self.secret_key,
-            authority=(paths.cafile or paths.openssl_cafile) if is_secure else None,
-            timeout_s=TIMEOUT_S,
+            url.hostname, connection.port, self.access_key, self.secret_key, _connection=connection
         ) as client:
             try:
                 return client.send(client.signed(call) if self.access_key else call)
@@ -76,6 +72,14 @@ class Alias(NamedTuple):
             message = re.search(r"<Message>(.*?)</Message>", response.body.decode(errors="replace"))
             detail = f": {unescape(message[1])}" if message else ""
             raise CommandError(f"{response.code or response.status} for {call.path}{detail}")
+
+
+def tls_context() -> ssl.SSLContext:
+    context = ssl.create_default_context()
+    if os.environ.get("MC_INSECURE", "").lower() in {"1", "true"}:
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
+    return context
 
 
 def alias_file() -> Path:
@@ -238,8 +242,10 @@ def make_parser() -> Parser:
 
 
 def main(arguments: list[str]) -> int:
-    cosmetic = {"--quiet", "-q", "--no-color"}
-    options = make_parser().parse_args([word for word in arguments if word not in cosmetic])
+    if "--insecure" in arguments:
+        os.environ["MC_INSECURE"] = "true"
+    anywhere = {"--insecure", "--quiet", "-q", "--no-color"}
+    options = make_parser().parse_args([word for word in arguments if word not in anywhere])
     try:
         options.run(options)
     except (CommandError, OSError, ValueError) as error:
