@@ -56,7 +56,7 @@ HEADER_SECTION_BYTES_MAX: Final = 8 * KIB
 USER_METADATA_BYTES_MAX: Final = 2 * KIB
 """Maximum size of user metadata (`x-amz-meta-*`): names without the prefix, plus values, in UTF-8; S3 rule 4.6.2."""
 REDIRECT_LOCATION_BYTES_MAX: Final = 2 * KIB
-"""Maximum length of `x-amz-website-redirect-location`; S3 rule 4.7."""
+"""Maximum length of `x-amz-website-redirect-location`; S3 rule 4.4.4."""
 
 BODY_XML_BYTES_MAX: Final = 1 * MIB
 """Maximum size of an XML request body, unless another limit is listed; S3 rule 1.6.4."""
