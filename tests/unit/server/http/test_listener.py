@@ -49,7 +49,7 @@ def test_unknown_host_is_told(monkeypatch) -> None:
         raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
 
     monkeypatch.setattr(socket, "getaddrinfo", find_nothing)
-    with pytest.raises(StartupError, match="host of .* is not known"):
+    with pytest.raises(StartupError, match="cannot resolve the host of"):
         bind(Address("no such host", 0))
 
 
