@@ -42,7 +42,8 @@ def _minio_defaults(variables: MinioVariables) -> dict[str, object]:
     parser.add_argument("--config-dir", "-C", type=Path)
     options, _ = parser.parse_known_args(variables.words("MINIO_OPTS"))
     address = options.address or variables.address()
-    return {"address": address, **tls_settings(options.certs_dir, options.config_dir)}
+    certs_dir = options.certs_dir or variables.certs_dir()
+    return {"address": address, **tls_settings(certs_dir, options.config_dir)}
 
 
 def ask_readiness(url: str, *, timeout_s: float) -> tuple[bool, str]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, nullcontext
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -99,9 +99,8 @@ def translate(
     variables = MinioVariables(environ)
     variables.require_supported()
     variables.text("MINIO_OPTS")  # `_Command` has parsed it.
-    defaults = variables.settings() | tls_settings(
-        options.get("certs_dir"), options.get("config_dir")
-    )
+    certs_dir = options.get("certs_dir") or variables.certs_dir()
+    defaults = variables.settings() | tls_settings(certs_dir, options.get("config_dir"))
     load = partial(load_settings, flags=_flags(options), environ=environ)
     given = load(defaults=defaults)
     arguments = volumes or variables.words("MINIO_VOLUMES")
@@ -115,15 +114,21 @@ def translate(
         parsed = parse_volumes(arguments, listen.port)
     except ValueError as error:
         raise StartupError(str(error), next_step="see `objstore-node server --help`") from error
-    if parsed.is_https and given.listen.tls_cert is None:
+    if (parsed.is_https or variables.wants_https()) and given.listen.tls_cert is None:
         raise StartupError(
-            "the volume URLs use https, but there is no certificate",
+            "the volume URLs or MINIO_SCHEME ask for https, but there is no certificate",
             next_step="put public.crt and private.key into the directory of --certs-dir",
         )
     dirs, cluster = _place(parsed, listen) if parsed.nodes else (parsed.local, {})
     settings = load(defaults=defaults | cluster)
     if dirs:
         settings = replace(settings, storage=replace(settings.storage, dirs=dirs))
+    if variables.wants_cluster() and not settings.cluster.join:
+        raise StartupError(
+            "MINIO_DISTRIBUTED_MODE_ENABLED asks for a cluster, but no volume URLs name its nodes",
+            next_step="replace MINIO_DISTRIBUTED_NODES with volume URLs, such as "
+            "MINIO_VOLUMES='http://minio{1...4}/bitnami/minio/data'",
+        )
     derived = None if given.cluster.cluster_secret_file else cluster.get("cluster_secret_file")
     return Translation(settings, variables.ignored(), derived)
 
@@ -169,18 +174,31 @@ async def open_translated(
 
     from objstore.server.node import open_node  # noqa: PLC0415
 
-    drop_previous = None
-    if file := translation.derived_secret_file:
-        from objstore.config.minio.cluster import derive_secret, store_secret  # noqa: PLC0415 - for clusters only
-
-        store = partial(store_secret, file, derive_secret(settings.access))
-        store(keep_previous=True)
-        drop_previous = partial(store, keep_previous=False)
-    async with open_node(settings, readiness, clock=clock) as node:
-        if drop_previous is not None:
-            drop_previous()
+    async with AsyncExitStack() as stack:
+        file = translation.derived_secret_file
+        with nullcontext() if file is None else _derived_secret(file, settings):
+            node = await stack.enter_async_context(open_node(settings, readiness, clock=clock))
         lines = _banner_lines(settings, translation.ignored, node.offline_count)
         yield structs.replace(node, notices=(*node.notices, *lines))
+
+
+@contextmanager
+def _derived_secret(file: Path, settings: Settings) -> Iterator[None]:
+    """Provide the cluster secret for the start in this block. A successful start drops the previous secret."""
+    import structlog  # noqa: PLC0415 - for clusters only
+
+    from objstore.config.minio import cluster  # noqa: PLC0415
+
+    secret = cluster.derive_secret(settings.access)
+    cluster.store_secret(file, secret, keep_previous=True)
+    structlog.get_logger("objstore.serve").info(
+        "cluster_secret_derived",
+        file=str(file),
+        hint="if nodes report different cluster secrets, their root keys differ",
+    )
+    with cluster.explaining_secret_errors():
+        yield
+    cluster.store_secret(file, secret, keep_previous=False)
 
 
 def _banner_lines(settings: Settings, ignored: Sequence[str], offline: int) -> Iterator[str]:

@@ -294,6 +294,12 @@ class S3Settings:
         "AWS rejects the request.",
         default=False,
     )
+    list_accessible_buckets: bool = _setting(
+        Kind.FLAG,
+        "Let a user without `s3:ListAllMyBuckets` list the buckets on which it has `s3:ListBucket` or `s3:GetBucketLocation`, "
+        "as MinIO does. An explicit Deny still applies. AWS rejects the request.",
+        default=False,
+    )
     default_cors_origins: tuple[str, ...] = _setting(
         Kind.TEXTS,
         "Origins that CORS allows for buckets without CORS rules, with all methods and headers. Each may contain one `*`.",

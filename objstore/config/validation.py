@@ -202,7 +202,7 @@ def _new_volume(path: Path, *, has_buckets: bool) -> Iterator[str]:
         cause = (
             "its filesystem is read-only. Mount a writable volume there"
             if is_read_only
-            else f"it belongs to user {found.st_uid} and has mode {found.st_mode & 0o7777:04o}. Change its owner"
+            else f"it belongs to user {found.st_uid} and has mode {found.st_mode & 0o7777:04o}. Run `chown` on it"
         )
         action = "write" if existing == path else f"create {path} in"
         yield f"dirs: user {os.geteuid()} cannot {action} {existing}: {cause}"

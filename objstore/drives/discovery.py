@@ -238,6 +238,7 @@ def _seen(
             real=real,
             cause=drive.cause,
             newer=drive.newer,
+            is_of_other_user=_is_of_other_user(directory),
             is_prepared=is_prepared,
             doubt=doubt,
         )
@@ -247,6 +248,7 @@ def _seen(
         path=path,
         real=real,
         cause=drive.cause,
+        is_of_other_user=_is_of_other_user(directory),
         store=identity.cluster_id,
         drive=identity.drive_id,
         node=_node_in(directory, drives[directory]),
@@ -259,6 +261,14 @@ def _seen(
         company=tuple(near.union(() if found is None else found[0].directories)),
         cluster="" if drive.copy is not None else cluster_known_in(directory),
     )
+
+
+def _is_of_other_user(directory: Path) -> bool:
+    with suppress(OSError):
+        for path, mode in ((directory, os.R_OK | os.W_OK), (directory / IDENTITY_NAME, os.R_OK)):
+            if path.stat().st_uid != os.geteuid() and not os.access(path, mode):
+                return True
+    return False
 
 
 def _exists(path: Path) -> bool:

@@ -79,6 +79,8 @@ class DirectoryProbe(Struct, frozen=True, kw_only=True):
     has_catalogue: bool = False
     is_founding: bool = False
     """It was made by a first start that has not come to its end."""
+    is_of_other_user: bool = False
+    """It cannot be used because it or its identity file belongs to another user."""
     is_prepared: bool = False
     """There is nothing in it, and that is no accident: it is the very directory that was served, or a filesystem of its own."""
     doubt: str = ""
@@ -301,12 +303,15 @@ def _shared(seen: Iterable[DirectoryProbe]) -> StartupError:
 def _refuse_unusable(seen: Iterable[DirectoryProbe]) -> None:
     for s in seen:
         if s.cause:
-            raise StartupError(
-                f"{s.path} cannot be used: {s.cause}",
-                next_step="fix this directory: it belongs to an existing store"
-                if s.drive
-                else "use an empty directory, or a data directory that objstore created as this user",
-            )
+            raise StartupError(f"{s.path} cannot be used: {s.cause}", next_step=_remedy(s))
+
+
+def _remedy(s: DirectoryProbe) -> str:
+    if s.is_of_other_user:
+        return f"run objstore as the owner, or give the directory to this user with `chown -R USER {s.path}`"
+    if s.drive:
+        return "fix this directory: it belongs to an existing store"
+    return "use an empty directory, or a data directory that objstore created as this user"
 
 
 def _refuse_doubtful(seen: Iterable[DirectoryProbe]) -> None:

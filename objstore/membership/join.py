@@ -14,7 +14,7 @@ from objstore import __version__
 from objstore.cluster.peers.bulk_stream import TakeBuffer
 from objstore.cluster.peers.credentials import credentials_of
 from objstore.cluster.peers.handshake import Handshake
-from objstore.cluster.peers.local_node import LocalNode
+from objstore.cluster.peers.local_node import DIFFERENT_SECRETS, LocalNode
 from objstore.cluster.peers.peers import Peers
 from objstore.cluster.peers.roster import Roster
 from objstore.cluster.peers.secret import ClusterSecret
@@ -74,12 +74,21 @@ async def find_cluster(peers: Peers, readiness: Readiness) -> Loop:
         waiting, objections = await asyncio.gather(
             seeds.survey(), peers.first_contact(_FIRST_CONTACT_S)
         )
-        if causes := seeds.copies or objections or (seeds.refusals if waiting else ()):
+        causes = seeds.copies or objections or (seeds.refusals if waiting else ())
+        if causes and not _may_be_their_fault(causes, roster):
             raise StartupError(*causes, next_step=_UNCHANGED)
+        waiting = "; ".join(causes) or waiting
         if not waiting:
             return seeds.follow
         _report_wait(readiness, waiting)
         await asyncio.sleep(_SURVEY_S)
+
+
+def _may_be_their_fault(causes: Sequence[str], roster: Roster) -> bool:
+    """Return whether a new node should wait for the other seeds, because at most half of them have another secret."""
+    others = set(roster.seeds) - {roster.address}
+    is_secret = all(DIFFERENT_SECRETS in cause for cause in causes)
+    return is_secret and not roster.knows_cluster and 2 * len(set(causes)) <= len(others)
 
 
 def _report_wait(readiness: Readiness, cause: str) -> None:

@@ -67,6 +67,8 @@ _FAN_OUT: Final = tuple(f"{number:02x}" for number in range(DIRECTORIES_COUNT))
 _OWN_DIRECTORIES: Final = (SHARDS_NAME, TMP_NAME, TRASH_NAME, QUARANTINE_NAME)
 # A node that runs may write the last two into a directory that was emptied a moment ago.
 _FILES_WITHOUT_DATA: Final = (IDENTITY_NAME, FOUNDING_NAME, MARK_NAME, NODE_NAME)
+_PLACEHOLDERS: Final = (".gitkeep", ".keep", ".gitignore", ".DS_Store")
+"""Files that keep an empty directory in a repository, or that a file manager adds."""
 _IGNORED_NAMES: Final = (
     "lost+found",  # as the next ones made by filesystems and machines, unasked, and again when removed
     ".snapshot",
@@ -74,7 +76,7 @@ _IGNORED_NAMES: Final = (
     "#snapshot",
     "#recycle",
     "@eaDir",
-    ".DS_Store",
+    *_PLACEHOLDERS,
     "System Volume Information",
     *(f".{name}.tmp" for name in _FILES_WITHOUT_DATA),
     *_FILES_WITHOUT_DATA[1:],
@@ -242,7 +244,9 @@ def foreign_directories(directory: Path) -> dict[Path, bool]:
 
 
 def _has_files(path: Path) -> bool:
-    """Return False only for a readable tree of directories without files or links."""
+    """Return False only for a readable tree of directories without files or links, placeholders aside."""
+    if path.name in _PLACEHOLDERS:
+        return False
     try:
         return path.is_symlink() or any(map(_has_files, path.iterdir()))
     except OSError:

@@ -233,7 +233,11 @@ def test_a_cut_link_is_noticed_either_way_and_heals(stage) -> None:
 @pytest.mark.parametrize(
     ("change", "about", "why"),
     [
-        ({"--cluster-secret-file": "other.key"}, {}, "have different cluster secrets"),
+        (
+            {"--cluster-secret-file": "other.key", "--join": "pair"},
+            {},
+            "have different cluster secrets",
+        ),
         ({}, {"protocol_min": 2, "protocol_max": 3}, "upgrade 127.0.0.2"),
         ({"--join": "typo"}, {}, "use the same --join on all nodes"),
         ({"--peer-address": "taken"}, {}, "address already in use"),
@@ -251,6 +255,7 @@ def test_a_start_with_a_mistake_is_refused_and_formats_nothing(
         meant = {
             "other.key": str(tmp_path / "other.key"),
             "typo": ",".join([stage.addresses[0], stage.own_address, typo]),
+            "pair": f"{stage.addresses[0]},{stage.own_address}",
             "taken": stage.own_address,
         }
         own = replace(

@@ -118,6 +118,9 @@ def test_a_made_up_role_is_ignored_only_while_there_are_no_roles(tmp_path):
 
 def test_empty_directories_become_buckets(tmp_path):
     (tmp_path / "before" / "prefix").mkdir(parents=True)
+    (tmp_path / "tracked").mkdir()
+    for folder in (tmp_path, tmp_path / "tracked"):
+        (folder / ".gitkeep").touch()
 
     async def main():
         async with server(tmp_path) as web:
@@ -136,8 +139,8 @@ def test_empty_directories_become_buckets(tmp_path):
             (tmp_path / name).mkdir()
         (tmp_path / "files" / "a.txt").write_text("kept")
         async with server(tmp_path) as web:
-            names = ("later", "before", "files")
-            assert [(await web.ask("HEAD", f"/{n}")).status for n in names] == [200, 404, 404]
+            names = ("later", "tracked", "before", "files")
+            assert [(await web.ask("HEAD", f"/{n}")).status for n in names] == [200, 200, 404, 404]
             assert sum(line.startswith("NOT SERVED") for line in web.node.notices) == 2
 
     anyio.run(main)

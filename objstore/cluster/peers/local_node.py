@@ -12,7 +12,10 @@ from objstore.cluster.peers.credentials import Credentials
 from objstore.cluster.peers.handshake import ClockReading, Handshake, objection
 from objstore.model.instant import Clock
 
-__all__ = ["LocalNode", "NodeRefused", "Route"]
+__all__ = ["DIFFERENT_SECRETS", "LocalNode", "NodeRefused", "Route"]
+
+DIFFERENT_SECRETS = "have different cluster secrets"
+"""Part of the refusal that `LocalNode.stranger` returns. It does not say which of the two nodes is misconfigured."""
 
 Route = Callable[[str], str]
 """Returns where a node of the list is reached from here: the same address, unless something stands in between."""

@@ -5,11 +5,13 @@ from __future__ import annotations
 import hashlib
 import socket
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Final
 
+from objstore.cluster.peers.local_node import DIFFERENT_SECRETS
 from objstore.cluster.peers.secret import ClusterSecret, new_secret
 from objstore.config.addresses import ANY_HOST, Address
 from objstore.config.cluster_secret import read_secret_file
@@ -17,7 +19,7 @@ from objstore.config.settings import AccessSettings
 from objstore.model.startup import StartupError
 from objstore.storage.publish import replace_file
 
-__all__ = ["derive_secret", "find_local_node", "store_secret"]
+__all__ = ["derive_secret", "explaining_secret_errors", "find_local_node", "store_secret"]
 
 _DNS_WAIT_S: Final = 120.0
 _RETRY_S: Final = 0.5
@@ -107,6 +109,21 @@ def derive_secret(access: AccessSettings) -> ClusterSecret:
             password.encode(), salt=salt, n=_SCRYPT_COST, r=8, p=1, maxmem=1 << 26, dklen=32
         )
     )
+
+
+@contextmanager
+def explaining_secret_errors() -> Iterator[None]:
+    """Report a mismatch of derived secrets as what the operator can change: the root keys."""
+    try:
+        yield
+    except StartupError as error:
+        if not any(DIFFERENT_SECRETS in cause for cause in error.causes):
+            raise
+        parts = (cause.partition(DIFFERENT_SECRETS) for cause in error.causes)
+        raise StartupError(
+            *(start + ("have different root keys" if found else "") for start, found, _ in parts),
+            next_step="set the same MINIO_ROOT_USER and MINIO_ROOT_PASSWORD on all nodes; they determine the cluster secret",
+        ) from error
 
 
 def store_secret(file: Path, secret: ClusterSecret, *, keep_previous: bool) -> None:

@@ -24,6 +24,7 @@ _KEY_PAIRS: Final = (
     ("MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"),
     ("MINIO_ACCESS_KEY", "MINIO_SECRET_KEY"),
 )
+_BITNAMI_CERTS: Final = "/certs"
 _ON: Final = frozenset({"on", "true", "yes", "1", "enabled"})
 _OFF: Final = frozenset({"off", "false", "no", "0", "disabled"})
 _ASSIGNMENT: Final = re.compile(r"(?:export\s+)?([A-Za-z_][A-Za-z0-9_]*)\s*=(.*)")
@@ -89,6 +90,21 @@ class MinioVariables:
     def address(self) -> str:
         return self.text("MINIO_ADDRESS") or f":{self.text('MINIO_API_PORT_NUMBER') or 9000}"
 
+    def wants_https(self) -> bool:
+        """Return whether the variable of Bitnami's image asks for TLS."""
+        return self.text("MINIO_SCHEME").lower() == "https"
+
+    def certs_dir(self) -> Path | None:
+        """Return the certificate directory of Bitnami's image, if TLS is requested that way."""
+        name = self.text("MINIO_CERTS_DIR")
+        if not name and self.wants_https() and os.access(_BITNAMI_CERTS, os.F_OK):
+            name = _BITNAMI_CERTS
+        return Path(name) if name else None
+
+    def wants_cluster(self) -> bool:
+        """Return whether the variable of Bitnami's image asks for distributed mode."""
+        return self._is_on("MINIO_DISTRIBUTED_MODE_ENABLED", default="off")
+
     def settings(self) -> dict[str, Any]:
         """Return the settings that the variables and MinIO's defaults stand for, by name."""
         port = self.text("MINIO_CONSOLE_PORT_NUMBER") or 9001
@@ -104,6 +120,7 @@ class MinioVariables:
             "console_address": console if self._is_on("MINIO_BROWSER") else "",
             "default_cors_origins": _items(self.text("MINIO_API_CORS_ALLOW_ORIGIN") or "*"),
             "ignore_canned_acls": True,
+            "list_accessible_buckets": True,
             "ignore_unknown_roles": True,
             "bucket_directories": True,
             **{name: value for name, value in optional.items() if value},
@@ -152,8 +169,8 @@ class MinioVariables:
                 )
         return {}
 
-    def _is_on(self, name: str) -> bool:
-        word = self.text(name).lower() or "on"
+    def _is_on(self, name: str, default: str = "on") -> bool:
+        word = self.text(name).lower() or default
         if word not in _ON | _OFF:
             raise StartupError(f"{name}: {word!r} is neither `on` nor `off`")
         return word in _ON

@@ -181,6 +181,27 @@ def test_certificates_enable_tls_and_an_incomplete_pair_is_an_error():
     assert own_url({"MINIO_ADDRESS": ":8"}) == "http://127.0.0.1:8"
 
 
+def test_bitnami_variables_are_honored_or_stop_the_start():
+    Path("certs").mkdir()
+    https = {"MINIO_SCHEME": "https", "MINIO_CERTS_DIR": "certs"}
+    with pytest.raises(StartupError, match="no certificate"):
+        settings_of(**https)
+    Path("certs/public.crt").touch()
+    Path("certs/private.key").touch()
+    assert settings_of(**https).listen.tls_cert == Path("certs/public.crt")
+    assert own_url(https) == "https://127.0.0.1:9000"
+    with pytest.raises(StartupError, match="asks for a cluster"):
+        settings_of(MINIO_DISTRIBUTED_MODE_ENABLED="yes", MINIO_DISTRIBUTED_NODES="a,b,c,d")
+    assert settings_of(MINIO_DISTRIBUTED_MODE_ENABLED="no").cluster.join == ()
+
+
+def test_a_mismatch_of_derived_secrets_names_the_root_keys():
+    mismatch = StartupError("a and b have different cluster secrets: copy a file", "another cause")
+    with pytest.raises(StartupError) as raised, cluster.explaining_secret_errors():
+        raise mismatch
+    assert raised.value.causes == ("a and b have different root keys", "another cause")
+
+
 @pytest.mark.parametrize(("arguments", "options"), [(["--ftp=address=:8021"], ""), ([], "--ftp")])
 def test_an_unknown_flag_formats_nothing(arguments, options):
     result = CliRunner().invoke(cli, ["server", "data", *arguments], env={"MINIO_OPTS": options})

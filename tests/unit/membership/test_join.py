@@ -311,6 +311,23 @@ def test_a_seed_rejects_a_copy_and_another_secret(play_nodes, tmp_path) -> None:
     play_nodes(scenario)
 
 
+def test_a_new_node_waits_while_only_a_minority_has_another_secret(play_nodes) -> None:
+    async def scenario(nodes):
+        await nodes.create(a=1)
+        readiness = Readiness()
+
+        async def join():
+            async with joined(nodes.settings(2, 1, 2, 3), "b", readiness):
+                pytest.fail("joined with another secret")
+
+        async with nodes.member("a", 1, 1):
+            nodes.secret_file.write_text(new_secret(bytes([1]) * 32).text)
+            async with background(join):
+                await until(lambda: "different cluster secrets" in readiness.step)
+
+    play_nodes(scenario)
+
+
 def test_a_node_waits_for_its_own_name_and_accepts_debians_entry(play_nodes, dns) -> None:
     async def scenario(nodes):
         readiness, address = Readiness(), f"store-1:{nodes.port}"
