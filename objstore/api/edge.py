@@ -62,3 +62,4 @@ class Edge(Struct, frozen=True):
     default_cors: bytes = b""
     """The CORS configuration of buckets that have none."""
     ignores_canned_acls: bool = False
+    lists_accessible_buckets: bool = False

@@ -17,10 +17,12 @@ import base64
 from collections.abc import Awaitable, Callable, MutableMapping
 from concurrent.futures import Executor
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final
 
 import msgspec
 
+from objstore.api.accessible_buckets import is_filtered_listing, list_accessible
 from objstore.api.audited_permits import AuditedPermits, unauthorized_access
 from objstore.api.body import Receive, RequestBody
 from objstore.api.edge import Edge
@@ -127,6 +129,7 @@ class Pipeline:
         self._console_url = edge.console_url
         self._default_cors = edge.default_cors
         self._ignores_canned_acls = edge.ignores_canned_acls
+        self._lists_accessible_buckets = edge.lists_accessible_buckets
         self._host_id = base64.b64encode(host_id)
         self.host_id = self._host_id.decode("ascii")
         self._request_prefix = host_id[:4].hex().upper()
@@ -274,11 +277,15 @@ class _Exchange:
             raise Draining
         bucket = await self._bucket(request, operation)
         request = app.effective_request(request, operation, bucket)
-        permits = self._permits(self._asked(request, operation, caller, bucket, proof, now))
-        await permits.to_begin()
+        context = self._asked(request, operation, caller, bucket, proof, now)
+        permits = self._permits(context)
+        handler = app._handlers.get(operation.handler or "")
+        if app._lists_accessible_buckets and handler is not None and is_filtered_listing(context):
+            handler = partial(list_accessible, handler, context)  # authorizes each bucket
+        else:
+            await permits.to_begin()
         if operation.names_region and bucket is not None:
             self._region = bucket.region
-        handler = app._handlers.get(operation.handler or "")
         if handler is None or operation.decode is None or operation.encode is None:
             raise _not_built(operation)
         content = await self._content(request, operation, proof)

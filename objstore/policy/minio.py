@@ -1,4 +1,7 @@
-"""MinIO's dialect of the policy language: `admin:` actions, which are written without a resource.
+"""MinIO's dialect of the policy language.
+
+`admin:` actions are written without a resource. An object action also stands for the action on versions, and `BUCKET/*` also for
+the bucket. The conversion keeps that wider meaning only where it restricts: it never extends S3 permissions.
 
 A policy is converted when it is saved, so the stored text is valid AWS syntax that older releases can load.
 """
@@ -6,13 +9,28 @@ A policy is converted when it is saved, so the stored text is valid AWS syntax t
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable
 from typing import Any, Final
 
-__all__ = ["is_admin_action", "with_admin_resources", "without_principals"]
+from objstore.policy.enforceability import actions_matching
+from objstore.policy.vocabulary import BUCKET_ACTIONS
+
+__all__ = ["buckets_without_allow", "from_minio", "is_admin_action", "with_admin_resources"]
 
 _WITHOUT_RESOURCE: Final = ("admin:", "kms:")
 _ALL_BUCKETS: Final = "arn:aws:s3:::*"
+_ON_BUCKETS: Final = BUCKET_ACTIONS | {"s3:createbucket"}
+_WHOLE_BUCKET: Final = re.compile(r"(arn:aws:s3:::(?:[^/$]|\$\{[^}]*\})+)/\**")
+_VERSION_ACTIONS: Final = {
+    f"s3:{verb}Object{part}".lower(): f"s3:{verb}ObjectVersion{part}"
+    for verb, parts in (
+        ("Get", ("", "Acl", "Attributes", "Tagging")),
+        ("Put", ("Acl", "Tagging")),
+        ("Delete", ("", "Tagging")),
+    )
+    for part in parts
+}
 
 
 def is_admin_action(action: object) -> bool:
@@ -25,19 +43,43 @@ def with_admin_resources(text: str) -> str:
     return _rewritten(text, _with_resource) if "admin:" in text.lower() else text
 
 
-def without_principals(text: str) -> str:
-    """Remove `"Principal": "*"`, which MinIO tolerates in a user's policy because people copy it from bucket policies."""
-    return _rewritten(text, _without_principal)
+def from_minio(text: str) -> str:
+    """Convert a policy that was sent to the MinIO admin API. Text that needs no conversion is returned unchanged."""
+    for convert in (_without_principal, _with_resource, _with_wider_restrictions):
+        text = _rewritten(text, convert)
+    document = _parsed(text)
+    if document is None or "ID" not in document or "Id" in document:
+        return text
+    renamed = {"Id" if name == "ID" else name: value for name, value in document.items()}
+    return json.dumps(renamed, indent=2)
+
+
+def buckets_without_allow(text: str) -> list[str]:
+    """Return the ARNs of buckets that a valid policy lets a user list on MinIO only, because it names just `BUCKET/*`."""
+    resources = [
+        resource
+        for statement in _listed(json.loads(text)["Statement"])
+        if statement["Effect"] == "Allow" and "s3:listbucket" in _actions(statement, "Action")
+        for resource in _texts(statement, "Resource")
+    ]
+    return [] if {"*", _ALL_BUCKETS} & set(resources) else _missing_buckets(resources)
+
+
+def _parsed(text: str) -> dict[str, Any] | None:
+    """Return None for a malformed document. The compiler reports what is wrong."""
+    try:
+        document: dict[str, Any] = json.loads(text, object_pairs_hook=_unique_members)
+        written = _listed(document["Statement"])
+    except (ValueError, RecursionError, LookupError, TypeError):
+        return None
+    return document if all(isinstance(statement, dict) for statement in written) else None
 
 
 def _rewritten(text: str, convert: Callable[[dict[str, Any]], list[Any]]) -> str:
-    try:
-        document = json.loads(text, object_pairs_hook=_unique_members)
-        written = _listed(document["Statement"])
-    except (ValueError, RecursionError, LookupError, TypeError):
-        return text  # the compiler reports what is wrong
-    if not all(isinstance(statement, dict) for statement in written):
+    document = _parsed(text)
+    if document is None:
         return text
+    written = _listed(document["Statement"])
     statements = [part for statement in written for part in convert(statement)]
     if statements == written:
         return text
@@ -45,9 +87,43 @@ def _rewritten(text: str, convert: Callable[[dict[str, Any]], list[Any]]) -> str
 
 
 def _without_principal(statement: dict[str, Any]) -> list[Any]:
+    """Remove `"Principal": "*"`, which MinIO tolerates in a user's policy because people copy it from bucket policies."""
     if statement.get("Principal") not in ("*", {"AWS": "*"}, {"AWS": ["*"]}):
         return [statement]
     return [{name: value for name, value in statement.items() if name != "Principal"}]
+
+
+def _with_wider_restrictions(statement: dict[str, Any]) -> list[Any]:
+    """Add version actions and buckets to what a Deny names, or to what an Allow excludes."""
+    negation = "" if statement.get("Effect") == "Deny" else "Not"
+    action, resource = f"{negation}Action", f"{negation}Resource"
+    named = _actions(statement, action)
+    added = {
+        action: [
+            on_version
+            for on_object, on_version in _VERSION_ACTIONS.items()
+            if on_object in named and on_version.lower() not in named
+        ]
+    }
+    if "NotAction" in statement or _actions(statement, "Action") & _ON_BUCKETS:
+        added[resource] = _missing_buckets(_texts(statement, resource))
+    changes = {name: [*_listed(statement[name]), *more] for name, more in added.items() if more}
+    return [statement | changes]
+
+
+def _missing_buckets(resources: list[str]) -> list[str]:
+    """Return `BUCKET` for each `BUCKET/*` that is listed without it."""
+    buckets = (found[1] for found in map(_WHOLE_BUCKET.fullmatch, resources) if found)
+    present = set(resources)
+    return [bucket for bucket in dict.fromkeys(buckets) if bucket not in present]
+
+
+def _actions(statement: dict[str, Any], name: str) -> frozenset[str]:
+    return frozenset().union(*map(actions_matching, _texts(statement, name)))
+
+
+def _texts(statement: dict[str, Any], name: str) -> list[str]:
+    return [one for one in _listed(statement.get(name, [])) if isinstance(one, str)]
 
 
 def _with_resource(statement: dict[str, Any]) -> list[Any]:

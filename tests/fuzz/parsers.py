@@ -432,8 +432,8 @@ def fuzz_minio_body(data: bytes) -> None:
 
 def fuzz_minio_policy(data: bytes) -> None:
     """Conversion of MinIO's policy dialect: it never fails, and a converted policy needs no further conversion."""
-    converted = minio.with_admin_resources(minio.without_principals(_text(data)))
-    assert minio.with_admin_resources(converted) == converted
+    converted = minio.from_minio(_text(data))
+    assert minio.from_minio(converted) == minio.with_admin_resources(converted) == converted
 
 
 PARSERS: Final[dict[str, Callable[[bytes], None]]] = {

@@ -10,11 +10,13 @@ from urllib.parse import quote, urlencode
 import anyio
 import pytest
 
+from objstore.api.minio import app
 from objstore.config.settings import LogSettings
 from objstore.model.startup import StartupError
 from objstore.server.node import open_node
 from tests.kit.clients.browser import PAGE, Browser
 from tests.kit.clients.iam import Iam
+from tests.kit.clients.minio_admin import Admin, cheap_key
 
 ROOT_SECRET = "root-secret-0123456789"
 
@@ -207,6 +209,26 @@ def test_minio_admin_api(audited):
     ]
     assert allowed["parameters"]["UserName"] == "bob"
     assert ("iam:DeleteUser", allowed["request_id"]) in column(checks, "action", "request_id")
+
+
+def test_minio_admin_lines_name_the_bucket_and_the_key(audited, monkeypatch):
+    monkeypatch.setattr(app, "derive_key", cheap_key)
+    keys = []
+
+    async def story(web):
+        root = Admin(web)
+        await root("set-bucket-quota", {"size": 1}, bucket="box")
+        keys.append((await root("add-service-account", {}))["credentials"]["accessKey"])
+        await root("update-service-account", {"newStatus": "off"}, accessKey=keys[0])
+        await root("delete-service-account", accessKey=keys[0])
+
+    lines = [line for line in audited(story) if line["audit"] == "request"]
+    assert column(lines, "resource", "parameters") == [
+        ("arn:aws:s3:::box", None),
+        ("*", {"AccessKeyId": keys[0]}),
+        ("*", {"AccessKeyId": keys[0], "Status": "off"}),
+        ("*", {"AccessKeyId": keys[0]}),
+    ]
 
 
 def test_an_unwritable_log_stops_the_start_before_formatting(tmp_path, settings_of):

@@ -3,25 +3,19 @@
 from __future__ import annotations
 
 import asyncio
-import hashlib
 import json
 from urllib.parse import urlencode
 
 import pytest
+from structlog.testing import capture_logs
 
-from objstore.api.minio import app, encryption
+from objstore.api.minio import app
 from objstore.api.minio.store import describe_servers
 from objstore.s3.dates import iso_date
 from tests.kit.clients.actor import Actor, open_link
+from tests.kit.clients.minio_admin import SECRET, Admin, allow, cheap_key, deny, policy
 
-SECRET = "eight888"
-MC = (("user-agent", "MinIO (linux; amd64) madmin-go/3.0.70 mc/RELEASE"),)
 HOUR_MS = 3_600_000
-
-
-def cheap_key(secret, salt=None):
-    salt = salt or bytes(32)
-    return encryption.BodyKey(salt, hashlib.sha256(salt + secret.encode()).digest())
 
 
 @pytest.fixture(autouse=True)
@@ -29,71 +23,7 @@ def _without_argon2(monkeypatch):
     monkeypatch.setattr(app, "derive_key", cheap_key)
 
 
-def policy(*statements):
-    return {"Version": "2012-10-17", "Statement": list(statements)}
-
-
-def allow(*actions, **more):
-    return {"Effect": "Allow", "Action": list(actions), **more}
-
-
-def deny(*actions, **more):
-    return {"Effect": "Deny", "Action": list(actions), **more}
-
-
 READ_BOX = policy(allow("s3:GetObject", Resource="arn:aws:s3:::box/*"))
-
-
-class Admin:
-    """Sends admin requests with one key pair. A call returns the JSON response, or the error code."""
-
-    def __init__(self, web):
-        self.web = web
-
-    def using(self, access_key, secret=SECRET):
-        return Admin(self.web.as_user(access_key, secret))
-
-    async def __call__(self, name, document=None, /, **query):
-        route = next(one for one in app.ROUTES.values() if one.path == name)
-        key = cheap_key(self.web.client.secret_key)
-        body = document if isinstance(document, bytes) else b""
-        if isinstance(document, dict):
-            body = json.dumps(document).encode()
-            body = encryption.encrypt(key, body) if route.decrypts else body
-        path = f"/minio/admin/v3/{name}"
-        answer = await self.web.ask(route.method, path, query.items(), MC, body)
-        if answer.status >= 400:
-            return json.loads(answer.body)["Code"]
-        content = encryption.decrypt(key, answer.body) if route.encrypts else answer.body
-        return json.loads(content) if content else None
-
-    async def user(self, name, *statements):
-        """Create a user, with a policy of the same name if there are statements."""
-        assert await self("add-user", {"secretKey": SECRET}, accessKey=name) is None
-        if statements:
-            assert await self("add-canned-policy", policy(*statements), name=name) is None
-            assert (await self.attach(name, user=name))["policiesAttached"] == [name]
-        return self.using(name)
-
-    async def attach(self, *policies, **target):
-        return await self("idp/builtin/policy/attach", {"policies": policies, **target})
-
-    async def service_account(self, name, **more):
-        created = await self(
-            "add-service-account", {"accessKey": name, "secretKey": SECRET, **more}
-        )
-        return created if isinstance(created, str) else self.using(name)
-
-    async def s3(self):
-        """Return the statuses of a write and a read."""
-        return [(await self.web.ask(method, "/box/k")).status for method in ("PUT", "GET")]
-
-    async def iam(self, action, **parameters):
-        service = "sts" if action in {"AssumeRole", "GetSessionToken"} else "iam"
-        body = json.dumps(parameters).encode()
-        return json.loads(
-            (await self.web.ask("POST", f"/_/api/v1/{service}/{action}", body=body)).body
-        )
 
 
 @pytest.fixture
@@ -577,3 +507,54 @@ def test_unsupported_extensions_fail_clearly(run):
         assert head.headers["x-minio-error-code"] == "SignatureDoesNotMatch"
 
     run(play)
+
+
+def test_restrictions_cover_versions_and_the_bucket_as_on_minio(story):
+    everything = allow("s3:*", Resource="arn:aws:s3:::*")
+    objects, version = "arn:aws:s3:::box/*", [("versionId", "null")]
+
+    @story
+    async def _(root):
+        limits = [everything, deny("s3:GetObject", "s3:DeleteObject", Resource=objects)]
+        for client in (
+            await root.user("bob", *limits),
+            await root.service_account("app", policy=policy(*limits)),
+            await root.user(
+                "cat",
+                {"Effect": "Allow", "NotAction": "s3:*Object", "Resource": "arn:aws:s3:::*"},
+            ),
+        ):
+            for method in ("GET", "DELETE"):
+                assert (await client.web.ask(method, "/box/k", version)).status == 403
+            assert (await client.web.ask("GET", "/box")).status == 200
+        for client in (
+            await root.user("dan", everything, deny("s3:*", Resource=objects)),
+            await root.user("eve", allow("s3:*", NotResource=objects)),
+        ):
+            assert (await client.web.ask("GET", "/box")).status == 403
+            assert (await client.web.ask("DELETE", "/box", [("policy", "")])).status == 403
+        fay = await root.user("fay", everything, deny("s3:*", Resource="arn:aws:s3:::box/a/*"))
+        assert (await fay.web.ask("GET", "/box")).status == 200
+
+
+def test_permissions_are_not_extended_and_the_log_says_what_to_add(story):
+    @story
+    async def _(root):
+        with capture_logs() as logs:
+            bob = await root.user("bob", allow("s3:*", Resource="arn:aws:s3:::box/*"))
+            cat = await root.user("cat", *READ_BOX["Statement"])
+        assert (await bob.web.ask("GET", "/box")).status == 403
+        assert (await cat.web.ask("GET", "/box/k", [("versionId", "null")])).status == 403
+        warnings = [one for one in logs if one["event"] == "policy_omits_bucket"]
+        assert [(one["policy"], one["next_step"]) for one in warnings] == [
+            ("bob", "add arn:aws:s3:::box to Resource")
+        ]
+
+
+def test_minio_syntax_is_saved_as_aws_syntax(story):
+    @story
+    async def _(root):
+        written = {"ID": "keys", **policy(allow("kms:*"))}
+        assert await root("add-canned-policy", written, name="keys") is None
+        saved = await root("info-canned-policy", name="keys")
+        assert saved == {"Id": "keys", **policy(allow("kms:*", Resource=["*"]))}

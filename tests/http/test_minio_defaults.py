@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import json
+import re
 from contextlib import asynccontextmanager
 from urllib.parse import urlencode
 
 import anyio
 
+from objstore.api.minio import app
 from objstore.cli.server import open_translated, translate
 from objstore.observability.health import Readiness
 from objstore.testing.raw_client import RawCall, RawClient
 from tests.http.conftest import Clock, Web
+from tests.kit.clients.minio_admin import Admin, allow, cheap_key, deny, policy
 
 USER, PASSWORD = "admin@example.com", "password"
 PUBLIC = [("x-amz-acl", "public-read")]
@@ -145,3 +148,38 @@ def test_empty_directories_become_buckets(tmp_path):
 
     anyio.run(main)
     assert (tmp_path / "files" / "a.txt").read_text() == "kept"
+
+
+def test_limited_users_list_the_buckets_that_they_can_access(tmp_path, monkeypatch, run):
+    monkeypatch.setattr(app, "derive_key", cheap_key)
+    listing = allow("s3:ListBucket", Resource="arn:aws:s3:::box")
+
+    async def names(client, **parameters):
+        answer = await client.web.ask("GET", "/", parameters.items())
+        token = re.findall("<ContinuationToken>(.*?)<", answer.body.decode())
+        found = re.findall("<Name>(.*?)<", answer.body.decode())
+        return (found, *token) if answer.status == 200 else answer.status
+
+    async def main():
+        async with server(tmp_path / "server", MINIO_DEFAULT_BUCKETS="abc,box,cup,dog,elk") as web:
+            root = Admin(web)
+            location = allow("s3:GetBucketLocation", Resource="arn:aws:s3:::dog")
+            bob = await root.user("bob", listing, location)
+            assert await names(bob) == (["box", "dog"],)
+            assert await names(bob, prefix="c") == ([],)
+            first, token = await names(bob, **{"max-buckets": "1"})
+            rest = await names(bob, **{"max-buckets": "1", "continuation-token": token})
+            assert (first, rest) == (["box"], (["dog"],))
+            assert await names(await root.service_account("app", policy=policy(listing))) == (
+                ["box"],
+            )
+            denial = deny("s3:ListAllMyBuckets", Resource="*")
+            assert await names(await root.user("cat", listing, denial)) == 403
+            assert await names(await root.user("dan")) == 403
+            assert (await anonymous(web, "GET", "/")).status == 403
+
+    async def under_serve(web):
+        assert await names(await Admin(web).user("bob", listing)) == 403
+
+    anyio.run(main)
+    run(under_serve)

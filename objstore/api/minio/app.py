@@ -22,6 +22,7 @@ from objstore.machine import ThreadPool
 from objstore.model.errors import AccessDenied, Draining, InvariantError, ObjstoreError
 from objstore.observability import audit
 from objstore.policy.caller import Caller
+from objstore.policy.document import BUCKET_ARN
 from objstore.s3.errors import error_code
 from objstore.s3.reply import Reply
 from objstore.s3.signature import Authenticator, RegionPolicy, SignedParts, SigningKeyCache
@@ -98,8 +99,11 @@ class MinioAdminApi:
     async def _respond(
         self, scope: MutableMapping[str, Any], route: Route | None, body: bytes
     ) -> Reply:
+        query = parse_qs(scope["query_string"].decode("latin-1"))
         if route is not None:
-            audit.note_access(f"admin:{route.action}", "*")
+            bucket = query.get("bucket") if route.is_on_bucket else None
+            audit.note_access(f"admin:{route.action}", BUCKET_ARN + bucket[0] if bucket else "*")
+            audit.note_parameters({"Status": query.get("status", [""])[0]}.get)
         caller, secret = self._authenticate(scope, body)
         audit.note_caller(caller)
         if route is None:
@@ -115,7 +119,7 @@ class MinioAdminApi:
         request = AdminRequest(
             self._backend,
             IamCall(caller, Parameters({}), self._edge.clock.now(), origin),
-            parse_qs(scope["query_string"].decode("latin-1")),
+            query,
             body,
             host=dict(scope["headers"]).get(b"host", b"").decode("latin-1"),
         )

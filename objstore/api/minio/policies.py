@@ -7,9 +7,10 @@ from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
 import msgspec
+import structlog
 
 from objstore.api.minio.request import AdminError, AdminRequest, Route, not_found
-from objstore.policy.minio import without_principals
+from objstore.policy.minio import buckets_without_allow, from_minio
 from objstore.s3.dates import iso_date
 from objstore.service.iam.attachments import ATTACHED_MAX
 from objstore.service.iam.builtin_policies import READY_MADE, READY_MADE_ARN
@@ -25,6 +26,8 @@ from objstore.service.iam.managed import VERSIONS_MAX, managed_policy_text
 from objstore.service.iam.records import Entity, Kind, ManagedPolicy
 
 __all__ = ["ROUTES", "policy_names"]
+
+_log = structlog.get_logger("objstore.iam")
 
 
 class _Policy(NamedTuple):
@@ -73,9 +76,20 @@ async def _put(request: AdminRequest) -> None:
     """Create a policy, or add a default version to an existing one."""
     name = request.required("name")
     try:
-        text = without_principals(request.body.decode(json.detect_encoding(request.body)))
+        text = from_minio(request.body.decode(json.detect_encoding(request.body)))
     except UnicodeDecodeError as error:
         raise MalformedPolicyDocument("The policy must be UTF-8 or UTF-16 text.") from error
+    await _store(request, name, text)
+    if buckets := buckets_without_allow(text):
+        _log.warning(
+            "policy_omits_bucket",
+            policy=name,
+            cause="unlike on MinIO, an Allow on BUCKET/* does not allow listing the bucket",
+            next_step=f"add {', '.join(buckets)} to Resource",
+        )
+
+
+async def _store(request: AdminRequest, name: str, text: str) -> None:
     policy = await _find(request, name)
     if policy.held is None:
         await _create(request, policy, text)

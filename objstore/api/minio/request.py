@@ -176,3 +176,5 @@ class Route(NamedTuple):
     decrypts: bool = False
     encrypts: bool = False
     status: int = 200
+    is_on_bucket: bool = False
+    """The query parameter `bucket` names its resource."""

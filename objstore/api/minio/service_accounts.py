@@ -11,6 +11,8 @@ from msgspec.structs import replace
 
 from objstore.api.minio.request import AdminError, AdminRequest, Route, is_enabled
 from objstore.model.instant import MS_PER_SECOND, Instant
+from objstore.observability import audit
+from objstore.policy.minio import from_minio
 from objstore.s3.dates import iso_date
 from objstore.service.iam.directory import LoadedEntity
 from objstore.service.iam.errors import Denied, EntityAlreadyExists, LimitExceeded, ValidationError
@@ -105,6 +107,7 @@ def _refuse_escalation(request: AdminRequest, user: str | None) -> None:
 
 async def _load(request: AdminRequest) -> LoadedEntity[ServiceAccount]:
     name = request.required("accessKey")
+    audit.note_parameters({"AccessKeyId": name}.get)
     held = await request.directory.load_service_account(request.call.account, name)
     if held is None or held.record.name != name:
         message = "The specified service account is not found."
@@ -114,6 +117,8 @@ async def _load(request: AdminRequest) -> LoadedEntity[ServiceAccount]:
 
 async def _add(request: AdminRequest) -> dict[str, Any]:
     wanted, directory, call = request.document(_Creation), request.directory, request.call
+    name, secret = wanted.access_key or new_id("AKIA", 16), wanted.secret_key or new_secret()
+    audit.note_parameters({"AccessKeyId": name, "Status": wanted.status}.get)
     owner = await _owner(request, wanted.target_user, "CreateAccessKey")
     _refuse_escalation(request, owner.name if owner.user_id else None)
     if owner.user_id and not (await request.load(Kind.USER, owner.name)).record.has_active_key:
@@ -121,7 +126,6 @@ async def _add(request: AdminRequest) -> dict[str, Any]:
     present = [one.record for one in await directory.list_service_accounts(call.account)]
     if sum(one.owner_id == owner.user_id for one in present) >= _PER_OWNER_MAX:
         raise LimitExceeded(f"A user can have at most {_PER_OWNER_MAX} service accounts.")
-    name, secret = wanted.access_key or new_id("AKIA", 16), wanted.secret_key or new_secret()
     taken = _not_allowed(f"The service account access key is already taken: {name}")
     if any(one.name.lower() == name.lower() for one in present):
         raise taken
@@ -150,6 +154,7 @@ def _not_allowed(message: str) -> AdminError:
 
 async def _update(request: AdminRequest) -> None:
     change, (record, revision) = request.document(_Update), await _load(request)
+    audit.note_parameters({"Status": change.new_status}.get)
     user = _user_of(request, record)
     await _require(request, "UpdateAccessKey", user)
     if change.new_secret_key or change.new_policy or change.new_expiration:
@@ -185,7 +190,7 @@ def _session_policy(request: AdminRequest, written: bytes) -> str:
     text = written.decode(errors="replace")
     if _is_empty(text):
         return ""
-    return managed_policy_text(request.with_parameters(PolicyDocument=text))
+    return managed_policy_text(request.with_parameters(PolicyDocument=from_minio(text)))
 
 
 def _is_empty(text: str) -> bool:

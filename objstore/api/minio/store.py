@@ -208,8 +208,8 @@ def _drive(drive: Mapping[str, Any], set_index: int, index: int) -> dict[str, An
 
 
 ROUTES: Final = (
-    Route("GET", "get-bucket-quota", "GetBucketQuota", _get_quota),
-    Route("PUT", "set-bucket-quota", "SetBucketQuota", _set_quota),
+    Route("GET", "get-bucket-quota", "GetBucketQuota", _get_quota, is_on_bucket=True),
+    Route("PUT", "set-bucket-quota", "SetBucketQuota", _set_quota, is_on_bucket=True),
     Route("GET", "datausageinfo", "DataUsageInfo", _data_usage),
     Route("GET", "info", "ServerInfo", _info),
 )

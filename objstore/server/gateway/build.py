@@ -207,6 +207,7 @@ def _edge(
         console_url=_console_url(settings.listen),
         default_cors=default_configuration(settings.s3.default_cors_origins),
         ignores_canned_acls=settings.s3.ignore_canned_acls and not settings.s3.takes_acls,
+        lists_accessible_buckets=settings.s3.list_accessible_buckets,
     )
 
 

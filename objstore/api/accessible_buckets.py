@@ -1,0 +1,72 @@
+"""ListBuckets for a caller without `s3:ListAllMyBuckets` (the setting `list_accessible_buckets`)."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+import anyio.lowlevel
+from msgspec.structs import replace
+
+from objstore.model.errors import AccessDenied
+from objstore.model.limits import BUCKETS_PER_PAGE_MAX
+from objstore.model.objects import BucketRecord
+from objstore.s3.access import decision_on
+from objstore.s3.auth_context import AuthorizationContext, FactAway
+from objstore.s3.inputs import ListBucketsInput
+from objstore.s3.operations import OPERATIONS_BY_NAME
+from objstore.s3.outputs import ListBucketsOutput
+from objstore.service.ports import Call
+
+__all__ = ["is_filtered_listing", "list_accessible"]
+
+
+def is_filtered_listing(context: AuthorizationContext) -> bool:
+    """Tell whether a request is a signed ListBuckets that no statement allows or denies."""
+    if context.operation.name != "ListBuckets" or context.caller.identity.is_anonymous:
+        return False
+    try:
+        decision = decision_on(context, "s3:listallmybuckets")
+    except FactAway:
+        return False
+    return not decision.is_allowed and decision.statement is None
+
+
+async def list_accessible(
+    list_all: Callable[[Call, ListBucketsInput], Awaitable[ListBucketsOutput]],
+    context: AuthorizationContext,
+    call: Call,
+    request: ListBucketsInput,
+) -> ListBucketsOutput:
+    """List the buckets that the caller can access. Raises `AccessDenied` if a complete listing has none.
+
+    A continuation token contains a bucket name, so it is always that of a listed bucket.
+    """
+    limit = request.max_buckets or BUCKETS_PER_PAGE_MAX
+    shown: list[BucketRecord] = []
+    after = request.after
+    while True:
+        page = await list_all(call, replace(request, max_buckets=None, after=after))
+        for bucket in page.buckets:
+            if _is_accessible(context, bucket):
+                if len(shown) == limit:
+                    return replace(page, buckets=shown, next_after=shown[-1].name)
+                shown.append(bucket)
+            await anyio.lowlevel.checkpoint()
+        after = page.next_after
+        if after is None:
+            break
+    if not (shown or request.after or request.prefix or request.bucket_region):
+        raise AccessDenied
+    return replace(page, buckets=shown)
+
+
+def _is_accessible(context: AuthorizationContext, bucket: BucketRecord) -> bool:
+    for name, prefix in (("ListObjectsV2", ""), ("GetBucketLocation", None)):
+        operation = OPERATIONS_BY_NAME[name]
+        probe = context._replace(operation=operation, bucket=bucket, prefix=prefix)
+        try:
+            if decision_on(probe, operation.action.lower()).is_allowed:
+                return True
+        except FactAway:
+            continue
+    return False
