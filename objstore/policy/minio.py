@@ -11,6 +11,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 
 from objstore.policy.enforceability import actions_matching
@@ -45,7 +46,8 @@ def with_admin_resources(text: str) -> str:
 
 def from_minio(text: str) -> str:
     """Convert a policy that was sent to the MinIO admin API. Text that needs no conversion is returned unchanged."""
-    for convert in (_without_principal, _with_resource, _with_wider_restrictions):
+    with_unique_sid = partial(_with_unique_sid, set())
+    for convert in (with_unique_sid, _without_principal, _with_resource, _with_wider_restrictions):
         text = _rewritten(text, convert)
     document = _parsed(text)
     if document is None or "ID" not in document or "Id" in document:
@@ -84,6 +86,17 @@ def _rewritten(text: str, convert: Callable[[dict[str, Any]], list[Any]]) -> str
     if statements == written:
         return text
     return json.dumps({**document, "Statement": statements}, indent=2)
+
+
+def _with_unique_sid(seen: set[str], statement: dict[str, Any]) -> list[Any]:
+    """Remove a `Sid` that an earlier statement has. MinIO accepts duplicates."""
+    sid = statement.get("Sid")
+    if not isinstance(sid, str) or not sid:
+        return [statement]
+    if sid in seen:
+        return [{name: value for name, value in statement.items() if name != "Sid"}]
+    seen.add(sid)
+    return [statement]
 
 
 def _without_principal(statement: dict[str, Any]) -> list[Any]:

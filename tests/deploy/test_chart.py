@@ -41,9 +41,9 @@ EVERYTHING = (
 )
 
 
-def render(*values, chart=CHART):
+def render(*values, chart=CHART, release="objstore"):
     require("helm")
-    command = [program("helm"), "template", "objstore", chart, "--kube-version=1.29.0"]
+    command = [program("helm"), "template", release, chart, "--kube-version=1.29.0"]
     command += [f"--set={value}" for value in values]
     return subprocess.run(command, env={}, capture_output=True, text=True, check=False)
 
@@ -93,6 +93,9 @@ def test_invalid_values_are_rejected_with_the_cause() -> None:
         done = render(*values)
         assert done.returncode
         assert cause in done.stderr
+    for release in ("my.store", "3store"):
+        assert "or set fullnameOverride" in render(release=release).stderr
+    assert render("fullnameOverride=store", release="my.store").returncode == 0
 
 
 def create_monitoring_types(api):

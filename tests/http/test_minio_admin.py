@@ -554,7 +554,8 @@ def test_permissions_are_not_extended_and_the_log_says_what_to_add(story):
 def test_minio_syntax_is_saved_as_aws_syntax(story):
     @story
     async def _(root):
-        written = {"ID": "keys", **policy(allow("kms:*"))}
+        first = allow("s3:GetObject", Sid="a", Resource="*")
+        written = {"ID": "keys", **policy(first, allow("kms:*", Sid="a"))}
         assert await root("add-canned-policy", written, name="keys") is None
         saved = await root("info-canned-policy", name="keys")
-        assert saved == {"Id": "keys", **policy(allow("kms:*", Resource=["*"]))}
+        assert saved == {"Id": "keys", **policy(first, allow("kms:*", Resource=["*"]))}

@@ -29,6 +29,7 @@ tls:
   existingSecret: ""
 
 # Settings of docs/settings.md for all pods, such as `region: eu-west-1` or `buckets: [photos]`.
+# The server checks the names, because they depend on its version: a pod with an unknown one exits and logs the closest match.
 settings:
   log_format: json
   drain_delay_s: 5

@@ -12,6 +12,10 @@ find nothing under `helm template`.
 {{- end -}}
 
 {{- define "objstore.checkValues" -}}
+{{- $name := include "objstore.name" . -}}
+{{- if not (regexMatch "^[a-z]([-a-z0-9]*[a-z0-9])?$" $name) -}}
+{{- fail (printf "The release name gives the invalid Service name %s. Use a name that starts with a letter and has no dots, or set fullnameOverride." $name) -}}
+{{- end -}}
 {{- $nodes := int .Values.storage.nodes -}}
 {{- if eq $nodes 2 -}}
 {{- fail "storage.nodes is 2, but two nodes lose their quorum when either fails. Use 1, or at least 3." -}}
