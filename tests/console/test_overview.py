@@ -43,7 +43,9 @@ def test_a_user_manages_own_keys_once_allowed(go, stranger, console, s3, bucket)
     iam.create_group(GroupName=f"group-{bucket}")
     iam.add_user_to_group(GroupName=f"group-{bucket}", UserName=name)
     grant = {"Effect": "Allow", "Action": "s3:ListBucket", "Resource": f"arn:aws:s3:::{bucket}"}
-    document = json.dumps({"Statement": grant})
+    # Other tests leave publicly listable buckets on this server.
+    others = {"Effect": "Deny", "Action": "s3:ListBucket", "NotResource": grant["Resource"]}
+    document = json.dumps({"Statement": [grant, others]})
     iam.put_user_policy(UserName=name, PolicyName="list", PolicyDocument=document)
     first = iam.create_access_key(UserName=name)["AccessKey"]
     sign_in(stranger, console, first["AccessKeyId"], first["SecretAccessKey"])
