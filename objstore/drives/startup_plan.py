@@ -45,6 +45,9 @@ REPLICATED_MIN: Final = 3
 """From so many directories on a catalogue is replicated."""
 
 
+_MISSING = "its drive is missing: is it mounted? To replace a lost drive, mount an empty filesystem here or list another path"
+
+
 class Age(Enum):
     """What a drive's mark says, compared with the others and with what the store remembers of it."""
 
@@ -396,7 +399,7 @@ def _in_its_place(s: DirectoryProbe, was_here: DriveId) -> Place:
     """Decide about a directory in which a drive of the store was, and is not."""
     if s.drive or s.is_prepared:
         return _taken_in(s, was_here)
-    cause = s.cause or "its drive is missing: is it mounted?"
+    cause = s.cause or _MISSING
     return Place(path=s.path, action=Action.AWAY, drive=was_here, replaces=was_here, cause=cause)
 
 

@@ -156,8 +156,8 @@ def _verified(restored: Restored, folder: Path, places: Mapping[SavedDrive, Path
             next_step="empty the directories, and restore another backup",
         )
     warnings = [
-        f"the backup lacks the store's directory {path}: the server rebuilds "
-        "its data from the other directories where possible"
+        f"the backup lacks the store's directory {path}: to rebuild its data from the other directories, "
+        "start the server with an empty filesystem mounted there, or with an empty directory at another path"
         for path in _absent(layout, manifest)
     ]
     if restored.shards < manifest.shards:
