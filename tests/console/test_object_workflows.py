@@ -20,6 +20,14 @@ from tests.kit.clients.issuer import running_issuer
 TEXTS = json.loads((WEB / "texts" / "en.json").read_text(encoding="utf-8"))
 CLIPBOARD = ["clipboard-read", "clipboard-write"]
 GIF = bytes.fromhex("47494638396101000100800000000000ffffff2c00000000010001000002024401003b")
+ATTRIBUTES = {
+    "ACL": "public-read",
+    "StorageClass": "REDUCED_REDUNDANCY",
+    "WebsiteRedirectLocation": "/elsewhere",
+    "CacheControl": "no-cache",
+    "Metadata": {"city": "Bern"},
+    "Tagging": "a=b",
+}
 
 
 def text(key, **values):
@@ -62,6 +70,17 @@ def keys_of(s3, bucket):
     return {row["Key"] for row in s3.list_objects_v2(Bucket=bucket).get("Contents", [])}
 
 
+def attributes_of(s3, bucket, key):
+    """Return the attributes that a copy must keep."""
+    head = s3.head_object(Bucket=bucket, Key=key)
+    grants = s3.get_object_acl(Bucket=bucket, Key=key)["Grants"]
+    return (
+        {name: head.get(name) for name in ATTRIBUTES},
+        sorted(json.dumps(grant, sort_keys=True) for grant in grants),
+        s3.get_object_tagging(Bucket=bucket, Key=key)["TagSet"],
+    )
+
+
 def downloaded(page, button):
     """Click a button and return the path of the download."""
     with page.expect_download() as download:
@@ -95,12 +114,17 @@ def enter_keys(page, access_key, secret_key):
 
 def test_move_and_rename_keep_objects_visible(go, s3, bucket):
     """An object moves into a folder under its own name, and one named like its folder can be recovered."""
-    put(s3, bucket, "report.pdf", "archive/")
+    ownership = {"Rules": [{"ObjectOwnership": "BucketOwnerPreferred"}]}
+    s3.put_bucket_ownership_controls(Bucket=bucket, OwnershipControls=ownership)
+    put(s3, bucket, "archive/")
+    s3.put_object(Bucket=bucket, Key="report.pdf", **ATTRIBUTES)
+    before = attributes_of(s3, bucket, "report.pdf")
     page = go(f"browse/{bucket}")
     control(page, "actions-for", name="report.pdf").click()
     control(page, "move.open").click()
     submit(page, "move.name", "archive/")
     wait_for_toast(page, "moved", count=1)
+    assert attributes_of(s3, bucket, "archive/report.pdf") == before
     go(f"browse/{bucket}/archive/").get_by_text(text("folder.object")).wait_for()
     control(page, "actions-for", name="archive/").click()
     control(page, "rename").click()
@@ -110,6 +134,26 @@ def test_move_and_rename_keep_objects_visible(go, s3, bucket):
     put(s3, bucket, "archive/later")
     control(page, "reload").click()
     page.get_by_role("link", name="later").wait_for()
+
+    # While versioning is suspended, restore and delete destroy the null version and must say so.
+    s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    s3.put_object(Bucket=bucket, Key="doc", Body=b"first", **ATTRIBUTES)
+    s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Suspended"})
+    put(s3, bucket, "doc")
+    dialog = go(f"browse/{bucket}/?at=2999-01-01T00:00:00Z").get_by_role("dialog")
+    page.get_by_role("button", name=text("past.restore")).click()
+    dialog.get_by_text(text("restore.suspended")).wait_for()
+    control(dialog, "cancel").click()
+    control(go(f"object/{bucket}/doc").locator(".versions"), "actions-for").click()
+    control(page, "version.restore").click()
+    dialog.get_by_text(text("restore.suspended")).wait_for()
+    assert s3.get_object(Bucket=bucket, Key="doc")["Body"].read() == b"doc"
+    control(dialog, "restore").click()
+    dialog.wait_for(state="detached")
+    assert s3.get_object(Bucket=bucket, Key="doc")["Body"].read() == b"first"
+    assert attributes_of(s3, bucket, "doc") == before
+    control(page, "delete").click()
+    dialog.get_by_text(text("delete.Suspended")).wait_for()
 
 
 def test_select_everything_means_the_matches(go, s3, bucket):
@@ -183,13 +227,25 @@ def test_a_user_with_a_narrow_policy(stranger, console, s3, bucket):
     control(page, "select.all").click()
     control(page, "folder.new").wait_for(state="detached")  # the permissions have loaded
     assert control(page, "upload").is_visible()
+    tags = {"TagSet": [{"Key": "a", "Value": "b"}]}
+    s3.put_object_tagging(Bucket=bucket, Key="home/eve/z", Tagging=tags)
+    control(page, "actions-for", name="z").click()
+    control(page, "rename").click()
+    submit(page, "rename.name", "z.txt")
+    page.get_by_text(text("error.needs", action="s3:PutObject")).wait_for()
+    submit(page, "rename.name", "z.jpg")
+    page.get_by_text("s3:GetObjectTagging, s3:PutObjectTagging").wait_for()
+    control(page, "cancel").click()
+    control(page, "select.all").check()
     bar = page.locator(".selection")
     with zipfile.ZipFile(downloaded(page, control(bar, "download"))) as archive:
         assert archive.namelist() == ["a_b", "z", "empty/", "OMITTED-OBJECTS.txt"]
     wait_for_toast(page, "zip.omitted", count=1)
     control(bar, "delete").click()
+    page.get_by_text(text("delete.Unknown")).wait_for()
     control(page.get_by_role("dialog"), "delete").click()
-    page.get_by_role("alert").get_by_text(text("incomplete", count=1)).wait_for()
+    denial = TEXTS["error.needs"].format(action="s3:DeleteObject")
+    page.get_by_role("alert").get_by_text(text("incomplete", count=1, message=denial)).wait_for()
     assert keys_of(s3, bucket) == {"home/eve/closed", "home/bob/a"}
     iam.delete_access_key(UserName=bucket, AccessKeyId=key["AccessKeyId"])
     iam.delete_user_policy(UserName=bucket, PolicyName="own")

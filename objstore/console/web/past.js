@@ -1,6 +1,7 @@
 // What a bucket held at a moment: of each key the newest version that was there then, unless that is a delete marker.
 
-import { copyObject, listVersions } from "./s3.js";
+import { copyObject } from "./copying.js";
+import { listVersions } from "./s3.js";
 import { inTurn } from "./transfers/slots.js";
 
 /** @typedef {import("./s3.js").Entry} Entry */

@@ -139,6 +139,10 @@ export async function deleteObjects(bucket, targets) {
       result.failed.push({ key, version, error: /** @type {RequestError} */ (error) });
     }
   }
+  // S3's denial does not name the action. `explain` finds it in the message.
+  for (const { version, error } of result.failed) {
+    if (error.code === "AccessDenied") error.message += version ? " (s3:DeleteObjectVersion)" : " (s3:DeleteObject)";
+  }
   return result;
 }
 
@@ -204,6 +208,14 @@ export async function readVersioning(bucket, signal) {
 }
 
 /**
+ * Return a bucket's versioning state, or "Unknown" if it cannot be read.
+ *
+ * @param {string} bucket
+ * @param {AbortSignal} [signal]
+ */
+export const versioningOf = (bucket, signal) => readVersioning(bucket, signal).catch(() => /** @type {const} */ ("Unknown"));
+
+/**
  * @param {string} bucket
  * @param {string} key
  * @param {string} [version]
@@ -228,18 +240,20 @@ export function writeTags(bucket, key, tags, version) {
 }
 
 /**
- * Copy an object, or an old version of it over the current one, within the server.
+ * Return an object's ACL, with each grantee in the syntax of the `x-amz-grant-*` headers.
  *
- * @param {{bucket: string, key: string, version?: string}} source
- * @param {{bucket: string, key: string}} target
- * @param {{mayReplace?: boolean}} [how]
+ * @param {string} bucket
+ * @param {string} key
+ * @param {string} [version]
  */
-export function copyObject(source, target, { mayReplace = true } = {}) {
-  const version = source.version ? `?versionId=${encodeURIComponent(source.version)}` : "";
-  /** @type {Record<string, string>} */
-  const headers = { "x-amz-copy-source": `/${source.bucket}/${encodeURIComponent(source.key)}${version}` };
-  if (!mayReplace) headers["If-None-Match"] = "*";
-  return send({ method: "PUT", path: address(target.bucket, target.key), headers });
+export async function readGrants(bucket, key, version) {
+  const xml = xmlOf(await send({ method: "GET", path: address(bucket, key, { acl: "", versionId: version }) }));
+  const owner = text(all(xml, "Owner")[0], "ID");
+  return all(xml, "Grant").map((node) => ({
+    grantee: text(node, "URI") ? `uri="${text(node, "URI")}"` : `id="${text(node, "ID")}"`,
+    permission: text(node, "Permission"),
+    isOwner: text(node, "ID") === owner,
+  }));
 }
 
 /**

@@ -1,6 +1,7 @@
 // Move, copy and rename. The server copies each object, and an existing object is never overwritten.
 
 import { s3Uri } from "../commands.js";
+import { copyObject } from "../copying.js";
 import { IncompleteError, targetsOf } from "../deletion.js";
 import { baseName, quoted } from "../format.js";
 import { Dialog, openDialog } from "../parts/dialog.js";
@@ -8,7 +9,8 @@ import { Choice, Field } from "../parts/field.js";
 import { say } from "../parts/toast.js";
 import { h, useState } from "../preact.js";
 import { isDenial } from "../request.js";
-import { BATCH_KEYS, copyObject, deleteObjects } from "../s3.js";
+import { BATCH_KEYS, deleteObjects, versioningOf } from "../s3.js";
+import { useLoaded } from "../state/loading.js";
 import { t } from "../texts.js";
 import { inTurn } from "../transfers/slots.js";
 
@@ -85,6 +87,15 @@ async function carry(bucket, selection, { bucket: target, place, isMove, onProgr
   return done();
 }
 
+/** @param {{bucket: string, target: string}} props */
+function Effects({ bucket, target }) {
+  const versioning = useLoaded((signal) => versioningOf(bucket, signal), [bucket]).data;
+  return [
+    h("p", { class: "quiet" }, t(target === bucket ? "move.keeps" : "move.keeps.no-acl")),
+    versioning === "Suspended" && h("p", { class: "note" }, t("move.suspended")),
+  ];
+}
+
 /** @param {{bucket: string, selection: Selection, folder: string, changed: () => unknown, close: () => void}} props */
 function MoveForm({ bucket, selection, folder, changed, close }) {
   const all = [...selection.keys, ...selection.folders];
@@ -130,6 +141,7 @@ function MoveForm({ bucket, selection, folder, changed, close }) {
       hint: isAlone && !isObject ? t("move.contents", { name: quoted(all[0]), uri }) : t("move.result", { uri }),
       problem: isWithin && !isSame ? t("move.within") : "",
     }),
+    h(Effects, { bucket, target }),
     progress && h("p", { class: "quiet", role: "status" }, progress),
   );
 }
@@ -163,6 +175,7 @@ function RenameForm({ bucket, selection, changed, close }) {
       autofocus: true,
       problem: hasSlash ? t("rename.slash") : "",
     }),
+    h(Effects, { bucket, target: bucket }),
     progress && h("p", { class: "quiet", role: "status" }, progress),
   );
 }

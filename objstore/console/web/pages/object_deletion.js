@@ -8,7 +8,7 @@ import { explain } from "../parts/failure.js";
 import { Field } from "../parts/field.js";
 import { say } from "../parts/toast.js";
 import { h, useState } from "../preact.js";
-import { readVersioning } from "../s3.js";
+import { versioningOf } from "../s3.js";
 import { t } from "../texts.js";
 
 /** @typedef {import("../deletion.js").Selection} Selection */
@@ -30,15 +30,14 @@ export async function removeObjects(bucket, selection, changed, { withVersions =
     openDialog((close) => h(Question, { bucket, selection, changed, close }));
     return;
   }
-  // Whoever may not read it is asked: nothing is deleted for good without a question.
-  const versioning = await readVersioning(bucket).catch(() => "Off");
+  const versioning = await versioningOf(bucket);
   if (versioning === "Enabled") {
     await removeWithUndo(bucket, selection, changed);
     return;
   }
   try {
     const { found, bytes } = await sumOf(bucket, selection);
-    openDialog((close) => h(Question, { bucket, selection, found, bytes, changed, close }));
+    openDialog((close) => h(Question, { bucket, selection, found, bytes, versioning, changed, close }));
   } catch (error) {
     say(explain(error), { isError: true }); // without a count, the question would understate what is deleted
   }
@@ -89,10 +88,11 @@ async function sumOf(bucket, { keys, folders, contains }) {
 }
 
 /**
- * @param {{bucket: string, selection: Selection, found?: number, bytes?: number, changed: () => unknown,
- *   close: () => void}} props without a number everything goes, with all versions
+ * @param {{bucket: string, selection: Selection, found?: number, bytes?: number,
+ *   versioning?: "Off" | "Suspended" | "Unknown", changed: () => unknown, close: () => void}} props
+ *   without `found`, all versions are deleted
  */
-function Question({ bucket, selection, found, bytes = 0, changed, close }) {
+function Question({ bucket, selection, found, bytes = 0, versioning = "Off", changed, close }) {
   const [typed, setTyped] = useState("");
   const withVersions = found === undefined;
   const isMany = withVersions ? selection.folders.length > 0 : found >= MANY_OBJECTS;
@@ -109,14 +109,17 @@ function Question({ bucket, selection, found, bytes = 0, changed, close }) {
   const rest = names.length - NAMES_SHOWN;
   const some = names.slice(0, NAMES_SHOWN).join(", ") + (rest > 0 ? ` ${t("transfers.more", { count: rest })}` : "");
   const what = found === 1 && only ? quoted(only) : t("objects.count", { count: found ?? 0 });
+  const sized = bytes ? `${what} (${formatBytes(bytes)})` : what;
+  const isPermanent = versioning === "Off";
+  const title = t(isPermanent ? "delete.title" : "delete");
   return h(
     Dialog,
-    { title: t("delete.title"), action: t("delete"), isDanger: true, close, run, isReady: !isMany || typed === bucket },
+    { title, action: t("delete"), isDanger: true, close, run, isReady: !isMany || typed === bucket },
     withVersions
       ? h("p", null, t("delete.versions", { what: some }))
       : [
-          h("p", null, t("delete.for-good", { what: bytes ? `${what} (${formatBytes(bytes)})` : what })),
-          h("p", { class: "quiet" }, t("delete.why")),
+          h("p", null, t(isPermanent ? "delete.for-good" : "delete.what", { what: sized })),
+          h("p", { class: isPermanent ? "quiet" : "note" }, t(`delete.${versioning}`)),
         ],
     isMany && h(Field, { label: t("type-name", { name: quoted(bucket) }), value: typed, onInput: setTyped, autofocus: true }),
   );

@@ -15,7 +15,7 @@ import { say } from "../parts/toast.js";
 import { h, useEffect, useState } from "../preact.js";
 import { RequestError } from "../request.js";
 import { go, href } from "../router.js";
-import { createFolder, listObjects, listVersions, readVersioning } from "../s3.js";
+import { createFolder, listObjects, listVersions, versioningOf } from "../s3.js";
 import { useLoaded } from "../state/loading.js";
 import { useRights } from "../state/rights.js";
 import { pagesAt } from "../past.js";
@@ -109,14 +109,14 @@ export function Page({ place }) {
   const loaded = useLoaded((signal) => load(place, limit, signal), [...question, limit]);
   useEffect(() => setLimit(PAGE_ROWS), question);
   const { mayWrite, mayDelete, mayChange, mayCreateFolder } = useRights(bucket, { prefix: folder });
-  // Whoever may not ask is offered what may be there.
-  const versioning = useLoaded((signal) => readVersioning(bucket, signal).catch(() => "Enabled"), [bucket]).data;
+  // If the state is unknown, the bucket may have versions.
+  const versioning = useLoaded((signal) => versioningOf(bucket, signal), [bucket]).data;
   const hasVersions = versioning !== undefined && versioning !== "Off";
   const name = folder ? folder.split("/").at(-2) || "/" : bucket;
   const isNowhere = loaded.error instanceof RequestError && loaded.error.code === "NoSuchBucket";
   const isClosed = loaded.error instanceof RequestError && loaded.error.code === "AccessDenied";
   const isAbsent = isNowhere || isClosed;
-  const readOnly = !mayWrite && t("read-only");
+  const readOnly = !mayWrite && !mayDelete && t("read-only");
   const isBare = !loaded.data?.folders.length && !loaded.data?.objects.length && !loaded.data?.next;
   return h(
     DropZone,

@@ -12,9 +12,10 @@ import { Name } from "../parts/name.js";
 import { say } from "../parts/toast.js";
 import { h, useState } from "../preact.js";
 import { go, href } from "../router.js";
-import { address } from "../s3.js";
+import { address, versioningOf } from "../s3.js";
 import { t } from "../texts.js";
 import { restoreFolder, restoreVersion } from "../past.js";
+import { confirmRestore, RestoreEffect } from "./restore.js";
 
 /** @typedef {import("../s3.js").Entry} Entry */
 /** @typedef {import("../router.js").Place} Place */
@@ -57,22 +58,27 @@ export function Past({ place, listing, mayWrite, reload }) {
   };
   const all = () => act(async () => t("undone", { count: await restoreFolder(bucket, folder, at) }));
   const one = (/** @type {Entry} */ entry) =>
-    act(() => restoreVersion(bucket, entry).then(() => t("restored", { name: quoted(baseName(entry.key)) })));
-  const askFirst = () =>
+    confirmRestore(bucket, entry.key, () =>
+      act(() => restoreVersion(bucket, entry).then(() => t("restored", { name: quoted(baseName(entry.key)) }))),
+    );
+  const askFirst = async () => {
+    const versioning = await versioningOf(bucket);
     openDialog((close) =>
       h(
         Dialog,
-        { title: t("past.restore"), action: t("restore"), close, run: () => void all() },
+        { title: t("past.restore"), action: t("restore"), isDanger: versioning !== "Enabled", close, run: () => void all() },
         h("p", null, t("past.question", { name: quoted(folder || bucket), time: formatFullTime(at) })),
+        h(RestoreEffect, { versioning }),
       ),
     );
+  };
   return [
     h(
       "div",
       { class: "note past", key: "note" },
       h("p", null, t("past.shown", { time: formatFullTime(at) })),
       h("a", { class: "button plain", href: href("browse", bucket, folder) }, t("past.now")),
-      mayWrite && h(Button, { icon: "restore", onClick: askFirst }, `${t("past.restore")}…`),
+      mayWrite && h(Button, { icon: "restore", onClick: () => void askFirst() }, `${t("past.restore")}…`),
     ),
     h(
       "table",

@@ -7,10 +7,12 @@ import { explain } from "../parts/failure.js";
 import { Menu } from "../parts/menu.js";
 import { say } from "../parts/toast.js";
 import { h } from "../preact.js";
+import { restoreVersion } from "../past.js";
 import { href } from "../router.js";
-import { address, copyObject, listVersions } from "../s3.js";
+import { address, listVersions } from "../s3.js";
 import { useLoaded } from "../state/loading.js";
 import { t } from "../texts.js";
+import { confirmRestore } from "./restore.js";
 
 /** @typedef {import("../s3.js").Entry} Entry */
 
@@ -81,7 +83,9 @@ export function Versions({ bucket, keyName, shown, changed }) {
 function Row({ bucket, entry, isShown, act }) {
   const { key, version = "", modified, size, isMarker, isLatest } = entry;
   const remove = () => deleteVersions(bucket, [{ key, version }]);
-  const restore = () => (isMarker ? remove() : copyObject({ bucket, key, version }, { bucket, key }));
+  const restored = t("restored", { name: quoted(key) });
+  const restore = () =>
+    isMarker ? act(remove, restored) : confirmRestore(bucket, key, () => act(() => restoreVersion(bucket, entry), restored));
   const time = formatTime(modified);
   const askFirst = () =>
     openDialog((close) =>
@@ -120,7 +124,7 @@ function Row({ bucket, entry, isShown, act }) {
           isMarker === isLatest && {
             text: t("version.restore"),
             icon: "restore",
-            run: () => void act(restore, t("restored", { name: quoted(key) })),
+            run: () => void restore(),
           },
           { text: t("version.delete"), icon: "trash", isDanger: true, run: askFirst },
         ],

@@ -1,0 +1,74 @@
+// Server-side copies for move, rename and restore. CopyObject keeps metadata and tags; this module adds what it would reset.
+
+import { mayI } from "./admin.js";
+import { isDenial, RequestError, send } from "./request.js";
+import { address, headObject, readGrants } from "./s3.js";
+import { t } from "./texts.js";
+
+/** @typedef {{bucket: string, key: string, version?: string}} Location */
+
+const KEPT_HEADERS = ["x-amz-storage-class", "x-amz-website-redirect-location"];
+
+/**
+ * Copy an object or one of its versions. The ACL is kept only within a bucket, and only if the user may read it.
+ *
+ * @param {Location} source
+ * @param {Location} target
+ * @param {{mayReplace?: boolean}} [how]
+ */
+export async function copyObject(source, target, { mayReplace = true } = {}) {
+  const version = source.version ? `?versionId=${encodeURIComponent(source.version)}` : "";
+  const grants = source.bucket === target.bucket ? await grantHeaders(source) : {};
+  /** @type {Record<string, string>} */
+  const headers = { ...grants, "x-amz-copy-source": `/${source.bucket}/${encodeURIComponent(source.key)}${version}` };
+  if (!mayReplace) headers["If-None-Match"] = "*";
+  try {
+    for (const [name, value] of await headObject(source.bucket, source.key, source.version)) {
+      if (KEPT_HEADERS.includes(name)) headers[name] = value;
+    }
+    await send({ method: "PUT", path: address(target.bucket, target.key), headers });
+  } catch (error) {
+    if (!(error instanceof RequestError) || !["AccessDenied", "Status403"].includes(error.code)) throw error;
+    const message = await explainDenial(source, target, Object.keys(grants).length > 0).catch(() => "");
+    throw message ? new RequestError("CopyDenied", message, error) : error;
+  }
+}
+
+/**
+ * Return the headers that give a copy the ACL of its source. The default ACL needs none.
+ *
+ * @param {Location} source
+ */
+async function grantHeaders({ bucket, key, version }) {
+  const grants = await readGrants(bucket, key, version).catch((error) => {
+    if (isDenial(error)) return [];
+    throw error;
+  });
+  /** @type {Record<string, string>} */
+  const headers = {};
+  if (grants.every(({ isOwner }) => isOwner)) return headers;
+  for (const { grantee, permission } of grants) {
+    const name = `x-amz-grant-${permission.toLowerCase().replace("_", "-")}`;
+    headers[name] = headers[name] ? `${headers[name]}, ${grantee}` : grantee;
+  }
+  return headers;
+}
+
+/**
+ * Name the permissions that a denied copy lacks, which S3's error does not. Returns "" if the user has them all.
+ *
+ * @param {Location} source
+ * @param {Location} target
+ * @param {boolean} hasGrants
+ */
+async function explainDenial(source, target, hasGrants) {
+  const ask = (/** @type {string} */ action, /** @type {Location} */ { bucket, key }) => ({ action, bucket, key });
+  const read = source.version ? "s3:GetObjectVersion" : "s3:GetObject";
+  const required = [ask(read, source), ask("s3:PutObject", target), ...(hasGrants ? [ask("s3:PutObjectAcl", target)] : [])];
+  const questions = [...required, ask(`${read}Tagging`, source), ask("s3:PutObjectTagging", target)];
+  const answers = await mayI(questions);
+  const missing = questions.filter((_, index) => !answers[index]);
+  if (!missing.length) return "";
+  if (required.includes(missing[0])) return t("error.needs", { action: missing[0].action });
+  return t("copy.needs-tagging", { actions: missing.map(({ action }) => action).join(", ") });
+}
