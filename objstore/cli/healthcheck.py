@@ -14,7 +14,7 @@ from objstore.config.minio.certificates import tls_settings
 from objstore.config.minio.variables import MinioVariables
 from objstore.config.sources import load_settings
 
-__all__ = ["ask_readiness", "own_url"]
+__all__ = ["ask_readiness", "own_url", "tls_next_step"]
 
 READY_PATH = "/_/health/ready"
 
@@ -46,6 +46,13 @@ def _minio_defaults(variables: MinioVariables) -> dict[str, object]:
     return {"address": address, **tls_settings(certs_dir, options.config_dir)}
 
 
+def tls_next_step(url: str, error_text: str) -> str | None:
+    """Return advice if the server rejected a request because its port requires TLS."""
+    if "This port speaks https" not in error_text:
+        return None
+    return f"pass --url https://{urlsplit(url).netloc}"
+
+
 def ask_readiness(url: str, *, timeout_s: float) -> tuple[bool, str]:
     """Return whether the server says that it is ready, and a line for a person."""
     target = urlsplit(url)
@@ -67,4 +74,6 @@ def ask_readiness(url: str, *, timeout_s: float) -> tuple[bool, str]:
         connection.close()
     if answer.status == http.client.OK:
         return True, f"{url} is ready"
+    if next_step := tls_next_step(url, text):
+        return False, f"{url} requires TLS: {next_step}"
     return False, f"{url} is not ready: {answer.status} {text}"

@@ -20,7 +20,7 @@ from urllib.parse import quote, urlencode, urlsplit
 from xml.etree import ElementTree as ET
 
 from objstore.api.app import NodeApp
-from objstore.cli.healthcheck import own_url
+from objstore.cli.healthcheck import own_url, tls_next_step
 from objstore.clock import SystemClock
 from objstore.config.root_keys import RootKeys, stored_root_keys
 from objstore.config.settings import ClusterSettings, Settings
@@ -100,6 +100,8 @@ async def administration(
 
 
 def _connection_error(url: str, error: Exception) -> StartupError:
+    if next_step := tls_next_step(url, str(error)):
+        return StartupError(f"{url} requires TLS", next_step=next_step)
     if isinstance(error, RequestError):
         return StartupError(
             f"{url} did not accept the root credentials: {error}",

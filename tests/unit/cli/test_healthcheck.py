@@ -2,12 +2,27 @@
 
 from __future__ import annotations
 
+import asyncio
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 
-from objstore.cli.healthcheck import ask_readiness, own_url
+from objstore.cli.healthcheck import ask_readiness, own_url, tls_next_step
+from objstore.server.http.rejections import refuse_http
+
+
+def test_plain_http_to_a_tls_port_gets_a_next_step() -> None:
+    """The CLI recognizes the server's rejection by its message."""
+    sent = []
+
+    async def send(message) -> None:
+        sent.append(message)
+
+    asyncio.run(refuse_http(None, None, send))
+    body = sent[-1]["body"].decode()
+    assert tls_next_step("http://127.0.0.1:9000", body) == "pass --url https://127.0.0.1:9000"
+    assert tls_next_step("http://127.0.0.1:9000", "starting") is None
 
 
 @pytest.mark.parametrize(("status", "is_ready"), [(200, True), (503, False), (404, False)])
