@@ -21,7 +21,7 @@ BUCKET = "upgrade"
 OPTIONS = {0: (), 1: ("--workers", "2"), 2: ()}
 SIZES = {"inline": 1_000, "extent": 300_000, "multipart": 200_000}
 PART_BYTES_MIN = 5 * 2**20
-PAUSE_S = 0.25
+PAUSE_S = 0.75
 """Between rounds of the workload. It limits the data that each `cluster check` has to read."""
 ATTEMPTS = 8
 """SDK attempts per request. Nodes may respond with 503 while leadership moves."""
