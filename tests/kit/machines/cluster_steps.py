@@ -112,7 +112,7 @@ def add_and_retire(cluster: DocumentedCluster, load: Workload) -> None:
     cluster.install(_FOURTH)
     cluster.follow("Add a node")
     assert any(cluster.directory(_FOURTH).glob("shards/*/*"))
-    cluster.follow("Retire a node")
+    cluster.follow("Decommission a node")
     cluster.wipe(_FOURTH)
 
 
