@@ -14,6 +14,7 @@ SECONDS ?= 60
 # Three workers for two cores, because tests often wait for I/O and timers.
 TEST_ARGS ?= -n 3 --dist worksteal
 COVERAGE ?=
+EXTENDED ?=
 
 .DEFAULT_GOAL := help
 # Each step depends on the previous ones and already uses all cores.
@@ -41,8 +42,9 @@ test: announce-test setup gates ## Run the static checks and the fast tests (COV
 	$(if $(COVERAGE),$(BIN)/coverage combine --quiet && printf 'Line coverage in percent: ' && $(BIN)/coverage report --format=total)
 	@echo 'make test: passed. Cluster, fault, client and browser tests were not run: use `make test-system`.'
 
-test-system: announce-test-system setup clients etcd ## Run the long tests: clusters, faults, third-party clients, the web console
-	$(PYTEST) -m system
+test-system: announce-test-system setup clients etcd ## Run the long tests: clusters, faults, clients, deployments, the web console (EXTENDED=1 adds slower variants)
+	$(PYTEST) -m "system$(if $(EXTENDED),, and not extended)"
+	$(if $(EXTENDED),,@echo 'make test-system: passed. The extended tests were not run: use `make test-system EXTENDED=1`.')
 
 check: ## Run the CI pipeline: wheel smoke test, `make run` on fresh machines, both test tiers
 	.ci/run

@@ -18,7 +18,7 @@ from tests.kit.s3_twin.arena import quick_directory
 from tests.needs import require
 from tests.samples.write_stores import contents_of, fill, go_on_with_upload
 
-pytestmark = pytest.mark.system(long=True)
+pytestmark = [pytest.mark.system(long=True), pytest.mark.extended]
 
 READ_ALL = {
     "Version": "2012-10-17",

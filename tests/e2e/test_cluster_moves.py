@@ -26,7 +26,11 @@ LAST = 3
 BUCKET = "moves"
 DEADLINE_S = 300.0
 
-pytestmark = [pytest.mark.system(long=True), pytest.mark.timeout(900 + OBJECTS)]
+pytestmark = [
+    pytest.mark.system(long=True),
+    pytest.mark.extended,
+    pytest.mark.timeout(900 + OBJECTS),
+]
 
 
 @pytest.fixture

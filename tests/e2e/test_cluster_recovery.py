@@ -14,7 +14,7 @@ import pytest
 from tests.kit.machines.mixed_cluster import MixedCluster, wait_until
 from tests.kit.s3_twin.arena import quick_directory
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.extended]
 
 
 @pytest.fixture

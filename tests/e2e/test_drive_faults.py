@@ -350,7 +350,13 @@ def forget(directory, name):
     (directory / f"{name}.sqlite").unlink()
 
 
-@pytest.mark.parametrize("fault", FAULTS)
+@pytest.mark.parametrize(
+    "fault",
+    [
+        fault if fault == "unmounted" else pytest.param(fault, marks=pytest.mark.extended)
+        for fault in FAULTS
+    ],
+)
 def test_any_directory_may_be(drives, fault):
     """One after the other, the leader's and the first included; each is whole again before the next one goes."""
     with serving(drives) as server:

@@ -29,7 +29,7 @@ from tests.kit.log_search.unbounded import appends_of, forget, plainest
 from tests.kit.log_simulation.checkers import Violation
 from tests.kit.log_simulation.mutants import MUTANTS
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.extended]
 
 ONE = ((0, 1),)
 TWO = ((0, 1), (1, 2))
