@@ -13,6 +13,7 @@ from typing import Any, Final
 from objstore.api.app import NodeApp
 from objstore.api.body import Receive
 from objstore.api.respond import Send
+from objstore.console import API_PATH
 from objstore.s3.hosts import HostNames
 from objstore.server.http.listener import AsgiApp
 from objstore.server.http.rejections import refuse_start
@@ -29,7 +30,8 @@ class StartupGate:
     def __init__(
         self, pages: AsgiApp, names: HostNames, *, retry_timeout_s: float = RETRY_TIMEOUT_S
     ) -> None:
-        self._before = NodeApp(self._wait, pages, names)
+        self._before = NodeApp(self._wait, self._endpoint, names)
+        self._pages = pages
         self._retry_timeout_s = retry_timeout_s
         self._node: asyncio.Future[AsgiApp] = asyncio.get_running_loop().create_future()
 
@@ -39,6 +41,12 @@ class StartupGate:
 
     async def __call__(self, scope: MutableMapping[str, Any], receive: Receive, send: Send) -> None:
         app = self._node.result() if self._node.done() else self._before
+        await app(scope, receive, send)
+
+    async def _endpoint(
+        self, scope: MutableMapping[str, Any], receive: Receive, send: Send
+    ) -> None:
+        app = self._wait if scope["raw_path"].startswith(API_PATH) else self._pages
         await app(scope, receive, send)
 
     async def _wait(self, scope: MutableMapping[str, Any], receive: Receive, send: Send) -> None:

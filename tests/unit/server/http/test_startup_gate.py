@@ -42,6 +42,7 @@ def test_who_comes_early_is_answered_by_the_node():
         doorstep = StartupGate(answering(204), HostNames((), ("localhost",)))
         async with asyncio.TaskGroup() as group:
             early = group.create_task(ask(doorstep, scope_of(b"/photos/cat")))
+            admin = group.create_task(ask(doorstep, scope_of(b"/_/api/v1/nodes")))
             of_bucket = group.create_task(
                 ask(doorstep, scope_of(b"/_/health/live", "photos.localhost"))
             )
@@ -49,7 +50,7 @@ def test_who_comes_early_is_answered_by_the_node():
             assert not early.done()
             assert not of_bucket.done(), "this is the key of an object"
             doorstep.open(answering(200))
-        assert (early.result(), of_bucket.result()) == (200, 200)
+        assert (early.result(), admin.result(), of_bucket.result()) == (200, 200, 200)
         assert await ask(doorstep, scope_of(b"/photos/cat")) == 200
 
     asyncio.run(scenario())
