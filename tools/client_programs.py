@@ -54,6 +54,7 @@ CONDA_PACKAGES = (
     "kubernetes-server",
     "minio-client",
     "traefik",
+    "vault",
 )
 """Packages from conda-forge, for programs that Debian lacks."""
 GO_COMMANDS = {

@@ -18,7 +18,10 @@ from msgspec import Struct, structs
 
 __all__ = [
     "BASE_LEVEL",
+    "ENCRYPTION",
     "FEATURES",
+    "LIFECYCLE",
+    "OBJECT_LOCK",
     "SPREAD_BUCKETS",
     "SUPPORTED_LEVEL",
     "Feature",
@@ -49,8 +52,20 @@ SPREAD_BUCKETS: Final = Feature(
 )
 """Also `BucketRecord.spread` above 1. Older releases store that field, but do not handle such a bucket correctly."""
 
+OBJECT_LOCK: Final = Feature("object lock", 2, ("ObjectVersion.lock", "Upload.lock"))
+
+LIFECYCLE: Final = Feature("lifecycle rules", 2, ())
+
+ENCRYPTION: Final = Feature(
+    "server-side encryption", 2, ("ObjectVersion.encryption", "Upload.encryption", "Part.salt")
+)
+
 FEATURES: Final = (
     SPREAD_BUCKETS,
+    OBJECT_LOCK,
+    LIFECYCLE,
+    ENCRYPTION,
+    Feature("bucket settings in the catalog", 2, ("BucketRecord.settings_revision",)),
     Feature("object attribute updates", 2, ("UpdateAttributes",)),
     Feature("separately stored bucket configurations", 2, ("BucketRecord.configurations",)),
     Feature("service accounts", 2, ("ServiceAccount",)),

@@ -20,6 +20,7 @@ from typing import Final, TypeAlias
 import msgspec
 
 from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
+from objstore.model.encryption import Encryption
 from objstore.model.instant import Instant
 from objstore.model.names import (
     AccountId,
@@ -32,6 +33,7 @@ from objstore.model.names import (
     UploadId,
     VersionId,
 )
+from objstore.model.object_lock import ObjectLock
 
 __all__ = [
     "Body",
@@ -194,6 +196,8 @@ class ObjectAttributes(msgspec.Struct, frozen=True, gc=False):
     storage_class: str = ""
     acl: str = ""
     owner: CanonicalId = CanonicalId("")
+    lock: ObjectLock | None = None
+    encryption: Encryption | None = None
 
 
 class ObjectVersion(msgspec.Struct, frozen=True, array_like=True):
@@ -217,6 +221,8 @@ class ObjectVersion(msgspec.Struct, frozen=True, array_like=True):
     """Position in the order of commits of its partition; larger is newer. Given by the catalogue."""
     acl: str = ""
     """Name of its access control list (`objstore.s3.acl`); empty = the owner alone."""
+    lock: ObjectLock | None = None
+    encryption: Encryption | None = None
 
 
 class Part(msgspec.Struct, frozen=True, array_like=True):
@@ -229,6 +235,8 @@ class Part(msgspec.Struct, frozen=True, array_like=True):
     body: InlineBody | ExtentBody
     checksum: Checksum | None = None
     crc64nvme: bytes = b""
+    salt: bytes = b""
+    """Selects the subkey of an encrypted part. Each upload attempt has its own."""
 
 
 class Upload(msgspec.Struct, frozen=True, array_like=True):
@@ -246,6 +254,8 @@ class Upload(msgspec.Struct, frozen=True, array_like=True):
     checksum_algorithm: ChecksumAlgorithm | None = None
     checksum_type: ChecksumType | None = None
     acl: str = ""
+    lock: ObjectLock | None = None
+    encryption: Encryption | None = None
 
     @property
     def attributes(self) -> ObjectAttributes:
@@ -282,6 +292,8 @@ def new_version(  # noqa: PLR0913 - the fields of the record
         tags=attributes.tags,
         storage_class=attributes.storage_class,
         acl=attributes.acl,
+        lock=attributes.lock,
+        encryption=attributes.encryption,
     )
 
 
@@ -377,3 +389,5 @@ class BucketRecord(msgspec.Struct, frozen=True, array_like=True):
     """Users and roles that the policy names, with the ids that they had when it came."""
     configurations: tuple[tuple[str, str], ...] = ()
     """Subresource and item ID of each configuration that is stored separately (`objstore.service.configurations`)."""
+    settings_revision: int = 0
+    """Counts the changes to the configurations that the catalog enforces (`objstore.model.bucket_settings`)."""

@@ -25,6 +25,7 @@ from objstore.metadata.state_machine.records import (
     UploadRow,
     VersionRow,
 )
+from objstore.model.bucket_settings import BucketSettings
 from objstore.model.instant import Instant
 from objstore.model.names import BucketId, DataId, ObjectKey, UploadId, VersionId
 from objstore.model.objects import Extent, Upload, Usage, Versioning
@@ -66,6 +67,7 @@ class BucketPartition(Struct):
     """The deletion that has fenced this partition of a spread bucket; 0 for none."""
     generation: int = 0
     """Orders the versioning changes of a spread bucket."""
+    settings: BucketSettings | None = None
 
 
 class CatalogState(Protocol):

@@ -42,6 +42,8 @@ class ConfigurationKind(Struct, Generic[T], frozen=True, kw_only=True):
     codec: RecordCodec[T] | None = None
     field: str = ""
     """The `BucketRecord` field of a kind that predates separate items. It holds the value, encoded if there is a `codec`."""
+    setting: str = ""
+    """The `BucketSettings` field of a kind that the catalog enforces."""
 
     def __post_init__(self) -> None:
         check(bool(self.field or self.codec), f"?{self.subresource} has no storage")

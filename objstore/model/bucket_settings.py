@@ -1,0 +1,20 @@
+"""The bucket configurations that the catalog enforces. Each partition of the bucket stores a copy."""
+
+from __future__ import annotations
+
+import msgspec
+
+from objstore.model.encryption import DefaultEncryption
+from objstore.model.lifecycle import Lifecycle
+from objstore.model.object_lock import LockConfiguration
+
+__all__ = ["BucketSettings"]
+
+
+class BucketSettings(msgspec.Struct, frozen=True, array_like=True):
+    """One revision of the settings. A partition keeps the highest revision that it has seen."""
+
+    revision: int
+    lock: LockConfiguration | None = None
+    encryption: DefaultEncryption | None = None
+    lifecycle: Lifecycle | None = None
