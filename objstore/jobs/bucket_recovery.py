@@ -1,15 +1,20 @@
-"""Recovery of DeleteBucket and PutBucketVersioning requests that were interrupted by a crash of a node or a worker process."""
+"""Recovery of bucket deletions, versioning changes and changes of settings that a crash of a node or a worker interrupted."""
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
 from typing import Final
 
 import structlog
 
 from objstore.cluster.control.store import ControlStore, Item
 from objstore.jobs.job import Job, JobState, Scope
-from objstore.model.errors import OperationAborted
+from objstore.model.errors import NoSuchBucket, ObjstoreError, OperationAborted
 from objstore.model.instant import Clock
+from objstore.model.objects import BucketRecord
+from objstore.service.bucket_settings import SettingsPropagation
 from objstore.service.registry import BucketRegistry
 
 __all__ = ["BucketRecovery"]
@@ -21,7 +26,7 @@ _log = structlog.get_logger("objstore.worker")
 
 
 class BucketRecovery(Job):
-    """Completes an abandoned deletion, or rolls it back if the bucket is not empty. Completes an abandoned versioning change."""
+    """Completes an abandoned deletion, or rolls it back if the bucket is not empty. Completes other abandoned changes."""
 
     name = "bucket-recovery"
     scope = Scope.COORDINATOR
@@ -33,22 +38,44 @@ class BucketRecovery(Job):
         self._clock = clock
         self._scanned_revision = -1
         self._first_seen_s: dict[Item, float] = {}
-        self._changes: frozenset[Item] = frozenset()
+        self._steps: dict[Item, Callable[[], Awaitable[None]]] = {}
+        self._settings = SettingsPropagation(registry, control)
 
     async def work(self) -> JobState:
         revision, now_s = await self._control.revision(), self._clock.monotonic_s()
         if revision != self._scanned_revision:
-            marked = await self._registry.deleting()
-            self._changes = frozenset(await self._registry.versioning.unfinished())
-            self._first_seen_s = {
-                item: self._first_seen_s.get(item, now_s) for item in (*marked, *self._changes)
-            }
+            self._steps = await self._scan()
+            self._first_seen_s = {item: self._first_seen_s.get(item, now_s) for item in self._steps}
             self._scanned_revision = revision
+        failure = None
         for item, since_s in self._first_seen_s.items():
             if now_s - since_s >= ABANDONED_S:
-                recover = self._finish_versioning if item in self._changes else self._recover
-                await recover(item)
+                try:
+                    await self._steps[item]()
+                except (
+                    ObjstoreError
+                ) as error:  # One unreachable bucket must not hold up the others.
+                    failure = error
+        if failure is not None:
+            raise failure
         return JobState.IDLE
+
+    async def _scan(self) -> dict[Item, Callable[[], Awaitable[None]]]:
+        """Return the item of each unfinished request, with the step that recovers it."""
+        steps: dict[Item, Callable[[], Awaitable[None]]] = {}
+        for item, bucket in await self._registry.unfinished():
+            if bucket.is_deleting:
+                steps[item] = partial(self._recover, item)
+            else:
+                steps[item] = partial(self._finish_settings, bucket)
+        for item in await self._registry.versioning.unfinished():
+            steps[item] = partial(self._finish_versioning, item)
+        return steps
+
+    async def _finish_settings(self, bucket: BucketRecord) -> None:
+        with suppress(NoSuchBucket):
+            await self._settings.propagate(bucket, self._clock.now())
+            _log.warning("bucket_settings_recovered", bucket=bucket.name)
 
     async def _finish_versioning(self, item: Item) -> None:
         name = item.value.decode()

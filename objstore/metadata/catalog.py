@@ -13,14 +13,15 @@ Every implementation guarantees:
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Final, Protocol
+from typing import Final, Protocol, TypeAlias
 
 from msgspec import Struct
 
 from objstore.metadata.sqlite.reference_walk import ReferencePosition
 from objstore.metadata.state_machine.commands import Command, CommandResult, Garbage
-from objstore.metadata.state_machine.records import RepairItem, RepairPosition
-from objstore.model.names import ObjectKey, PartitionId, UploadId, VersionId
+from objstore.metadata.state_machine.records import DueEntry, RepairItem, RepairPosition
+from objstore.model.instant import Instant
+from objstore.model.names import BucketId, ObjectKey, PartitionId, UploadId, VersionId
 from objstore.model.objects import (
     BucketRecord,
     Extent,
@@ -34,6 +35,7 @@ from objstore.model.objects import (
 __all__ = [
     "ANY_TIME_MS",
     "Catalog",
+    "DueItem",
     "ListPage",
     "PartitionState",
     "UploadsPage",
@@ -43,6 +45,8 @@ __all__ = [
 
 ANY_TIME_MS: Final = 2**62
 """Later than whatever a clock has said, also one that was ahead."""
+
+DueItem: TypeAlias = tuple[PartitionId, BucketId, DueEntry]
 
 
 class VersionState(Struct, frozen=True):
@@ -181,6 +185,14 @@ class Catalog(Protocol):
         self, *, limit: int, after: Mapping[PartitionId, RepairPosition] = ...
     ) -> Sequence[tuple[PartitionId, RepairItem]]:
         """Return (partition, entry) of the repair queue, oldest first; `after` as for `garbage`."""
+        ...
+
+    async def due(self, *, lane: int, until: Instant, limit: int) -> Sequence[DueItem]:
+        """Return the entries of a lane of the lifecycle schedule that are due at or before a time.
+
+        This covers the partitions that this node leads. Each bucket partition with due entries returns its earliest ones, up to
+        an equal share of `limit` and at least one.
+        """
         ...
 
     async def references(

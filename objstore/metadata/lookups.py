@@ -17,6 +17,7 @@ from typing import Any, Final, Protocol, Self, TypeVar
 import xxhash
 
 from objstore.metadata.catalog import (
+    DueItem,
     ListPage,
     PartitionState,
     UploadsPage,
@@ -50,7 +51,7 @@ from objstore.model.errors import (
     ObjstoreError,
 )
 from objstore.model.instant import Instant
-from objstore.model.names import DataId, ObjectKey, OpId, PartitionId, UploadId, VersionId
+from objstore.model.names import BucketId, DataId, ObjectKey, OpId, PartitionId, UploadId, VersionId
 from objstore.model.objects import BucketRecord, Extent, Part, Upload, Usage, Versioning
 from objstore.observability.catalog_stats import CatalogStats
 
@@ -439,6 +440,23 @@ class SqlCatalog:
             for reader, partition in self._stores.scans()
         ]
         return oldest(queues, limit)
+
+    async def due(self, *, lane: int, until: Instant, limit: int) -> Sequence[DueItem]:
+        """See `Catalog`."""
+        by_file: dict[CatalogReader, Mapping[PartitionId, Sequence[tuple[int, BucketId]]]] = {}
+        count = 0
+        for reader, partition in self._stores.scans():
+            if reader not in by_file:
+                by_file[reader] = reader.due_shards(lane, until)
+            count += len(by_file[reader].get(partition, ()))
+        if not count:
+            return []
+        return [
+            (partition, bucket_id, entry)
+            for reader, partition in self._stores.scans()
+            for number, bucket_id in by_file.get(reader, {}).get(partition, ())
+            for entry in reader.due(number, lane, until, max(1, limit // count))
+        ]
 
     async def extents(
         self, partition: PartitionId, after: ReferencePosition | None, *, limit: int

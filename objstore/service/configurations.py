@@ -4,6 +4,8 @@ Every request decodes the bucket record, so a new kind is stored in a separate c
 Put writes one under a fresh ID, points the bucket record to it, and deletes the previous one. A change therefore takes effect
 atomically with the record, and an item can be cached forever. A crash in between leaves an unreferenced item, which is deleted
 with the bucket.
+
+A kind with a `setting` is also copied into the bucket's partitions (`objstore.service.bucket_settings`).
 """
 
 from __future__ import annotations
@@ -15,26 +17,26 @@ from msgspec.structs import replace
 
 from objstore.cluster.control.store import VALUE_BYTES_MAX, ControlStore
 from objstore.cluster.feature_level import FeatureGate
+from objstore.model.bucket_settings import BucketSettings
 from objstore.model.errors import (
-    CorruptRecord,
     InvariantError,
     MaxMessageLengthExceeded,
-    NoSuchBucket,
     ObjstoreError,
     Unavailable,
 )
 from objstore.model.features import feature_of
+from objstore.model.instant import Instant
 from objstore.model.objects import BucketRecord
-from objstore.model.versioned import RecordCodec
 from objstore.s3.configurations.kind import Configuration, ConfigurationKind
+from objstore.service.bucket_settings import SettingsPropagation
+from objstore.service.configuration_items import ConfigurationItems, codec_of, item_key, key_in_use
 from objstore.service.ports import Call, Ids
-from objstore.service.registry import BucketRegistry, configuration_prefix
+from objstore.service.registry import BucketRegistry
 
 __all__ = ["ConfigurationService"]
 
 T = TypeVar("T")
 
-_CACHED_MAX: Final = 256
 _FIELD_DEFAULTS: Final = dict(
     zip(BucketRecord.__struct_fields__[::-1], BucketRecord.__struct_defaults__[::-1], strict=False)
 )
@@ -48,15 +50,22 @@ class ConfigurationService:
         self._control = control
         self._ids = ids
         self._features = FeatureGate(control)
-        self._cache: dict[str, Any] = {}
+        self._items = ConfigurationItems(registry, control)
+        self._settings = SettingsPropagation(registry, control)
 
     async def get_bucket_configuration(self, call: Call, request: Configuration) -> object:
-        """Return the value, or None if it is not set."""
-        return await self.read(call.bucket, request.kind)
+        """Return the value, or None if it is not set. A setting is reported only once every partition enforces it."""
+        bucket, kind = call.bucket, request.kind
+        if not kind.setting:
+            return await self.read(bucket, kind)
+        bucket, (value,) = await self._items.read(bucket, (kind,))
+        if bucket.has_pending_settings:
+            await self._settings.propagate(bucket, call.now)
+        return value
 
     async def set_bucket_configuration(self, call: Call, request: Configuration) -> None:
         """Serve Put and Delete."""
-        await self.write(call.bucket, request.kind, request.value)
+        await self.write(call.bucket, request.kind, request.value, call.now)
 
     async def read(self, bucket: BucketRecord, kind: ConfigurationKind[T]) -> T | None:
         """Return a configuration, or None if it is not set. It is at least as new as the given record."""
@@ -65,25 +74,34 @@ class ConfigurationService:
             if stored == _FIELD_DEFAULTS[kind.field]:
                 return None
             return cast("T", stored) if kind.codec is None else kind.codec.decode(stored)
-        key = _item_key(bucket, kind)
-        while key is not None and key not in self._cache:
-            item = await self._control.get(key)
-            if item is not None:
-                if len(self._cache) >= _CACHED_MAX:
-                    self._cache.clear()
-                self._cache[key] = _codec(kind).decode(item.value)
-                break
-            missing, key = key, _item_key(await self._current(bucket), kind)
-            if key == missing:
-                raise CorruptRecord("a bucket refers to a missing configuration", key=key)
-        return None if key is None else cast("T", self._cache[key])
+        _, (value,) = await self._items.read(bucket, (kind,))
+        return cast("T | None", value)
+
+    async def create_bucket(
+        self, record: BucketRecord, kind: ConfigurationKind[T], value: T, now: Instant
+    ) -> bool:
+        """Create a bucket that has a setting from the moment it is visible. Return False if the name is taken."""
+        reference = await self._add_item(record, kind, value)
+        record = replace(
+            record, configurations=(reference,), settings_revision=1, settings_applied=1
+        )
+        fields: dict[str, Any] = {kind.setting: value}
+        if await self._registry.publish(record, now, BucketSettings(1, **fields)):
+            return True
+        await self._delete_unreferenced(record, kind, {reference[1]})
+        return False
 
     async def write(
-        self, bucket: BucketRecord, kind: ConfigurationKind[T], value: T | None
+        self, bucket: BucketRecord, kind: ConfigurationKind[T], value: T | None, now: Instant
     ) -> None:
-        """Replace a configuration, or remove it if the value is None. Raises `UpgradeIncomplete` for a kind that a node lacks."""
+        """Replace a configuration, or remove it if the value is None. Raises `UpgradeIncomplete` for a kind that a node lacks.
+
+        A setting is in force in every partition of the bucket when this returns.
+        """
         if not kind.field:
-            await self._write_item(bucket, kind, value)
+            changed = await self._write_item(bucket, kind, value)
+            if kind.setting and changed.has_pending_settings:
+                await self._settings.propagate(changed, now)
             return
         stored: object = _FIELD_DEFAULTS[kind.field]
         if value is not None:
@@ -97,7 +115,7 @@ class ConfigurationService:
 
     async def _write_item(
         self, bucket: BucketRecord, kind: ConfigurationKind[T], value: T | None
-    ) -> None:
+    ) -> BucketRecord:
         added = [] if value is None else [await self._add_item(bucket, kind, value)]
         item_ids = {item_id for _, item_id in added}
 
@@ -106,23 +124,29 @@ class ConfigurationService:
             references = dict(present.configurations)
             if previous := references.pop(kind.subresource, None):
                 item_ids.add(previous)
-            return replace(present, configurations=tuple(sorted([*references.items(), *added])))
+            is_new_revision = bool(kind.setting and (previous or added))
+            return replace(
+                present,
+                configurations=tuple(sorted([*references.items(), *added])),
+                settings_revision=present.settings_revision + is_new_revision,
+            )
 
         try:
-            await self._registry.change(bucket, change)
+            changed = await self._registry.change(bucket, change)
         except Unavailable:
             raise  # The record may still come to refer to the new item.
         except ObjstoreError:
             await self._delete_unreferenced(bucket, kind, item_ids)
             raise
         await self._delete_unreferenced(bucket, kind, item_ids)
+        return changed
 
     async def _add_item(
         self, bucket: BucketRecord, kind: ConfigurationKind[Any], value: Any
     ) -> tuple[str, str]:
         """Store a value and return its reference. Only a valid value may raise the feature level."""
         _validate(kind, value, bucket)
-        data = _codec(kind).encode(value)
+        data = codec_of(kind).encode(value)
         if len(data) > VALUE_BYTES_MAX:
             raise MaxMessageLengthExceeded(max_message_length_bytes=VALUE_BYTES_MAX)
         feature = feature_of(f"?{kind.subresource}")
@@ -131,7 +155,7 @@ class ConfigurationService:
         await self._features.require(feature)
         await self._features.admit(value)
         item_id = self._ids.op().hex()
-        await self._control.put(_key(bucket, kind, item_id), data)
+        await self._control.put(item_key(bucket, kind, item_id), data)
         return kind.subresource, item_id
 
     async def _delete_unreferenced(
@@ -140,31 +164,12 @@ class ConfigurationService:
         """Delete the given items, except the one in use. A failure only leaves them until the bucket is deleted."""
         with suppress(Unavailable):
             current = await self._registry.find(bucket.name)
-            in_use = None if current is None else _item_key(current, kind)
+            in_use = None if current is None else key_in_use(current, kind)
             for item_id in item_ids:
-                if (key := _key(bucket, kind, item_id)) != in_use:
+                if (key := item_key(bucket, kind, item_id)) != in_use:
                     await self._control.delete(key)
-
-    async def _current(self, bucket: BucketRecord) -> BucketRecord:
-        current = await self._registry.find(bucket.name)
-        if current is None or current.bucket_id != bucket.bucket_id or current.is_deleting:
-            raise NoSuchBucket(bucket_name=bucket.name)
-        return current
 
 
 def _validate(kind: ConfigurationKind[T], value: T | None, bucket: BucketRecord) -> None:
     if value is not None and kind.validate is not None:
         kind.validate(value, bucket)
-
-
-def _codec(kind: ConfigurationKind[T]) -> RecordCodec[T]:
-    return cast("RecordCodec[T]", kind.codec)
-
-
-def _key(bucket: BucketRecord, kind: ConfigurationKind[Any], item_id: str) -> str:
-    return f"{configuration_prefix(bucket)}{kind.subresource}/{item_id}"
-
-
-def _item_key(bucket: BucketRecord, kind: ConfigurationKind[Any]) -> str | None:
-    item_id = dict(bucket.configurations).get(kind.subresource)
-    return None if item_id is None else _key(bucket, kind, item_id)

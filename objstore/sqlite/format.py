@@ -4,6 +4,8 @@
   next startup continues with the next step.
 * Before the first step, a durable copy of the file is made beside it (`catalog.sqlite.format-1`). The copy stays until a later
   startup finds the file up to date. To downgrade, stop the server and put the copy in place of the file.
+* An extension is a later format that only adds tables. It is not applied at startup, so that the previous release can still open
+  the file. `extend` applies it within the transaction that first needs its tables, and keeps no copy.
 """
 
 from __future__ import annotations
@@ -19,10 +21,10 @@ import apsw
 import structlog
 from msgspec import Struct, field
 
-from objstore.model.errors import UnknownFormat
+from objstore.model.errors import UnknownFormat, check
 from objstore.sqlite.file import FullAsSuch, sync_directory
 
-__all__ = ["FileFormat", "Step", "bring_up"]
+__all__ = ["FileFormat", "Step", "bring_up", "extend", "format_of"]
 
 _log = structlog.get_logger("objstore.format")
 
@@ -43,6 +45,13 @@ class FileFormat(Struct, frozen=True):
     """Returns the statements of an empty file."""
     steps: Mapping[int, Step] = field(default_factory=dict)
     """The format that a file has, and what brings it to the next one."""
+    extensions: Mapping[int, Callable[[], str]] = field(default_factory=dict)
+    """Returns the statements that create the tables of each format above `version`."""
+
+    @property
+    def newest(self) -> int:
+        """The highest format that can be opened."""
+        return max((self.version, *self.extensions))
 
 
 def bring_up(connection: apsw.Connection, path: Path, wanted: FileFormat) -> None:
@@ -51,9 +60,9 @@ def bring_up(connection: apsw.Connection, path: Path, wanted: FileFormat) -> Non
     Raises `UnknownFormat` for a newer one, `apsw.FullError` where there is no room for a copy.
     """
     found: int = connection.pragma("user_version")
-    if found > wanted.version:
+    if found > wanted.newest:
         raise UnknownFormat(f"{wanted.noun} was written by a newer version", version=found)
-    if found == wanted.version:
+    if found >= wanted.version:
         _remove_copies(path)
         return
     if found == 0:
@@ -64,6 +73,20 @@ def bring_up(connection: apsw.Connection, path: Path, wanted: FileFormat) -> Non
         _log.info("format_changes", file=str(path), to=version + 1)
         _change(connection, version + 1, wanted.steps[version])
         connection.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_TRUNCATE)
+
+
+def format_of(connection: apsw.Connection) -> int:
+    """Return the format of a file, as the open transaction sees it."""
+    found: int = connection.execute("PRAGMA user_version").get
+    return found
+
+
+def extend(connection: apsw.Connection, wanted: FileFormat, version: int) -> None:
+    """Apply the missing extensions up to a format. They are committed or rolled back with the caller's open transaction."""
+    check(connection.in_transaction, "a format is extended outside a transaction")
+    for missing in range(format_of(connection) + 1, version + 1):
+        _run(connection, wanted.extensions[missing]())
+        connection.execute(f"PRAGMA user_version={missing}", can_cache=False)
 
 
 def _change(connection: apsw.Connection, version: int, step: Step) -> None:

@@ -16,6 +16,7 @@ from msgspec.msgpack import Decoder, encode
 
 from objstore.consensus import ReplicaId
 from objstore.metadata.catalog import (
+    DueItem,
     ListPage,
     PartitionState,
     UploadsPage,
@@ -54,6 +55,7 @@ from objstore.metadata.sqlite.reference_walk import Reference, ReferencePosition
 from objstore.metadata.state_machine.commands import Command, CommandResult, Garbage
 from objstore.metadata.state_machine.records import RepairItem, RepairPosition
 from objstore.model.errors import NotLeader, SlowDown, StorageFull, Unavailable
+from objstore.model.instant import Instant
 from objstore.model.names import ObjectKey, PartitionId, UploadId, VersionId
 from objstore.model.objects import BucketRecord, Extent, Part, Upload, Usage, Versioning
 from objstore.rpc.client import RemoteNode
@@ -207,6 +209,12 @@ class ClusterCatalog:
         """See `Catalog`; of what is led here."""
         shape = {"limit": limit, "after": after or {}}
         found: Sequence[tuple[PartitionId, RepairItem]] = await self._led.read("repairs", (), shape)
+        return found
+
+    async def due(self, *, lane: int, until: Instant, limit: int) -> Sequence[DueItem]:
+        """See `Catalog`."""
+        shape = {"lane": lane, "until": until, "limit": limit}
+        found: Sequence[DueItem] = await self._led.read("due", (), shape)
         return found
 
     # --- walks through a partition

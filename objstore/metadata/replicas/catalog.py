@@ -17,6 +17,7 @@ from types import MappingProxyType
 from typing import Any, Final, Protocol, TypeVar
 
 from objstore.metadata.catalog import (
+    DueItem,
     ListPage,
     PartitionState,
     UploadsPage,
@@ -43,6 +44,7 @@ from objstore.model.errors import (
     Unavailable,
     check,
 )
+from objstore.model.instant import Instant
 from objstore.model.names import ObjectKey, PartitionId, UploadId, VersionId
 from objstore.model.objects import BucketRecord, Extent, Part, Upload, Usage, Versioning
 
@@ -307,6 +309,10 @@ class ReplicatedCatalog:
     ) -> Sequence[tuple[PartitionId, RepairItem]]:
         """See `Catalog`; of the partitions that are served at the moment."""
         return await self._read((), lambda: self._reads.repairs(limit=limit, after=after))
+
+    async def due(self, *, lane: int, until: Instant, limit: int) -> Sequence[DueItem]:
+        """See `Catalog`."""
+        return await self._read((), lambda: self._reads.due(lane=lane, until=until, limit=limit))
 
     async def extents(
         self, partition: PartitionId, after: ReferencePosition | None, *, limit: int

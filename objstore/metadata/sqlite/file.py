@@ -14,9 +14,11 @@ from objstore.sqlite.file import open_reader, open_writer
 from objstore.sqlite.format import FileFormat, bring_up
 
 __all__ = [
+    "BASE_FORMAT",
     "CATALOG_FILE_NAME",
     "FORMAT",
     "FORMAT_VERSION",
+    "SETTINGS_FORMAT",
     "FileIdentity",
     "identity_of",
     "open_catalog_reader",
@@ -29,12 +31,24 @@ FileIdentity = tuple[tuple[int, int], ...]
 CATALOG_FILE_NAME: Final = "catalog.sqlite"
 APPLICATION_ID: Final = 0x6F626A63
 """`objc`, shown by file(1) and checked at every start."""
-FORMAT_VERSION: Final = 1
-"""Kept in `user_version`; a file of a newer format is refused."""
-_SCHEMA: Final = Path(__file__).with_name(f"catalog-{FORMAT_VERSION}.sql")
-"""What `objstore.metadata.sqlite.schema` says, as text."""
+BASE_FORMAT: Final = 1
+"""The format of a new file, in `user_version`."""
+SETTINGS_FORMAT: Final = 2
+"""Adds the tables `settings` and `due`. A file gets it with the first row of either."""
+FORMAT_VERSION: Final = SETTINGS_FORMAT
+"""The newest format. A file of a later one is refused."""
+
+
+def _schema(version: int) -> str:
+    """Return the statements that `objstore.metadata.sqlite.schema` generated for a format."""
+    return Path(__file__).with_name(f"catalog-{version}.sql").read_text(encoding="utf-8")
+
+
 FORMAT: Final = FileFormat(
-    "the catalog", FORMAT_VERSION, create=partial(_SCHEMA.read_text, encoding="utf-8")
+    "the catalog",
+    BASE_FORMAT,
+    create=partial(_schema, BASE_FORMAT),
+    extensions={SETTINGS_FORMAT: partial(_schema, SETTINGS_FORMAT)},
 )
 WRITER_CACHE_KIB: Final = 32 * 1024
 READER_CACHE_KIB: Final = 32 * 1024
@@ -57,7 +71,7 @@ def open_catalog_reader(path: Path) -> apsw.Connection:
     """Open the catalogue for reading, from any process of this machine; the file must be there."""
     connection = open_reader(path, cache_kib=READER_CACHE_KIB)
     found = connection.pragma("user_version")
-    if found != FORMAT.version:
+    if not FORMAT.version <= found <= FORMAT.newest:
         connection.close()
         age = "a newer" if found > FORMAT.version else "an older"
         raise UnknownFormat(f"the catalog was written by {age} version", version=int(found))

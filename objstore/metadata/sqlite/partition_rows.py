@@ -7,6 +7,9 @@ are deleted in slices. A crash leaves either the old or the new state, plus rows
 
 Tables and columns come from the schema. A table with a `shard` column is copied per bucket, and one with only a `partition`
 column per partition. Row IDs are local to a file, so a snapshot carries the bucket ID and the inline bytes instead.
+
+An empty table yields no slice. A snapshot therefore depends only on the rows, not on the format of the file, and a target is
+extended to a later format only by a slice that needs it.
 """
 
 from __future__ import annotations
@@ -21,10 +24,12 @@ import msgspec
 import xxhash
 
 from objstore.consensus import ReplicaId
+from objstore.metadata.sqlite.file import BASE_FORMAT, FORMAT
 from objstore.metadata.sqlite.state import InlineIds
 from objstore.model.errors import CorruptRecord
 from objstore.model.names import PartitionId
 from objstore.model.versioned import verified_payload
+from objstore.sqlite.format import extend, format_of
 
 __all__ = [
     "CopyId",
@@ -47,6 +52,8 @@ class _Table(msgspec.Struct, frozen=True, array_like=True):
     name: str
     columns: tuple[str, ...]
     primary_key: tuple[str, ...]
+    file_format: int
+    """Files of an earlier format lack the table."""
 
     @property
     def key(self) -> str:
@@ -84,7 +91,7 @@ _OF_SHARD: Final = sorted(
     (table for table in _TABLES.values() if "shard" in table.columns),
     key=lambda table: not table.has_inline,
 )
-_NUMBERED: Final = [table.name for table in _TABLES.values() if "partition" in table.columns]
+_NUMBERED: Final = [table for table in _TABLES.values() if "partition" in table.columns]
 """Tables whose rows name their partition."""
 _OF_PARTITION: Final = [
     table
@@ -123,12 +130,12 @@ def read_slices(connection: apsw.Connection, partition: int) -> Iterator[Slice]:
         f"SELECT number, bucket_id, {columns} FROM shards WHERE partition=? ORDER BY bucket_id",  # noqa: S608 - constants
         (partition,),
     ).fetchall()
-    queries = {table.name: table.select("shard") for table in _OF_SHARD}
+    queries = {table.name: table.select("shard") for table in _present(connection, _OF_SHARD)}
     for number, bucket_id, *rest in shards:
         yield Slice("shards", bucket_id, [tuple(rest)])
         for name, query in queries.items():
             yield from _sliced(name, bucket_id, execute(query, (number,)))
-    for table in (*_OF_PARTITION, _TABLES["partitions"]):
+    for table in (*_present(connection, _OF_PARTITION), _TABLES["partitions"]):
         yield from _sliced(table.name, b"", execute(table.select("partition"), (partition,)))
 
 
@@ -205,6 +212,8 @@ class SnapshotStage:
             return
         target = staged(partition)
         table, rows = _TABLES[piece.table], piece.rows
+        if table.file_format > BASE_FORMAT:
+            extend(self._connection, FORMAT, table.file_format)
         local: dict[str, object] = {"partition": target} if "partition" in table.columns else {}
         if table.name == "shards":
             local["bucket_id"] = piece.bucket_id
@@ -230,8 +239,8 @@ class SnapshotStage:
         """Swap what is staged with what is there; in the transaction that replaces the log."""
         while self.purge(doomed(partition)):  # left by the one before, if no moment was quiet since
             pass
-        for table in _NUMBERED:
-            move = f"UPDATE {table} SET partition=? WHERE partition=?"  # noqa: S608 - constants
+        for table in _present(self._connection, _NUMBERED):
+            move = f"UPDATE {table.name} SET partition=? WHERE partition=?"  # noqa: S608 - constants
             self._execute(move, (doomed(partition), partition))
             self._execute(move, (partition, staged(partition)))
         self._forget(staged(partition))
@@ -251,9 +260,9 @@ class SnapshotStage:
     def leftovers(self) -> list[PartitionId]:
         """Return the numbers under which rows are left that belong to no partition any more."""
         found: set[int] = set()
-        for table in _NUMBERED:
+        for table in _present(self._connection, _NUMBERED):
             rows: list[Any] = self._execute(
-                f"SELECT DISTINCT partition FROM {table} WHERE partition<0"  # noqa: S608 - constants
+                f"SELECT DISTINCT partition FROM {table.name} WHERE partition<0"  # noqa: S608 - constants
             ).fetchall()
             found.update(row[0] for row in rows)
         return sorted(PartitionId(number) for number in found)
@@ -263,7 +272,7 @@ class SnapshotStage:
         shard = self._execute("SELECT number FROM shards WHERE partition=? LIMIT 1", (number,)).get
         if shard is not None:
             return self._purge_shard(shard)
-        for table in _OF_PARTITION:
+        for table in _present(self._connection, _OF_PARTITION):
             self._execute(
                 f"DELETE FROM {table.name} AS t WHERE partition=?1 AND ({table.key}) IN "  # noqa: S608 - constants
                 f"(SELECT {table.key} FROM {table.name} t WHERE partition=?1 LIMIT {PURGED_ROWS})",
@@ -280,16 +289,17 @@ class SnapshotStage:
         self._shards = {key: value for key, value in self._shards.items() if key[0] != number}
 
     def _purge_shard(self, shard: int) -> bool:
-        for table in _OF_SHARD:
-            chosen = f"FROM {table.name} t WHERE shard=?1 ORDER BY {table.key} LIMIT {PURGED_ROWS}"
+        for table in _present(self._connection, _OF_SHARD):
+            key = table.key or "t.shard"
+            chosen = f"FROM {table.name} t WHERE shard=?1 ORDER BY {key} LIMIT {PURGED_ROWS}"
             if table.has_inline:
                 self._execute(
                     f"DELETE FROM inline WHERE id IN (SELECT inline_id {chosen})",  # noqa: S608 - constants
                     (shard,),
                 )
             self._execute(
-                f"DELETE FROM {table.name} AS t WHERE shard=?1 AND ({table.key}) IN "  # noqa: S608 - constants
-                f"(SELECT {table.key} {chosen})",
+                f"DELETE FROM {table.name} AS t WHERE shard=?1 AND ({key}) IN "  # noqa: S608 - constants
+                f"(SELECT {key} {chosen})",
                 (shard,),
             )
             if self._connection.changes():
@@ -303,6 +313,12 @@ class SnapshotStage:
         inline_id = self._inline_ids.next()
         self._execute("INSERT INTO inline VALUES (?,?,?)", (inline_id, digest, data))
         return inline_id
+
+
+def _present(connection: apsw.Connection, tables: Sequence[_Table]) -> list[_Table]:
+    """Return those of the tables that the file has."""
+    found = format_of(connection)
+    return [table for table in tables if table.file_format <= found]
 
 
 def _sliced(table: str, bucket_id: bytes, rows: Iterator[Any]) -> Iterator[Slice]:

@@ -17,7 +17,7 @@ import xxhash
 
 from objstore.metadata.listing import Position, Row
 from objstore.metadata.sqlite import statements as sql
-from objstore.metadata.sqlite.file import open_catalog_reader
+from objstore.metadata.sqlite.file import SETTINGS_FORMAT, open_catalog_reader
 from objstore.metadata.sqlite.reference_walk import (
     Reference,
     ReferencePosition,
@@ -31,6 +31,7 @@ from objstore.metadata.state_machine.records import (
     PART_CODEC,
     UPLOAD_CODEC,
     VERSION_CODEC,
+    DueEntry,
     RepairItem,
     RepairPosition,
 )
@@ -47,6 +48,7 @@ from objstore.model.objects import (
     Usage,
     Versioning,
 )
+from objstore.sqlite.format import format_of
 
 __all__ = ["BucketPartitionView", "CatalogReader"]
 
@@ -231,6 +233,22 @@ class CatalogReader:
         """Return entries of the repair queue from behind a position on, oldest first."""
         rows: list[Any] = self._execute(sql.READ_REPAIRS, (partition, *after, limit)).fetchall()
         return [RepairItem._make((*row[:5], EXTENT_CODEC.decode(row[5]))) for row in rows]
+
+    def due_shards(
+        self, lane: int, until: Instant
+    ) -> dict[PartitionId, list[tuple[int, BucketId]]]:
+        """Return, by partition, the number and bucket of each open bucket partition that has a due entry."""
+        found: dict[PartitionId, list[tuple[int, BucketId]]] = {}
+        if format_of(self._connection) >= SETTINGS_FORMAT:
+            rows: list[Any] = self._execute(sql.READ_DUE_SHARDS, (lane, until)).fetchall()
+            for partition, number, bucket_id in rows:
+                found.setdefault(partition, []).append((number, bucket_id))
+        return found
+
+    def due(self, shard: int, lane: int, until: Instant, limit: int) -> list[DueEntry]:
+        """Return the earliest entries of a bucket partition from `due_shards`."""
+        rows = self._execute(sql.READ_DUE, (lane, shard, until, limit))
+        return [DueEntry._make(row) for row in rows]
 
     def extents(
         self, partition: PartitionId, after: ReferencePosition | None, limit: int

@@ -13,11 +13,14 @@ import apsw
 import xxhash
 
 from objstore.metadata.sqlite.extent_owners import Owner
+from objstore.metadata.sqlite.file import SETTINGS_FORMAT
 from objstore.metadata.state_machine.records import PART_CODEC, VERSION_CODEC
+from objstore.model.encryption import stored_size
 from objstore.model.errors import Corrupt, CorruptRecord
 from objstore.model.names import BucketId, PartitionId
 from objstore.model.objects import Body, Extent, ExtentBody, InlineBody, PartsBody
 from objstore.model.versioned import verified_payload
+from objstore.sqlite.format import format_of
 
 __all__ = ["READ_ERRORS", "DamagedRow", "scan_partition"]
 
@@ -39,6 +42,7 @@ _OBJECTS: Final = _select("objects", *_VERSION)
 _VERSIONS: Final = _select("versions", *_VERSION)
 _PARTS: Final = _select("parts", _blobs("upload_id", "record"), "number, inline_id")
 _UPLOADS: Final = _select("uploads", _blobs("key", "upload_id", "record"))
+_SETTINGS: Final = _select("settings", _blobs("record"))
 _INLINE: Final = _select("inline", _blobs("digest", "data"), where="id=?")
 _HOUSEKEEPING: Final = tuple(
     _select(table, _blobs("record"), where="partition=?")
@@ -104,6 +108,8 @@ class _BucketScan:
         )
         for query, verify in tables:
             yield from _each_row(self._connection, query, self._number, verify)
+        if format_of(self._connection) >= SETTINGS_FORMAT:
+            yield from _each_row(self._connection, _SETTINGS, self._number, _record)
         yield from map(DamagedRow, self._damaged_uploads.values())
 
     def _part(
@@ -112,7 +118,9 @@ class _BucketScan:
         try:
             part = PART_CODEC.decode(record)
             _require_equal(number, part.number)
-            yield from self._body(part.body, part.size, inline_id)
+            yield from self._body(
+                part.body, stored_size(part.size) if part.salt else part.size, inline_id
+            )
         except READ_ERRORS as error:
             self._damaged_uploads[upload_id] = str(error)
 
@@ -126,7 +134,8 @@ class _BucketScan:
                 (key, version_id.decode(), etag.decode(), sequence, size),
                 (version.key, version.version_id, version.etag, version.sequence, version.size),
             )
-            yield from self._body(version.body, version.size, inline_id)
+            stored = size if version.encryption is None else stored_size(size)
+            yield from self._body(version.body, stored, inline_id)
             if isinstance(version.body, PartsBody):
                 yield from self._claim_parts(version.body.upload_id.encode(), owner)
         except READ_ERRORS as error:

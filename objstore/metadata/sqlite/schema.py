@@ -8,6 +8,7 @@ and a test keeps them current. The order of tables and columns is part of the sn
 from __future__ import annotations
 
 import json
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Any, Final
 
@@ -27,7 +28,7 @@ from sqlalchemy.dialects import sqlite
 from sqlalchemy.ext.compiler import compiles
 from sqlalchemy.schema import CreateIndex, CreateTable
 
-from objstore.metadata.sqlite.file import FORMAT_VERSION
+from objstore.metadata.sqlite.file import BASE_FORMAT, FORMAT_VERSION, SETTINGS_FORMAT
 
 __all__ = ["METADATA", "ddl", "generated_files"]
 
@@ -212,6 +213,31 @@ RESULTS: Final = _clustered(
     PrimaryKeyConstraint("partition", "index"),
 )
 
+SETTINGS: Final = Table(
+    "settings",
+    METADATA,
+    Column("shard", Integer, primary_key=True),
+    _blob("record"),
+    sqlite_strict=True,
+    info={"format": SETTINGS_FORMAT},
+)
+
+# It has no `partition` column, because installing a snapshot would have to rewrite that in every row.
+DUE: Final = _clustered(
+    "due",
+    _integer("shard"),
+    _blob("key"),
+    _integer("kind"),
+    _text("id"),
+    _integer("lane"),
+    _integer("at"),
+    _integer("sequence"),
+    _blob("position"),
+    PrimaryKeyConstraint("shard", "key", "kind", "id"),
+    info={"format": SETTINGS_FORMAT},
+)
+Index("due_by_time", DUE.c.lane, DUE.c.shard, DUE.c.at, DUE.c.sequence)
+
 
 REPLICAS: Final = _clustered(
     "replicas",
@@ -238,11 +264,16 @@ REPLICA_LOG: Final = _clustered(
 )
 
 
-def ddl(metadata: MetaData = METADATA, *, if_not_exists: bool = False) -> str:
+def _format(table: Table) -> int:
+    """Return the file format that introduced a table."""
+    return int(table.info.get("format", BASE_FORMAT))
+
+
+def ddl(tables: Iterable[Table], *, if_not_exists: bool = False) -> str:
     """Return the statements that create the tables."""
     dialect = sqlite.dialect()
     statements = []
-    for table in metadata.sorted_tables:
+    for table in tables:
         statements.append(
             str(CreateTable(table, if_not_exists=if_not_exists).compile(dialect=dialect))
         )
@@ -256,14 +287,21 @@ def ddl(metadata: MetaData = METADATA, *, if_not_exists: bool = False) -> str:
 def generated_files() -> dict[Path, str]:
     """Return the content of the generated files. `tables.json` omits the tables that are marked as local to a file."""
     tables = [
-        json.dumps([table.name, table.columns.keys(), table.primary_key.columns.keys()])
+        json.dumps(
+            [table.name, table.columns.keys(), table.primary_key.columns.keys(), _format(table)]
+        )
         for table in METADATA.tables.values()
         if not table.info.get("is_local")
     ]
     folder = Path(__file__).parent
     return {
-        folder / f"catalog-{FORMAT_VERSION}.sql": ddl(),
-        folder / "replicas.sql": ddl(REPLICA_METADATA, if_not_exists=True),
+        **{
+            folder / f"catalog-{version}.sql": ddl(
+                table for table in METADATA.sorted_tables if _format(table) == version
+            )
+            for version in range(BASE_FORMAT, FORMAT_VERSION + 1)
+        },
+        folder / "replicas.sql": ddl(REPLICA_METADATA.sorted_tables, if_not_exists=True),
         folder / "tables.json": "[\n" + ",\n".join(tables) + "\n]\n",
     }
 

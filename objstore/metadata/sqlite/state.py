@@ -12,13 +12,16 @@ from typing import Any, Final
 import apsw
 
 from objstore.metadata.sqlite import statements as sql
+from objstore.metadata.sqlite.file import FORMAT, SETTINGS_FORMAT
 from objstore.metadata.sqlite.row_buffer import RowBuffer
 from objstore.metadata.sqlite.shard_columns import deletion_in, state_columns, versioning_in
 from objstore.metadata.state_machine.objects import has_lost_shards
 from objstore.metadata.state_machine.records import (
     COMPLETED_CODEC,
     EXTENT_CODEC,
+    SETTINGS_CODEC,
     UPLOAD_CODEC,
+    DueEntry,
     Finished,
     PartHead,
     PartRow,
@@ -27,15 +30,18 @@ from objstore.metadata.state_machine.records import (
     VersionRow,
 )
 from objstore.metadata.state_machine.state import BucketPartition, UsageCounters
-from objstore.model.errors import check
+from objstore.model.bucket_settings import BucketSettings
+from objstore.model.errors import InvariantError, check
 from objstore.model.instant import Instant
-from objstore.model.limits import PARTS_MAX
+from objstore.model.limits import KEY_BYTES_MAX, PARTS_MAX
 from objstore.model.names import BucketId, DataId, ObjectKey, PartitionId, UploadId, VersionId
 from objstore.model.objects import Extent, Upload
+from objstore.sqlite.format import extend, format_of
 
 __all__ = ["InlineIds", "SqlState"]
 
 FORGET_ROWS_MAX: Final = 100
+_ABOVE_ALL_KEYS: Final = b"\xff" * (KEY_BYTES_MAX + 1)
 
 
 class InlineIds:
@@ -69,6 +75,7 @@ class SqlState:
         self.state_hash = b""
         self.fence = Instant(0)
         self._sequence = 0
+        self._has_extension = False
         self._shards: dict[BucketId, BucketPartition] = {}
         self._dirty: dict[BucketId, BucketPartition] = {}
         self.load()
@@ -78,6 +85,7 @@ class SqlState:
         self._shards.clear()
         self._dirty.clear()
         self._rows.forget()
+        self._has_extension = False
         row = self._execute(sql.SELECT_PARTITION, (self.partition,)).get
         if row is None:
             row = (0, 0, 1, 0, b"")
@@ -146,9 +154,24 @@ class SqlState:
                 UsageCounters(*usage),
                 deletion_in(is_open),
                 generation,
+                self._settings(number),
             )
             self._shards[bucket_id] = shard
         return shard
+
+    def _settings(self, number: int) -> BucketSettings | None:
+        record = self._execute(sql.SELECT_SETTINGS, (number,)).get if self._is_extended() else None
+        return None if record is None else SETTINGS_CODEC.decode(record)
+
+    def _is_extended(self) -> bool:
+        """Return whether the file has the tables of `SETTINGS_FORMAT`. Another partition may add them at any time."""
+        if not self._has_extension:
+            self._has_extension = format_of(self._connection) >= SETTINGS_FORMAT
+        return self._has_extension
+
+    def _extend(self) -> None:
+        if not self._is_extended():
+            extend(self._connection, FORMAT, SETTINGS_FORMAT)
 
     def add_shard(self, bucket_id: BucketId) -> None:
         """See `CatalogState`."""
@@ -163,10 +186,45 @@ class SqlState:
     def drop_shard(self, shard: BucketPartition) -> None:
         """See `CatalogState`."""
         self.change_count += 1
+        if self._is_extended():
+            self._execute(sql.DROP_DUE, (shard.number,))
+            self._execute(sql.DROP_SETTINGS, (shard.number,))
         self._execute(sql.DROP_FINISHED, (shard.number,))
         self._execute(sql.DROP_SHARD, (shard.number,))
         self._shards.pop(shard.bucket_id, None)
         self._dirty.pop(shard.bucket_id, None)
+
+    def save_settings(self, shard: BucketPartition) -> None:
+        """See `CatalogState`."""
+        self.change_count += 1
+        if shard.settings is None:
+            raise InvariantError("the bucket partition has no settings")
+        self._extend()
+        record = SETTINGS_CODEC.encode(shard.settings)
+        self._execute(sql.PUT_SETTINGS, (shard.number, record))
+
+    # --- lifecycle schedule
+
+    def due(
+        self, shard: BucketPartition, key: ObjectKey, kind: int, entry_id: str
+    ) -> DueEntry | None:
+        """See `CatalogState`."""
+        if not self._is_extended():
+            return None
+        row = self._execute(sql.SELECT_DUE, (shard.number, key, kind, entry_id)).get
+        return None if row is None else DueEntry._make(row)
+
+    def put_due(self, shard: BucketPartition, entry: DueEntry) -> None:
+        """See `CatalogState`."""
+        self.change_count += 1
+        self._extend()
+        self._execute(sql.PUT_DUE, (shard.number, *entry))
+
+    def remove_due(self, shard: BucketPartition, key: ObjectKey, kind: int, entry_id: str) -> None:
+        """See `CatalogState`."""
+        self.change_count += 1
+        if self._is_extended():
+            self._execute(sql.REMOVE_DUE, (shard.number, key, kind, entry_id))
 
     # --- versions
 
@@ -189,6 +247,42 @@ class SqlState:
         """See `CatalogState`."""
         row = self._execute(sql.SELECT_NONCURRENT, (shard.number, key, version_id)).get
         return None if row is None else VersionRow._make(row)
+
+    def newest_noncurrents(
+        self, shard: BucketPartition, key: ObjectKey, limit: int
+    ) -> Sequence[VersionRow]:
+        """See `CatalogState`."""
+        return self._versions(sql.SELECT_NEWEST_ROWS, shard.number, key, limit)
+
+    def newer_times(
+        self, shard: BucketPartition, key: ObjectKey, sequence: int, limit: int
+    ) -> Sequence[int]:
+        """See `CatalogState`."""
+        terms = (shard.number, key, sequence, limit)
+        rows: Iterable[Any] = self._execute(sql.SELECT_NEWER_TIMES, terms)
+        return [at for (at,) in rows]
+
+    def scan_current(
+        self, shard: BucketPartition, after: bytes, limit: int
+    ) -> Sequence[VersionRow]:
+        """See `CatalogState`."""
+        self._rows.write()  # the statement reads `objects` in the file
+        return self._versions(sql.SCAN_CURRENT, shard.number, after, limit)
+
+    def scan_noncurrent(
+        self, shard: BucketPartition, after: tuple[bytes, int] | None, limit: int
+    ) -> Sequence[VersionRow]:
+        """See `CatalogState`."""
+        rows = (
+            []
+            if after is None
+            else self._versions(sql.SELECT_NEWER_ROWS, shard.number, *after, limit)
+        )
+        below = _ABOVE_ALL_KEYS if after is None else after[0]
+        return rows + self._versions(sql.SCAN_NONCURRENT, shard.number, below, limit - len(rows))
+
+    def _versions(self, query: str, *terms: int | bytes) -> list[VersionRow]:
+        return [VersionRow._make(row) for row in self._execute(query, terms)]
 
     def put_current(self, shard: BucketPartition, row: VersionRow) -> None:
         """See `CatalogState`."""
@@ -230,6 +324,19 @@ class SqlState:
         """See `CatalogState`."""
         row = self._execute(sql.SELECT_UPLOAD, (shard.number, key, upload_id)).get
         return None if row is None else UploadRow(UPLOAD_CODEC.decode(row[0]), bool(row[1]))
+
+    def scan_uploads(
+        self, shard: BucketPartition, after: tuple[bytes, str], limit: int
+    ) -> Sequence[tuple[ObjectKey, UploadId]]:
+        """See `CatalogState`."""
+        rows: list[Any] = self._execute(sql.SCAN_UPLOADS, (shard.number, *after, limit)).fetchall()
+        return rows
+
+    def part_rows(self, shard: BucketPartition, upload_id: UploadId) -> Sequence[PartRow]:
+        """See `CatalogState`."""
+        return [
+            PartRow._make(row) for row in self._execute(sql.SELECT_PARTS, (shard.number, upload_id))
+        ]
 
     def add_upload(self, shard: BucketPartition, upload: Upload) -> None:
         """See `CatalogState`."""

@@ -37,6 +37,29 @@ SAVE_SHARD: Final = (
 DROP_SHARD: Final = "DELETE FROM shards WHERE number=?"
 DROP_FINISHED: Final = "DELETE FROM finished WHERE shard=?"
 
+# --- settings and lifecycle schedule, in files of `SETTINGS_FORMAT`
+
+SELECT_SETTINGS: Final = "SELECT record FROM settings WHERE shard=?"
+PUT_SETTINGS: Final = "INSERT OR REPLACE INTO settings VALUES (?,?)"
+DROP_SETTINGS: Final = "DELETE FROM settings WHERE shard=?"
+DROP_DUE: Final = "DELETE FROM due WHERE shard=?"
+_DUE: Final = "key, kind, id, lane, at, sequence, position"
+SELECT_DUE: Final = f"SELECT {_DUE} FROM due WHERE shard=? AND key=? AND kind=? AND id=?"
+PUT_DUE: Final = "INSERT OR REPLACE INTO due VALUES (?,?,?,?,?,?,?,?)"
+REMOVE_DUE: Final = "DELETE FROM due WHERE shard=? AND key=? AND kind=? AND id=?"
+# Skips through the index from one bucket partition to the next, so buckets without entries cost nothing.
+READ_DUE_SHARDS: Final = (
+    "WITH RECURSIVE scheduled(shard) AS (SELECT min(shard) FROM due WHERE lane=?1 UNION ALL "
+    "SELECT (SELECT min(shard) FROM due WHERE lane=?1 AND shard>t.shard) FROM scheduled t "
+    "WHERE t.shard IS NOT NULL) "
+    "SELECT s.partition, s.number, s.bucket_id FROM scheduled t CROSS JOIN shards s ON s.number=t.shard "
+    "WHERE s.is_open AND (SELECT min(at) FROM due WHERE lane=?1 AND shard=t.shard)<=?2"
+)
+READ_DUE: Final = (
+    f"SELECT {_DUE} FROM due INDEXED BY due_by_time WHERE lane=? AND shard=? AND at<=? "
+    "ORDER BY at, sequence LIMIT ?"
+)
+
 # --- versions
 
 ROWS_AT_ONCE: Final = (64, *range(16, 0, -1))
@@ -54,6 +77,16 @@ SELECT_CURRENT_ROWS: Final = {
 }
 SELECT_NEWEST: Final = (
     f"SELECT {_VERSION} FROM versions WHERE shard=? AND key=? ORDER BY sequence DESC LIMIT 1"
+)
+SELECT_NEWEST_ROWS: Final = (
+    f"SELECT {_VERSION} FROM versions WHERE shard=? AND key=? ORDER BY sequence DESC LIMIT ?"
+)
+_NEWER: Final = "FROM versions WHERE shard=? AND key=? AND sequence>? ORDER BY sequence LIMIT ?"
+SELECT_NEWER_TIMES: Final = f"SELECT last_modified {_NEWER}"
+SELECT_NEWER_ROWS: Final = f"SELECT {_VERSION} {_NEWER}"
+SCAN_CURRENT: Final = f"SELECT {_VERSION} FROM objects WHERE shard=? AND key>? ORDER BY key LIMIT ?"
+SCAN_NONCURRENT: Final = (
+    f"SELECT {_VERSION} FROM versions WHERE shard=? AND key<? ORDER BY key DESC, sequence LIMIT ?"
 )
 SELECT_NONCURRENT: Final = (
     f"SELECT {_VERSION} FROM versions WHERE shard=? AND key=? AND version_id=?"
@@ -81,6 +114,10 @@ REMOVE_INLINE_ROWS: Final = {
 SELECT_UPLOAD: Final = (
     "SELECT record, is_touched FROM uploads WHERE shard=? AND key=? AND upload_id=?"
 )
+SCAN_UPLOADS: Final = (
+    "SELECT key, upload_id FROM uploads WHERE shard=? AND (key, upload_id)>(?,?) "
+    "ORDER BY key, upload_id LIMIT ?"
+)
 ADD_UPLOAD: Final = "INSERT INTO uploads VALUES (?,?,?,0,?)"
 TOUCH_UPLOADS: Final = "UPDATE uploads SET is_touched=1 WHERE shard=? AND key=? AND is_touched=0"
 REMOVE_UPLOAD: Final = "DELETE FROM uploads WHERE shard=? AND key=? AND upload_id=?"
@@ -89,6 +126,7 @@ SELECT_SHARD_UPLOADS: Final = (
 )
 _PART: Final = "number, size, etag, checksum, crc64nvme, inline_id, record"
 SELECT_PART: Final = f"SELECT {_PART} FROM parts WHERE shard=? AND upload_id=? AND number=?"
+SELECT_PARTS: Final = f"SELECT {_PART} FROM parts WHERE shard=? AND upload_id=? ORDER BY number"
 PUT_PART: Final = "INSERT OR REPLACE INTO parts VALUES (?,?,?,?,?,?,?,?,?)"
 SELECT_PART_HEADS: Final = (
     "SELECT number, size, etag, checksum, crc64nvme FROM parts "

@@ -11,7 +11,8 @@ from typing import Final, NamedTuple, TypeAlias
 
 import msgspec
 
-from objstore.metadata.state_machine.commands import CompletedUpload, Deleted, Done, Written
+from objstore.metadata.state_machine.commands import CommandResult, CompletedUpload
+from objstore.model.bucket_settings import BucketSettings
 from objstore.model.errors import CorruptRecord
 from objstore.model.instant import Instant
 from objstore.model.names import BucketId, DataId, ObjectKey, UploadId, VersionId
@@ -23,8 +24,10 @@ __all__ = [
     "EXTENT_CODEC",
     "PART_CODEC",
     "RESULTS_CODEC",
+    "SETTINGS_CODEC",
     "UPLOAD_CODEC",
     "VERSION_CODEC",
+    "DueEntry",
     "Finished",
     "Outcome",
     "PartHead",
@@ -51,7 +54,7 @@ class Refused(msgspec.Struct, frozen=True, array_like=True, tag=True):
     detail: dict[str, str | int]
 
 
-Outcome: TypeAlias = Done | Written | Deleted | CompletedUpload | Refused
+Outcome: TypeAlias = CommandResult | Refused
 
 
 class Finished(msgspec.Struct, frozen=True, array_like=True):
@@ -109,6 +112,23 @@ class PartHead(NamedTuple):
     crc64nvme: bytes
 
 
+class DueEntry(NamedTuple):
+    """When lifecycle must next evaluate a version or an upload, or continue the walk of a bucket partition.
+
+    An entry is only a hint: the command that it prompts evaluates the real rows again.
+    """
+
+    key: ObjectKey
+    kind: int
+    id: str
+    lane: int
+    """The queue that the entry is in. Each lane is read separately."""
+    at: Instant
+    sequence: int = 0
+    position: bytes = b""
+    """The cursor of a walk."""
+
+
 class RepairItem(NamedTuple):
     """An extent with shards that exist nowhere, and who refers to it."""
 
@@ -134,6 +154,7 @@ UPLOAD_CODEC: Final = RecordCodec(Upload, version=FORMAT)
 PART_CODEC: Final = RecordCodec(Part, version=FORMAT)
 EXTENT_CODEC: Final = RecordCodec(Extent, version=FORMAT)
 COMPLETED_CODEC: Final = RecordCodec(Finished, version=FORMAT)
+SETTINGS_CODEC: Final = RecordCodec(BucketSettings, version=2)
 RESULTS_CODEC: Final[RecordCodec[tuple[tuple[bytes, Outcome], ...]]] = RecordCodec(
     tuple[tuple[bytes, Outcome], ...],
     version=FORMAT,

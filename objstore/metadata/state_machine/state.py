@@ -18,6 +18,7 @@ from typing import Protocol
 from msgspec import Struct, field
 
 from objstore.metadata.state_machine.records import (
+    DueEntry,
     Finished,
     PartHead,
     PartRow,
@@ -68,6 +69,7 @@ class BucketPartition(Struct):
     generation: int = 0
     """Orders the versioning changes of a spread bucket."""
     settings: BucketSettings | None = None
+    """None until the bucket's first `ApplySettings`."""
 
 
 class CatalogState(Protocol):
@@ -106,7 +108,27 @@ class CatalogState(Protocol):
         ...
 
     def drop_shard(self, shard: BucketPartition) -> None:
-        """Remove an empty shard, with the finished uploads that it remembers."""
+        """Remove an empty shard, with its settings, its lifecycle schedule and the finished uploads that it remembers."""
+        ...
+
+    def save_settings(self, shard: BucketPartition) -> None:
+        """Store `settings`, which `save_shard` does not cover."""
+        ...
+
+    # --- lifecycle schedule
+
+    def due(
+        self, shard: BucketPartition, key: ObjectKey, kind: int, entry_id: str
+    ) -> DueEntry | None:
+        """Return an entry of the lifecycle schedule."""
+        ...
+
+    def put_due(self, shard: BucketPartition, entry: DueEntry) -> None:
+        """Add or replace an entry of the lifecycle schedule."""
+        ...
+
+    def remove_due(self, shard: BucketPartition, key: ObjectKey, kind: int, entry_id: str) -> None:
+        """Remove an entry of the lifecycle schedule, if it exists."""
         ...
 
     # --- versions
@@ -123,6 +145,30 @@ class CatalogState(Protocol):
         self, shard: BucketPartition, key: ObjectKey, version_id: VersionId
     ) -> VersionRow | None:
         """Return one of the other versions by id."""
+        ...
+
+    def newest_noncurrents(
+        self, shard: BucketPartition, key: ObjectKey, limit: int
+    ) -> Sequence[VersionRow]:
+        """Return the other versions of a key, newest first."""
+        ...
+
+    def newer_times(
+        self, shard: BucketPartition, key: ObjectKey, sequence: int, limit: int
+    ) -> Sequence[int]:
+        """Return `last_modified` of a key's other versions that have a higher sequence, oldest first."""
+        ...
+
+    def scan_current(
+        self, shard: BucketPartition, after: bytes, limit: int
+    ) -> Sequence[VersionRow]:
+        """Return the current objects after a key, in key order."""
+        ...
+
+    def scan_noncurrent(
+        self, shard: BucketPartition, after: tuple[bytes, int] | None, limit: int
+    ) -> Sequence[VersionRow]:
+        """Return the other versions after a (key, sequence), or from the start. Keys descend, and sequences ascend."""
         ...
 
     def put_current(self, shard: BucketPartition, row: VersionRow) -> None:
@@ -155,6 +201,16 @@ class CatalogState(Protocol):
         self, shard: BucketPartition, key: ObjectKey, upload_id: UploadId
     ) -> UploadRow | None:
         """Return an open upload."""
+        ...
+
+    def scan_uploads(
+        self, shard: BucketPartition, after: tuple[bytes, str], limit: int
+    ) -> Sequence[tuple[ObjectKey, UploadId]]:
+        """Return the open uploads after a (key, upload ID), in that order."""
+        ...
+
+    def part_rows(self, shard: BucketPartition, upload_id: UploadId) -> Sequence[PartRow]:
+        """Return all parts of an upload, by number."""
         ...
 
     def add_upload(self, shard: BucketPartition, upload: Upload) -> None:

@@ -47,6 +47,7 @@ class ConfigurationKind(Struct, Generic[T], frozen=True, kw_only=True):
 
     def __post_init__(self) -> None:
         check(bool(self.field or self.codec), f"?{self.subresource} has no storage")
+        check(not (self.field and self.setting), f"the setting ?{self.subresource} needs items")
 
     def decode(self, request: S3Request, document: Element | None) -> Configuration:
         """Decode a Get, Put or Delete request. Only a Put has a value."""

@@ -10,6 +10,7 @@ from typing import Any
 
 from objstore.metadata.state_machine.records import (
     PART_CODEC,
+    DueEntry,
     Finished,
     PartHead,
     PartRow,
@@ -18,6 +19,7 @@ from objstore.metadata.state_machine.records import (
     VersionRow,
 )
 from objstore.metadata.state_machine.state import BucketPartition
+from objstore.model.bucket_settings import BucketSettings
 from objstore.model.errors import check
 from objstore.model.instant import Instant
 from objstore.model.names import BucketId, DataId, ObjectKey, UploadId, VersionId
@@ -42,6 +44,8 @@ class MemoryState:
         self.finished_uploads: dict[tuple[int, str], tuple[Instant, Finished]] = {}
         self.garbage: dict[int, tuple[Instant, Extent]] = {}
         self.repairs: dict[tuple[bytes, int], RepairItem] = {}
+        self.settings: dict[int, BucketSettings | None] = {}
+        self.schedule: dict[tuple[int, bytes, int, str], DueEntry] = {}
         self._inline_id = 0
         self._shard_number = 0
 
@@ -77,6 +81,31 @@ class MemoryState:
         del self.shards[shard.bucket_id]
         for name in [name for name in self.finished_uploads if name[0] == shard.number]:
             del self.finished_uploads[name]
+        self.settings.pop(shard.number, None)
+        self.schedule = {
+            name: row for name, row in self.schedule.items() if name[0] != shard.number
+        }
+
+    def save_settings(self, shard: BucketPartition) -> None:
+        """See `CatalogState`."""
+        self.change_count += 1
+        self.settings[shard.number] = shard.settings
+
+    def due(
+        self, shard: BucketPartition, key: ObjectKey, kind: int, entry_id: str
+    ) -> DueEntry | None:
+        """See `CatalogState`."""
+        return self.schedule.get((shard.number, key, kind, entry_id))
+
+    def put_due(self, shard: BucketPartition, entry: DueEntry) -> None:
+        """See `CatalogState`."""
+        self.change_count += 1
+        self.schedule[shard.number, entry.key, entry.kind, entry.id] = entry
+
+    def remove_due(self, shard: BucketPartition, key: ObjectKey, kind: int, entry_id: str) -> None:
+        """See `CatalogState`."""
+        self.change_count += 1
+        self.schedule.pop((shard.number, key, kind, entry_id), None)
 
     def current(self, shard: BucketPartition, key: ObjectKey) -> VersionRow | None:
         """See `CatalogState`."""
@@ -93,6 +122,39 @@ class MemoryState:
         """See `CatalogState`."""
         rows = self.versions.get((shard.number, key), [])
         return next((row for row in rows if row.version_id == version_id), None)
+
+    def newest_noncurrents(
+        self, shard: BucketPartition, key: ObjectKey, limit: int
+    ) -> Sequence[VersionRow]:
+        """See `CatalogState`."""
+        rows = self.versions.get((shard.number, key), [])
+        return sorted(rows, key=lambda row: -row.sequence)[:limit]
+
+    def newer_times(
+        self, shard: BucketPartition, key: ObjectKey, sequence: int, limit: int
+    ) -> Sequence[int]:
+        """See `CatalogState`."""
+        rows = sorted(self.versions.get((shard.number, key), []), key=lambda row: row.sequence)
+        return [row.last_modified for row in rows if row.sequence > sequence][:limit]
+
+    def scan_current(
+        self, shard: BucketPartition, after: bytes, limit: int
+    ) -> Sequence[VersionRow]:
+        """See `CatalogState`."""
+        names = sorted(name for name in self.objects if name[0] == shard.number and name[1] > after)
+        return [self.objects[name] for name in names[:limit]]
+
+    def scan_noncurrent(
+        self, shard: BucketPartition, after: tuple[bytes, int] | None, limit: int
+    ) -> Sequence[VersionRow]:
+        """See `CatalogState`."""
+        rows = [
+            row for name, rows in self.versions.items() if name[0] == shard.number for row in rows
+        ]
+        rows.sort(key=lambda row: (row.key, -row.sequence), reverse=True)
+        if after is not None:
+            rows = [row for row in rows if (row.key, -row.sequence) < (after[0], -after[1])]
+        return rows[:limit]
 
     def put_current(self, shard: BucketPartition, row: VersionRow) -> None:
         """See `CatalogState`."""
@@ -135,6 +197,17 @@ class MemoryState:
     ) -> UploadRow | None:
         """See `CatalogState`."""
         return self.uploads.get((shard.number, key, upload_id))
+
+    def scan_uploads(
+        self, shard: BucketPartition, after: tuple[bytes, str], limit: int
+    ) -> Sequence[tuple[ObjectKey, UploadId]]:
+        """See `CatalogState`."""
+        names = sorted(name[1:] for name in self.uploads if name[0] == shard.number)
+        return [(ObjectKey(name[0]), UploadId(name[1])) for name in names if name > after][:limit]
+
+    def part_rows(self, shard: BucketPartition, upload_id: UploadId) -> Sequence[PartRow]:
+        """See `CatalogState`."""
+        return sorted(self.parts.get((shard.number, upload_id), {}).values())
 
     def add_upload(self, shard: BucketPartition, upload: Upload) -> None:
         """See `CatalogState`."""
@@ -246,6 +319,8 @@ class MemoryState:
                 (shard.bucket_id, shard.is_open, shard.versioning.value, shard.usage.freeze())
                 for shard in self.shards.values()
             ),
+            "settings": sorted((names[number], row) for number, row in self.settings.items()),
+            "due": sorted((names[name[0]], *row) for name, row in self.schedule.items()),
             "objects": sorted(
                 (names[number], self._shown(row)) for (number, _), row in self.objects.items()
             ),

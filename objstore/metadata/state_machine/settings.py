@@ -1,0 +1,28 @@
+"""The command that stores a bucket's settings in one of its partitions. Pure.
+
+The control store orders the changes, and `objstore.service.bucket_settings` sends each revision to every partition.
+"""
+
+from __future__ import annotations
+
+from objstore.metadata.state_machine.commands import ApplySettings, Done
+from objstore.metadata.state_machine.state import BucketPartition, CatalogState
+from objstore.model.errors import OperationAborted
+from objstore.model.objects import Versioning
+
+__all__ = ["apply_settings"]
+
+
+def apply_settings(state: CatalogState, shard: BucketPartition, command: ApplySettings) -> Done:
+    """Store a later revision. Repeating the stored one changes nothing, and any other is rejected."""
+    old, new = shard.settings, command.settings
+    if old == new:
+        return Done()
+    if old is not None and old.revision >= new.revision:
+        raise OperationAborted(settings_revision=old.revision)
+    shard.settings = new
+    state.save_settings(shard)
+    if new.lock is not None and shard.versioning is not Versioning.ENABLED:
+        shard.versioning = Versioning.ENABLED
+        state.save_shard(shard)
+    return Done()
