@@ -19,6 +19,7 @@ from objstore.model.errors import Unavailable
 from objstore.model.names import DriveId, PartitionId
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router
+from objstore.service.bucket_settings import SettingsPropagation
 from objstore.service.ports import Ids
 from objstore.service.registry import BucketRegistry
 
@@ -69,6 +70,8 @@ class LocalReplicas(ReplicaStores):
             await asyncio.gather(
                 *(catalog.submit_all(each, OpenShard, op_id=ids.op(), at=now) for each in buckets)
             )
+            for bucket in buckets:
+                await SettingsPropagation(registry, self._control).propagate(bucket, now)
 
     async def open(self) -> list[ReplicaStore]:
         """Open the stores of all drives in service; one that had a store and has none is left to the watch."""

@@ -13,6 +13,7 @@ from objstore.jobs.job import Job, JobState, Scope
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.state_machine.commands import OpenShard
 from objstore.model.instant import Clock
+from objstore.service.bucket_settings import SettingsPropagation
 from objstore.service.ports import Ids
 from objstore.service.registry import BucketRegistry
 
@@ -20,7 +21,7 @@ __all__ = ["RestoredBuckets"]
 
 
 class RestoredBuckets(Job):
-    """Empties `names`, which the repair of etcd fills. Partitions that know the bucket are not changed."""
+    """Empties `names`, which the repair of etcd fills. Partitions that know the bucket keep their contents."""
 
     name = "restored-buckets"
     scope = Scope.NODE
@@ -42,5 +43,6 @@ class RestoredBuckets(Job):
             if bucket is not None and not bucket.is_deleting:
                 now = self._clock.now()
                 await self._catalog.submit_all(bucket, OpenShard, op_id=self._ids.op(), at=now)
+                await SettingsPropagation(registry, self._control).propagate(bucket, now)
             self._names.discard(name)
         return JobState.IDLE

@@ -65,7 +65,11 @@ FEATURES: Final = (
     OBJECT_LOCK,
     LIFECYCLE,
     ENCRYPTION,
-    Feature("bucket settings in the catalog", 2, ("BucketRecord.settings_revision",)),
+    Feature(
+        "bucket settings in the catalog",
+        2,
+        ("ApplySettings", "BucketRecord.settings_revision", "BucketRecord.settings_applied"),
+    ),
     Feature("object attribute updates", 2, ("UpdateAttributes",)),
     Feature("separately stored bucket configurations", 2, ("BucketRecord.configurations",)),
     Feature("service accounts", 2, ("ServiceAccount",)),

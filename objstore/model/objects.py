@@ -391,3 +391,10 @@ class BucketRecord(msgspec.Struct, frozen=True, array_like=True):
     """Subresource and item ID of each configuration that is stored separately (`objstore.service.configurations`)."""
     settings_revision: int = 0
     """Counts the changes to the configurations that the catalog enforces (`objstore.model.bucket_settings`)."""
+    settings_applied: int = 0
+    """The latest revision that every partition is known to have."""
+
+    @property
+    def has_pending_settings(self) -> bool:
+        """Whether a change of the settings is in flight or was interrupted."""
+        return self.settings_applied < self.settings_revision

@@ -30,7 +30,14 @@ from objstore.cluster.control.reader import ControlReader
 from objstore.cluster.control.store import ControlStore, Item
 from objstore.cluster.feature_level import FeatureGate
 from objstore.metadata.catalog import Catalog
-from objstore.metadata.state_machine.commands import CloseShard, DropShard, OpenShard, ReopenShard
+from objstore.metadata.state_machine.commands import (
+    ApplySettings,
+    CloseShard,
+    DropShard,
+    OpenShard,
+    ReopenShard,
+)
+from objstore.model.bucket_settings import BucketSettings
 from objstore.model.errors import (
     BucketNotEmpty,
     NoSuchBucket,
@@ -148,10 +155,14 @@ class BucketRegistry:
         """Return whether the feature level allows a new bucket to have several partitions."""
         return await self._features.is_available(SPREAD_BUCKETS)
 
-    async def publish(self, record: BucketRecord, now: Instant) -> bool:
-        """Create the bucket; False if the name is taken."""
+    async def publish(
+        self, record: BucketRecord, now: Instant, settings: BucketSettings | None = None
+    ) -> bool:
+        """Create the bucket, with `settings` in its partitions before it is visible; False if the name is taken."""
         await self._features.admit(record)
         await self._catalog.submit_all(record, OpenShard, op_id=self._ids.op(), at=now)
+        if settings is not None:
+            await self.apply_settings(record, settings, now)
         key = BUCKETS + record.name
         revision = await self._control.put(key, _CODEC.encode(record), expected_revision=0)
         if revision is None:
@@ -160,10 +171,18 @@ class BucketRegistry:
         self._remember(record, revision)
         return True
 
+    async def apply_settings(
+        self, record: BucketRecord, settings: BucketSettings, now: Instant
+    ) -> None:
+        """Submit `ApplySettings` to every partition of a bucket."""
+        await self._catalog.submit_all(
+            record, ApplySettings, op_id=self._ids.op(), at=now, settings=settings
+        )
+
     async def change(
         self, record: BucketRecord, change: Callable[[BucketRecord], BucketRecord]
-    ) -> None:
-        """Change the present record of an existing bucket; what others change at the same time stays.
+    ) -> BucketRecord:
+        """Change the present record of an existing bucket, and return the result; what others change at the same time stays.
 
         `change` may be called more than once. Raise `OperationAborted` if the bucket is going, or changes all the time.
         """
@@ -180,7 +199,7 @@ class BucketRegistry:
                 )
                 if revision is not None:
                     self._remember(changed, revision)
-                    return
+                    return changed
         self.forget(record.name)
         raise OperationAborted(bucket_name=record.name)
 
@@ -200,10 +219,15 @@ class BucketRegistry:
 
     async def deleting(self) -> Sequence[Item]:
         """Return the items of the buckets whose removal is in progress or was interrupted."""
-        found: list[Item] = []
+        return [item for item, record in await self.unfinished() if record.is_deleting]
+
+    async def unfinished(self) -> Sequence[tuple[Item, BucketRecord]]:
+        """Return the buckets whose removal or change of settings is in progress or was interrupted."""
+        found: list[tuple[Item, BucketRecord]] = []
         after = ""
         while page := await self._control.list(BUCKETS, after=after, limit=BUCKETS_AT_ONCE):
-            found += [item for item in page if _CODEC.decode(item.value).is_deleting]
+            records = ((item, _CODEC.decode(item.value)) for item in page)
+            found += [(item, r) for item, r in records if r.is_deleting or r.has_pending_settings]
             after = page[-1].key
             await anyio.lowlevel.checkpoint()
         return found

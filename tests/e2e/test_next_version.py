@@ -24,8 +24,11 @@ from objstore.metadata.sqlite import file as catalog_file
 def step(connection):
     connection.execute("CREATE TABLE news (a INTEGER) STRICT")
 
-for module in (catalog_file, sqlite_control_store):
-    module.FORMAT = replace(module.FORMAT, version=2, steps={1: step})
+def add_settings(connection):
+    connection.execute(catalog_file._schema(2)).fetchall()
+
+sqlite_control_store.FORMAT = replace(sqlite_control_store.FORMAT, version=2, steps={1: step})
+catalog_file.FORMAT = replace(catalog_file.FORMAT, version=3, steps={1: add_settings, 2: step})
 """
 
 

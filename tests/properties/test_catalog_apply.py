@@ -9,7 +9,7 @@ from pathlib import Path
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from objstore.metadata.sqlite.file import open_catalog_writer
+from objstore.metadata.sqlite.file import SETTINGS_FORMAT, open_catalog_writer
 from objstore.metadata.state_machine.apply import apply
 from objstore.metadata.state_machine.commands import (
     AbortUpload,
@@ -23,7 +23,12 @@ from objstore.metadata.state_machine.commands import (
     SetTags,
     SetVersioning,
 )
-from objstore.metadata.state_machine.records import EXTENT_CODEC, PART_CODEC, VERSION_CODEC
+from objstore.metadata.state_machine.records import (
+    EXTENT_CODEC,
+    PART_CODEC,
+    SETTINGS_CODEC,
+    VERSION_CODEC,
+)
 from objstore.metadata.unreplicated.transaction import Transactor
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Instant
@@ -172,6 +177,7 @@ def sql_rows(connection):
     def read(sql):
         return connection.execute(sql).fetchall()
 
+    is_extended = connection.pragma("user_version") >= SETTINGS_FORMAT
     inline = dict(read("SELECT id, data FROM inline"))
     names = dict(read("SELECT number, bucket_id FROM shards"))
 
@@ -194,6 +200,13 @@ def sql_rows(connection):
                 "SELECT bucket_id, is_open, versioning, objects, versions, delete_markers, "
                 "size_bytes, uploads, part_bytes FROM shards"
             )
+        ),
+        "settings": sorted(
+            (names[shard], SETTINGS_CODEC.decode(record))
+            for shard, record in (read("SELECT * FROM settings") if is_extended else ())
+        ),
+        "due": sorted(
+            (names[row[0]], *row[1:]) for row in (read("SELECT * FROM due") if is_extended else ())
         ),
         "objects": shown("objects"),
         "versions": shown("versions"),

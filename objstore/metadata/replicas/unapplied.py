@@ -24,6 +24,7 @@ from objstore.metadata.sqlite.extent_owners import Owner
 from objstore.metadata.sqlite.file import open_catalog_reader
 from objstore.metadata.state_machine.commands import (
     AdvanceVersioning,
+    ApplySettings,
     Command,
     CompleteUpload,
     MoveShards,
@@ -65,6 +66,8 @@ class UnappliedWrites:
             match command:
                 case SetVersioning() | AdvanceVersioning():
                     enabled[bucket] = command.versioning is Versioning.ENABLED
+                case ApplySettings() if command.settings.lock is not None:
+                    enabled[bucket] = True
                 case PutVersion(version=version) if isinstance(version.body, ExtentBody):
                     version_id = version.version_id if enabled.get(bucket) else NULL_VERSION
                     self._write(version.body.extent, Owner(bucket, version.key, version_id))

@@ -26,6 +26,7 @@ from objstore.metadata.state_machine.bucket_partitions import (
 from objstore.metadata.state_machine.commands import (
     AbortUpload,
     AdvanceVersioning,
+    ApplySettings,
     CloseShard,
     Command,
     CommandResult,
@@ -62,6 +63,7 @@ from objstore.metadata.state_machine.objects import (
     set_tags,
     update_attributes,
 )
+from objstore.metadata.state_machine.settings import apply_settings
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
 from objstore.metadata.state_machine.uploads import (
     abort_upload,
@@ -89,6 +91,7 @@ _ON_SHARD: Final[
 ] = {
     SetVersioning: set_versioning,
     AdvanceVersioning: advance_versioning,
+    ApplySettings: apply_settings,
     FenceShard: fence_shard,
     UnfenceShard: unfence_shard,
     PutVersion: put_version,

@@ -14,6 +14,7 @@ from typing import Final, TypeAlias
 
 import msgspec
 
+from objstore.model.bucket_settings import BucketSettings
 from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
 from objstore.model.instant import Instant
 from objstore.model.names import BucketId, DataId, ObjectKey, OpId, UploadId, VersionId
@@ -36,6 +37,7 @@ __all__ = [
     "AbortUpload",
     "AdvanceVersioning",
     "AnyCommand",
+    "ApplySettings",
     "CloseShard",
     "Command",
     "CommandResult",
@@ -132,6 +134,15 @@ class AdvanceVersioning(Command, frozen=True, array_like=True, tag=True, kw_only
 
     versioning: Versioning
     generation: int
+
+
+class ApplySettings(Command, frozen=True, array_like=True, tag=True, kw_only=True):
+    """Store a revision of the bucket's settings. -> `Done` | `OperationAborted`.
+
+    The rejection has the detail `settings_revision`: the partition has other settings with the same or a higher revision.
+    """
+
+    settings: BucketSettings
 
 
 class PutVersion(Command, frozen=True, array_like=True, tag=True, kw_only=True):
@@ -357,6 +368,7 @@ AnyCommand: TypeAlias = (
     | UnfenceShard
     | DropFencedShard
     | AdvanceVersioning
+    | ApplySettings
 )
 """Every command there is: what a proposal may hold."""
 GROWING: Final = (PutVersion, PutPart, CreateUpload, SetTags, UpdateAttributes)

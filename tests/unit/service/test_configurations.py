@@ -80,10 +80,10 @@ def test_concurrent_changes_of_different_kinds_all_take_effect(run):
         ]
         async with anyio.create_task_group() as group:
             for kind, value in wanted:
-                group.start_soon(service.write, bucket, kind, value)
+                group.start_soon(service.write, bucket, kind, value, world.clock.now())
         for kind, value in wanted:
             assert await service.read(await world.registry.find("box"), kind) == value
-            await service.write(bucket, kind, None)
+            await service.write(bucket, kind, None, world.clock.now())
             assert await service.read(await world.registry.find("box"), kind) is None
         assert (await world.registry.find("box"), await items_count(world)) == (bucket, 0)
 
@@ -93,11 +93,11 @@ def test_concurrent_changes_of_different_kinds_all_take_effect(run):
 def test_replaced_items_are_deleted_and_a_stale_record_finds_the_new_one(run):
     async def story(world):
         bucket, service = await world.bucket(), service_of(world)
-        await service.write(bucket, NOTE, Note("first"))
+        await service.write(bucket, NOTE, Note("first"), world.clock.now())
         stale = await world.registry.find("box")
         async with anyio.create_task_group() as group:
             for number in range(10):
-                group.start_soon(service.write, bucket, NOTE, Note(str(number)))
+                group.start_soon(service.write, bucket, NOTE, Note(str(number)), world.clock.now())
         assert await items_count(world) == 1
         assert await service.read(stale, NOTE) == await note_of(world) != Note("first")
 
@@ -107,7 +107,7 @@ def test_replaced_items_are_deleted_and_a_stale_record_finds_the_new_one(run):
 def test_items_go_with_the_bucket_and_are_not_inherited(run):
     async def story(world):
         bucket, service = await world.bucket(), service_of(world)
-        await service.write(bucket, NOTE, Note("text"))
+        await service.write(bucket, NOTE, Note("text"), world.clock.now())
         stale = await world.registry.find("box")
         await world.put(bucket)
         with pytest.raises(BucketNotEmpty):
@@ -116,7 +116,10 @@ def test_items_go_with_the_bucket_and_are_not_inherited(run):
         await world.delete(bucket)
         await world.delete_bucket(bucket)
         await world.bucket()
-        for late in (service.write(stale, NOTE, Note("late")), service.read(stale, NOTE)):
+        for late in (
+            service.write(stale, NOTE, Note("late"), world.clock.now()),
+            service.read(stale, NOTE),
+        ):
             with pytest.raises(NoSuchBucket):
                 await late
         assert (await note_of(world), await items_count(world)) == (None, 0)
@@ -128,10 +131,10 @@ def test_crash_at_any_step_leaves_the_old_or_the_new_value(run, power_cut):
     async def story(world):
         bucket = await world.bucket()
         for steps in range(100):
-            await service_of(world).write(bucket, NOTE, Note("old"))
+            await service_of(world).write(bucket, NOTE, Note("old"), world.clock.now())
             world.power.steps_left = steps
             try:
-                await service_of(world).write(bucket, NOTE, Note("new"))
+                await service_of(world).write(bucket, NOTE, Note("new"), world.clock.now())
             except power_cut:
                 world.restart_registry()
                 assert await note_of(world) in {Note("old"), Note("new")}
@@ -147,7 +150,7 @@ def test_crash_at_any_step_leaves_the_old_or_the_new_value(run, power_cut):
 
 def test_lost_item_is_corruption_and_not_an_unset_configuration(run):
     async def story(world):
-        await service_of(world).write(await world.bucket(), NOTE, Note("text"))
+        await service_of(world).write(await world.bucket(), NOTE, Note("text"), world.clock.now())
         (item,) = await world.control.list(CONFIGURATIONS)
         await world.control.delete(item.key)
         with pytest.raises(CorruptRecord):
@@ -165,13 +168,13 @@ def test_rejected_writes_and_existing_kinds_do_not_raise_the_level(run):
             (replace(NOTE, subresource="unlisted"), "text", InvariantError),
         ):
             with pytest.raises(error):
-                await service.write(bucket, kind, Note(text))
-        await service.write(bucket, NOTE, None)
-        await service.write(bucket, PUBLIC_ACCESS_BLOCK, PublicAccessBlock())
+                await service.write(bucket, kind, Note(text), world.clock.now())
+        await service.write(bucket, NOTE, None, world.clock.now())
+        await service.write(bucket, PUBLIC_ACCESS_BLOCK, PublicAccessBlock(), world.clock.now())
         await world.control.put(CLUSTER_KEY, b"cluster")
         await record_node(world.control, "old", lambda record: replace(record, level=1))
         with pytest.raises(UpgradeIncomplete, match="notes"):
-            await service.write(bucket, NOTE, Note("text"))
+            await service.write(bucket, NOTE, Note("text"), world.clock.now())
         with pytest.raises(UpgradeIncomplete):
             await world.registry.change(bucket, lambda b: replace(b, configurations=(("a", "1"),)))
         assert (await FeatureGate(world.control).level(), await items_count(world)) == (1, 0)

@@ -23,11 +23,11 @@ def test_rules_come_and_go(run):
         bucket, service = await world.registry.find("box"), CorsService(world.registry)
         configurations = ConfigurationService(world.registry, world.control, world.ids)
         question = PreflightInput(bucket.name, Question(PAGE, "PUT"))
-        await configurations.write(bucket, CORS, RULES)
+        await configurations.write(bucket, CORS, RULES, world.clock.now())
         assert await configurations.read(await world.registry.find("box"), CORS) == RULES
         assert (await service.preflight_request(world.call(), question)).origin == PAGE
         for _ in range(2):
-            await configurations.write(bucket, CORS, None)
+            await configurations.write(bucket, CORS, None, world.clock.now())
         with pytest.raises(CorsForbidden, match="not enabled"):
             await service.preflight_request(world.call(), question)
 
@@ -42,7 +42,7 @@ def test_a_refused_question_names_what_it_was_about(run, is_object, kind):
         await world.bucket()
         service, call = CorsService(world.registry), world.call(await world.registry.find("box"))
         await ConfigurationService(world.registry, world.control, world.ids).write(
-            call.bucket, CORS, RULES
+            call.bucket, CORS, RULES, world.clock.now()
         )
         for name, text, resource in (("box", "not allowed", kind), ("none", "not found", "BUCKET")):
             asked = PreflightInput(BucketName(name), Question(PAGE, "GET"), is_object)
