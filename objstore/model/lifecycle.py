@@ -1,20 +1,187 @@
-"""A bucket's lifecycle configuration."""
+"""Lifecycle rules as stored with a bucket, and the index that finds the rules of a key (s3 rule 6.6).
+
+The records keep what the client sent, including the difference between an absent and an empty element, because Terraform compares
+what it reads back. `objstore.model.lifecycle_actions` evaluates them.
+"""
 
 from __future__ import annotations
 
-import msgspec
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator
+from enum import Enum
+from functools import cached_property
+from typing import Final
 
-__all__ = ["Lifecycle", "Rule"]
+from msgspec import Struct
+
+from objstore.model.instant import MS_PER_DAY, Instant
+from objstore.model.objects import Tags
+from objstore.model.versioned import RecordCodec
+
+__all__ = [
+    "LIFECYCLE_CODEC",
+    "TRANSITION_BYTES_MIN",
+    "Expiration",
+    "Filter",
+    "FilterForm",
+    "Lifecycle",
+    "MinimumSize",
+    "NoncurrentAction",
+    "PrefixGroup",
+    "Rule",
+    "Transition",
+]
+
+TRANSITION_BYTES_MIN: Final = 128 * 1024
 
 
-class Rule(msgspec.Struct, frozen=True, array_like=True):
-    """One lifecycle rule."""
+class FilterForm(Enum):
+    """The XML element that holds the conditions of a rule."""
+
+    RULE = "Rule"
+    """The deprecated `Prefix` directly in the rule."""
+    FILTER = "Filter"
+    AND = "And"
+
+
+class MinimumSize(Enum):
+    """The transitions that skip objects below 128 KiB, unless the rule has a size filter."""
+
+    ALL_CLASSES = "all_storage_classes_128K"
+    VARIES = "varies_by_storage_class"
+    """All except those to GLACIER and DEEP_ARCHIVE."""
+
+
+class Filter(Struct, frozen=True, array_like=True):
+    """The conditions that an object must all meet. The size bounds are in bytes and exclusive."""
+
+    form: FilterForm = FilterForm.FILTER
+    prefix: str | None = None
+    tags: Tags = ()
+    larger_than: int | None = None
+    smaller_than: int | None = None
+
+    @property
+    def has_size_bound(self) -> bool:
+        return self.larger_than is not None or self.smaller_than is not None
+
+
+class Expiration(Struct, frozen=True, array_like=True):
+    """Expiration of current versions. Exactly one field is set."""
+
+    days: int | None = None
+    date: Instant | None = None
+    removes_lone_markers: bool | None = None
+    """`ExpiredObjectDeleteMarker`."""
+
+
+class Transition(Struct, frozen=True, array_like=True):
+    """A change of a current version's storage class. Exactly one of `days` and `date` is set."""
+
+    storage_class: str
+    days: int | None = None
+    date: Instant | None = None
+
+
+class NoncurrentAction(Struct, frozen=True, array_like=True):
+    """Expiration or transition of noncurrent versions. At least one of `days` and `retained` is set."""
+
+    days: int | None = None
+    retained: int | None = None
+    """`NewerNoncurrentVersions`: the action skips this many of the newest noncurrent versions."""
+    storage_class: str = ""
+    """Empty for expiration."""
+
+
+class Rule(Struct, frozen=True, array_like=True):
+    """One rule: a filter and at least one action."""
 
     rule_id: str
-    is_enabled: bool
+    is_enabled: bool = True
+    filter: Filter = Filter()
+    expiration: Expiration | None = None
+    transitions: tuple[Transition, ...] = ()
+    noncurrent_expiration: NoncurrentAction | None = None
+    noncurrent_transitions: tuple[NoncurrentAction, ...] = ()
+    abort_upload_days: int | None = None
+
+    @property
+    def noncurrent_actions(self) -> tuple[NoncurrentAction, ...]:
+        expiration = self.noncurrent_expiration
+        return (*self.noncurrent_transitions, *([expiration] if expiration else []))
 
 
-class Lifecycle(msgspec.Struct, frozen=True, array_like=True):
-    """The rules of a bucket, in the order in which they were sent."""
+class Lifecycle(Struct, frozen=True, array_like=True, dict=True):
+    """The lifecycle configuration of a bucket."""
 
     rules: tuple[Rule, ...]
+    minimum_size: MinimumSize = MinimumSize.ALL_CLASSES
+    day_ms: int = MS_PER_DAY
+    """The length of a day. This field and the next come from test settings, and are stored so that all replicas agree on them."""
+    transition_bytes_min: int = TRANSITION_BYTES_MIN
+
+    def group_of(self, key: bytes) -> PrefixGroup | None:
+        """Return the enabled rules with the longest prefix of a key, or None if no prefix matches."""
+        prefixes, groups = self._index
+        position = bisect_right(prefixes, key)
+        # Every prefix of the key is also a prefix of the last entry that sorts before the key.
+        group = groups[position - 1] if position else None
+        while group is not None and not key.startswith(group.prefix):
+            group = group.parent
+        return group
+
+    @cached_property
+    def _index(self) -> tuple[list[bytes], list[PrefixGroup]]:
+        by_prefix: dict[bytes, list[Rule]] = {}
+        for rule in self.rules:
+            if rule.is_enabled:
+                by_prefix.setdefault((rule.filter.prefix or "").encode(), []).append(rule)
+        prefixes = sorted(by_prefix)
+        groups: list[PrefixGroup] = []
+        for prefix in prefixes:
+            parent = groups[-1] if groups else None
+            while parent is not None and not prefix.startswith(parent.prefix):
+                parent = parent.parent
+            groups.append(PrefixGroup(prefix, by_prefix[prefix], parent))
+        return prefixes, groups
+
+
+class PrefixGroup:
+    """The enabled rules of one prefix. Its attributes and `matching` also cover the groups of all shorter prefixes."""
+
+    def __init__(self, prefix: bytes, rules: Iterable[Rule], parent: PrefixGroup | None) -> None:
+        self.prefix = prefix
+        self.parent = parent
+        self.by_first_tag: dict[tuple[str, str] | None, list[Rule]] = {}
+        actions: list[NoncurrentAction] = []
+        for rule in rules:
+            self.by_first_tag.setdefault(next(iter(rule.filter.tags), None), []).append(rule)
+            actions += rule.noncurrent_actions
+        counts = {action.retained for action in actions if action.retained}
+        self.retained_counts: tuple[int, ...] = tuple(
+            sorted(counts.union(parent.retained_counts if parent else ()))
+        )
+        self.has_noncurrent_actions: bool = bool(
+            actions or (parent and parent.has_noncurrent_actions)
+        )
+        self.has_tag_filters: bool = bool(
+            any(self.by_first_tag) or (parent and parent.has_tag_filters)
+        )
+
+    def matching(self, size: int, tags: Tags) -> Iterator[Rule]:
+        """Yield the rules whose size and tag conditions an object meets."""
+        group: PrefixGroup | None = self
+        while group is not None:
+            for first in (None, *tags):
+                for rule in group.by_first_tag.get(first, ()):
+                    wanted = rule.filter
+                    if (
+                        (wanted.larger_than is None or size > wanted.larger_than)
+                        and (wanted.smaller_than is None or size < wanted.smaller_than)
+                        and (first is None or all(tag in tags for tag in wanted.tags))
+                    ):
+                        yield rule
+            group = group.parent
+
+
+LIFECYCLE_CODEC: Final = RecordCodec(Lifecycle, version=1)
