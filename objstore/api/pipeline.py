@@ -446,6 +446,9 @@ class _Exchange:
             raise InvariantError("an operation with a handler has no encoder")
         envelope = self._envelope()
         if not isinstance(output, ObjectStream):
+            if request.method == "GET":
+                names = self._app._identities.display_name
+                request = msgspec.structs.replace(request, display_name=names)
             reply: Reply = encode(output, request)
             self.status = reply.status
             self.bytes_out = await send_reply(self._send, reply, envelope, is_head=self._is_head)

@@ -288,6 +288,12 @@ class S3Settings:
         renamed="enable_acls",
         default=False,
     )
+    signature_v2: bool = _setting(
+        Kind.FLAG,
+        "Accept Signature Version 2 in the `Authorization` header, for old clients. It does not sign the body or all query "
+        "parameters, so use it with TLS. Presigned Version 2 URLs are always accepted.",
+        default=False,
+    )
     ignore_canned_acls: bool = _setting(
         Kind.FLAG,
         "Ignore a public `x-amz-acl` header where ACLs are disabled, as MinIO does. The object stays private. "

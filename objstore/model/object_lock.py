@@ -1,4 +1,4 @@
-"""Object lock: the retention and legal hold of a version, a bucket's lock configuration, and the check that protects a version."""
+"""Object lock: the retention and legal hold of a version, a bucket's lock configuration, and the protection check."""
 
 from __future__ import annotations
 

@@ -227,6 +227,7 @@ _CREATIONS: Final = {
 _AUTH_TYPES: Final = {
     Mechanism.V4_HEADER: ("REST-HEADER", "AWS4-HMAC-SHA256"),
     Mechanism.V4_PRESIGNED: ("REST-QUERY-STRING", "AWS4-HMAC-SHA256"),
+    Mechanism.V2_HEADER: ("REST-HEADER", "AWS"),
     Mechanism.V2_PRESIGNED: ("REST-QUERY-STRING", "AWS"),
     Mechanism.ANONYMOUS: (None, None),
 }

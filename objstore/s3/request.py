@@ -6,17 +6,19 @@ lookup. Nothing here decodes a body.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
 import msgspec
 
 from objstore.model.names import ObjectKey
 
-__all__ = ["Headers", "Query", "RawRequest", "S3Request", "Transport"]
+__all__ = ["DisplayNames", "Headers", "Query", "RawRequest", "S3Request", "Transport"]
 
 Headers = Mapping[str, str]
 """Lower-case names; repeated headers joined with `,`; values decoded as UTF-8, or as Latin-1 where that fails."""
+DisplayNames = Callable[[str], str]
+"""Returns the name of an account by its canonical ID, or an empty string for an unknown one."""
 
 
 class RawRequest(msgspec.Struct, frozen=True, gc=False):
@@ -70,6 +72,8 @@ class S3Request(msgspec.Struct, frozen=True, gc=False):
     host: str = ""
     form: Mapping[str, str] | None = None
     """Fields of a browser's upload, by lower-case names; what they say about key and headers is in `key` and `headers`."""
+    display_name: DisplayNames = lambda _: ""
+    """Set for the encoder of the response."""
 
     @property
     def resource(self) -> str:

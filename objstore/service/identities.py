@@ -49,6 +49,10 @@ class KeyHolders(Protocol):
         """Return the holder of a key with his rights, or None for an unknown key."""
         ...
 
+    def account_name(self, account: str) -> str:
+        """Return the name of an account that was created at run time, or an empty string."""
+        ...
+
 
 class SessionHolders(Protocol):
     """A lookup of secrets and callers for temporary credentials (`objstore.service.iam.sessions`)."""
@@ -71,9 +75,16 @@ class Identities:
         """Set where temporary credentials are given out."""
         self._secrets: dict[str, str] = {}
         self._callers: dict[str, Caller] = {}
+        self._names: dict[str, str] = {}
         for user in users:
             self._secrets[user.access_key] = user.secret_key
             self._callers[user.access_key] = account_caller(_identity(user))
+            self._names[account_named(user.name)] = user.name
+
+    def display_name(self, account: str) -> str:
+        """Return the name of an account by its canonical ID, or an empty string for an unknown one."""
+        name = self._names.get(account)
+        return name or ("" if self._others is None else self._others.account_name(account))
 
     def fixed_secret(self, access_key: str) -> str | None:
         """Return the secret of root's key or of a key in the settings."""

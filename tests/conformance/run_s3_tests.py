@@ -51,6 +51,8 @@ USER_FILES = ("s3tests/functional/test_iam.py", "s3tests/functional/test_sts.py"
 """Theirs are users of one account, to whom policies can be attached."""
 FILES = (*OBJECT_FILES, *USER_FILES)
 USERS = ("main", "alt", "tenant", "iam", "iam root", "iam alt root")
+OPTIONS = ("--enable-acls", "--signature-v2")
+"""The suite assumes the S3 of its time."""
 KINDS = {
     "later": "Missing features",
     "aws": "Tests that expect something other than AWS's behavior",
@@ -110,8 +112,7 @@ class Served(NamedTuple):
 @contextmanager
 def one_server() -> Iterator[Served]:
     """Give a fresh server."""
-    # Buckets were so when the suite was written.
-    with S3Server(config=user_tables(), arguments="--takes-acls") as server:
+    with S3Server(config=user_tables(), arguments=OPTIONS) as server:
         yield Served("localhost", server.port, server.client, server.access_key, server.secret_key)
 
 
@@ -121,7 +122,7 @@ def one_of_three() -> Iterator[Served]:
     with tempfile.TemporaryDirectory(prefix="objstore-conformance-") as folder:
         settings = Path(folder) / "objstore.toml"
         settings.write_text(user_tables())
-        options = ("--config", str(settings), "--takes-acls")
+        options = ("--config", str(settings), *OPTIONS)
         with TrialCluster(Loopback(), Path(folder), options=options) as cluster:
             host, client = cluster.places.address(2), partial(cluster.client, 2)
             yield Served(host, S3_PORT, client, ACCESS_KEY, SECRET_KEY)

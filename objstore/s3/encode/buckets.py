@@ -7,7 +7,7 @@ from typing import Final
 from objstore.model.names import BucketName
 from objstore.model.objects import BucketRecord, Versioning
 from objstore.s3.dates import iso_date
-from objstore.s3.encode.documents import xml_reply
+from objstore.s3.encode.documents import owner_element, xml_reply
 from objstore.s3.outputs import (
     CreateBucketOutput,
     GetBucketLocationOutput,
@@ -32,10 +32,10 @@ _REGION_WITHOUT_NAME: Final = "us-east-1"
 """The region that GetBucketLocation shows as an empty element (s3 rule 1.7.13)."""
 
 
-def list_buckets(output: ListBucketsOutput, _request: S3Request) -> Reply:
+def list_buckets(output: ListBucketsOutput, request: S3Request) -> Reply:
     """Write ListBuckets (s3 rule 5.6.1); a token only when more remain."""
     inner = f"<Buckets>{''.join([_bucket(bucket) for bucket in output.buckets])}</Buckets>"
-    inner += f"<Owner>{tag('ID', output.owner)}</Owner>"
+    inner += owner_element(output.owner, request.display_name)
     if output.next_after is not None:
         context = bucket_listing(output.prefix)
         token = encode_token(output.next_after.encode(), context=context)

@@ -5,18 +5,22 @@ from __future__ import annotations
 from typing import Final
 
 from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
-from objstore.model.names import CanonicalId, VersionId
+from objstore.model.names import VersionId
+from objstore.model.objects import Upload
 from objstore.s3.checksums import checksum_text
 from objstore.s3.reply import HeaderPairs, Reply
+from objstore.s3.request import DisplayNames
 from objstore.s3.xml import document, escape_bytes, tag
 
 __all__ = [
     "LISTED_AS_THEY_ARE",
+    "account_elements",
     "algorithm_elements",
     "checksum_elements",
     "encode_url",
     "name_text",
     "owner_element",
+    "upload_owners",
     "version_header",
     "xml_reply",
 ]
@@ -40,9 +44,21 @@ def version_header(version_id: VersionId | None) -> HeaderPairs:
     return [] if version_id is None else [(b"x-amz-version-id", version_id.encode())]
 
 
-def owner_element(owner: CanonicalId) -> str:
-    """Return `<Owner>`; S3 shows no display names any more (s3 rule 5.1.13)."""
-    return f"<Owner>{tag('ID', owner)}</Owner>"
+def account_elements(account: str, names: DisplayNames) -> str:
+    """Return `<ID>`, and `<DisplayName>` for a known account (s3 rule 5.1.13)."""
+    name = names(account)
+    return tag("ID", account) + (tag("DisplayName", name) if name else "")
+
+
+def owner_element(owner: str, names: DisplayNames = lambda _: "") -> str:
+    """Return `<Owner>`."""
+    return f"<Owner>{account_elements(owner, names)}</Owner>"
+
+
+def upload_owners(upload: Upload, names: DisplayNames) -> str:
+    """Return `<Initiator>` and `<Owner>`."""
+    initiator = account_elements(upload.initiator, names)
+    return f"<Initiator>{initiator}</Initiator>{owner_element(upload.owner, names)}"
 
 
 def checksum_elements(checksum: Checksum | None) -> str:

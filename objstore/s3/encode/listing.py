@@ -11,7 +11,7 @@ from objstore.s3.dates import iso_date
 from objstore.s3.encode.documents import (
     algorithm_elements,
     name_text,
-    owner_element,
+    upload_owners,
     xml_reply,
 )
 from objstore.s3.encode.listed_metadata import with_metadata
@@ -24,7 +24,7 @@ from objstore.s3.outputs import (
     ListObjectVersionsOutput,
 )
 from objstore.s3.reply import Reply
-from objstore.s3.request import S3Request
+from objstore.s3.request import DisplayNames, S3Request
 from objstore.s3.storage_class import shown_class
 from objstore.s3.tokens import encode_token, object_listing
 from objstore.s3.xml import tag
@@ -34,14 +34,13 @@ __all__ = ["list_multipart_uploads", "list_object_versions", "list_objects"]
 Row = TypeVar("Row")
 
 
-def list_objects(output: ListObjectsOutput, _request: S3Request) -> Reply:
+def list_objects(output: ListObjectsOutput, request: S3Request) -> Reply:
     """Write a page of ListObjects or ListObjectsV2, in the order and with the fields of s3 rule 5.1.16."""
     asked = output.request
     query = asked.query
     head = _v2_fields(output) if asked.is_v2 else _v1_fields(output)
-    render = partial(
-        contents, encodes_url=query.encodes_url, shows_owner=asked.fetch_owner, now=output.now
-    )
+    owners = request.display_name if asked.fetch_owner else None
+    render = partial(contents, encodes_url=query.encodes_url, owners=owners, now=output.now)
     inner = (
         _names_and_prefix("Name", asked.bucket, query)
         + head
@@ -88,11 +87,13 @@ def _token(asked: ListObjectsInput, after: bytes) -> str:
     return encode_token(after, context=context)
 
 
-def list_object_versions(output: ListObjectVersionsOutput, _request: S3Request) -> Reply:
+def list_object_versions(output: ListObjectVersionsOutput, request: S3Request) -> Reply:
     """Write a page of versions and delete markers, interleaved in order (s3 rule 5.4)."""
     asked = output.request
     query = asked.query
-    render = partial(versions, encodes_url=query.encodes_url, now=output.now)
+    render = partial(
+        versions, encodes_url=query.encodes_url, owners=request.display_name, now=output.now
+    )
     following = ""
     if output.next_marker is not None:
         key, version_id = output.next_marker
@@ -111,7 +112,7 @@ def list_object_versions(output: ListObjectVersionsOutput, _request: S3Request) 
     return xml_reply("ListVersionsResult", inner)
 
 
-def list_multipart_uploads(output: ListMultipartUploadsOutput, _request: S3Request) -> Reply:
+def list_multipart_uploads(output: ListMultipartUploadsOutput, request: S3Request) -> Reply:
     """Write a page of uploads; the next markers stand there even when empty (s3 rules 5.5.2, 5.5.4)."""
     asked = output.request
     query = asked.query
@@ -123,16 +124,16 @@ def list_multipart_uploads(output: ListMultipartUploadsOutput, _request: S3Reque
         + _name("NextKeyMarker", next_key, query)
         + tag("NextUploadIdMarker", next_upload or "")
         + _page_fields("MaxUploads", query, is_truncated=output.is_truncated)
-        + "".join([_upload(upload, query) for upload in output.uploads])
+        + "".join([_upload(upload, query, request.display_name) for upload in output.uploads])
         + common_prefixes(output.common_prefixes, encodes_url=query.encodes_url)
     )
     return xml_reply("ListMultipartUploadsResult", inner)
 
 
-def _upload(upload: Upload, query: ListQuery) -> str:
+def _upload(upload: Upload, query: ListQuery, names: DisplayNames) -> str:
     return (
         f"<Upload>{tag('UploadId', upload.upload_id)}{_name('Key', upload.key, query)}"
-        f"<Initiator>{tag('ID', upload.initiator)}</Initiator>{owner_element(upload.owner)}"
+        f"{upload_owners(upload, names)}"
         f"{tag('StorageClass', shown_class(upload.storage_class))}"
         f"<Initiated>{iso_date(upload.initiated)}</Initiated>"
         f"{algorithm_elements(upload.checksum_algorithm, upload.checksum_type)}</Upload>"

@@ -11,8 +11,9 @@ from typing import Final
 
 from objstore.model.instant import MS_PER_DAY, MS_PER_SECOND, Instant
 from objstore.s3.dates import iso_date
-from objstore.s3.encode.documents import LISTED_AS_THEY_ARE, encode_url
+from objstore.s3.encode.documents import LISTED_AS_THEY_ARE, encode_url, owner_element
 from objstore.s3.outputs import ListRow, VersionRow
+from objstore.s3.request import DisplayNames
 from objstore.s3.storage_class import shown_class
 from objstore.s3.xml import escape_text, tag
 
@@ -51,9 +52,11 @@ def _url_names(keys: Sequence[bytes]) -> list[str]:
     return [key.decode("ascii") for key in whole.split(_NEVER_IN_UTF8)]
 
 
-def contents(rows: Sequence[ListRow], *, encodes_url: bool, shows_owner: bool, now: Instant) -> str:
-    """Return the `<Contents>` of a page (s3 rule 5.1.13)."""
-    dates, kinds, tails = _Dates(now), _Kinds(), _Tails(shows_owner=shows_owner)
+def contents(
+    rows: Sequence[ListRow], *, encodes_url: bool, owners: DisplayNames | None, now: Instant
+) -> str:
+    """Return the `<Contents>` of a page (s3 rule 5.1.13). Without `owners`, they have no `<Owner>`."""
+    dates, kinds, tails = _Dates(now), _Kinds(), _Tails(owners)
     keys = names([row[0] for row in rows], encodes_url=encodes_url)
     return "".join(
         [
@@ -67,9 +70,11 @@ def contents(rows: Sequence[ListRow], *, encodes_url: bool, shows_owner: bool, n
     )
 
 
-def versions(rows: Sequence[VersionRow], *, encodes_url: bool, now: Instant) -> str:
+def versions(
+    rows: Sequence[VersionRow], *, encodes_url: bool, owners: DisplayNames, now: Instant
+) -> str:
     """Return `<Version>` and `<DeleteMarker>` in the order of the rows (s3 rules 5.4.1, 5.4.2)."""
-    dates, kinds, tails = _Dates(now), _Kinds(), _Tails(shows_owner=True)
+    dates, kinds, tails = _Dates(now), _Kinds(), _Tails(owners)
     keys = names([row[0] for row in rows], encodes_url=encodes_url)
     return "".join(
         [
@@ -144,13 +149,13 @@ class _Kinds(dict[tuple[str | None, str | None], str]):
 class _Tails(dict[tuple[str, str], str]):
     """Owner and storage class of every pair on the page; an empty class leaves its element out."""
 
-    def __init__(self, *, shows_owner: bool) -> None:
+    def __init__(self, owners: DisplayNames | None) -> None:
         super().__init__()
-        self._shows_owner = shows_owner
+        self._owners = owners
 
     def __missing__(self, pair: tuple[str, str]) -> str:
         storage_class, owner = pair
-        text = f"<Owner>{tag('ID', owner)}</Owner>" if self._shows_owner else ""
+        text = owner_element(owner, self._owners) if self._owners else ""
         if storage_class:
             text += tag("StorageClass", shown_class(storage_class))
         self[pair] = text

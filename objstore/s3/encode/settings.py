@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from objstore.s3.acl import WITHOUT_OWNER, grants_of
-from objstore.s3.encode.documents import owner_element, version_header, xml_reply
+from objstore.s3.encode.documents import account_elements, owner_element, version_header, xml_reply
 from objstore.s3.outputs import AclOutput, UnsetSettingOutput
 from objstore.s3.reply import Reply
 from objstore.s3.request import S3Request
@@ -24,19 +24,23 @@ def unset_setting(output: UnsetSettingOutput, _request: S3Request) -> Reply:
     return xml_reply(root, inner)
 
 
-def acl(output: AclOutput, _request: S3Request) -> Reply:
+def acl(output: AclOutput, request: S3Request) -> Reply:
     """Write who may do what with a resource (s3 rule 4.18.1)."""
     names_owner = not output.acl.startswith(WITHOUT_OWNER)
-    grants = []
+    names, grants = request.display_name, []
     if names_owner:
-        grants.append(_grant("CanonicalUser", tag("ID", output.owner), "FULL_CONTROL"))
+        grants.append(
+            _grant("CanonicalUser", account_elements(output.owner, names), "FULL_CONTROL")
+        )
     for grantee, permission in grants_of(output.acl):
         if names_owner and grantee == output.owner:
             continue
-        is_group = grantee.startswith("http://")
-        kind, name = ("Group", "URI") if is_group else ("CanonicalUser", "ID")
-        grants.append(_grant(kind, tag(name, grantee), permission))
-    inner = f"{owner_element(output.owner)}<AccessControlList>{''.join(grants)}</AccessControlList>"
+        if grantee.startswith("http://"):
+            grants.append(_grant("Group", tag("URI", grantee), permission))
+        else:
+            grants.append(_grant("CanonicalUser", account_elements(grantee, names), permission))
+    owner = owner_element(output.owner, names)
+    inner = f"{owner}<AccessControlList>{''.join(grants)}</AccessControlList>"
     return xml_reply("AccessControlPolicy", inner, version_header(output.version_id))
 
 

@@ -31,20 +31,21 @@ from objstore.s3.signature.outcome import (
 )
 from objstore.s3.signature.presigned import PRESIGNED_MARKERS, authenticate_presigned
 from objstore.s3.signature.repeated import SignedForm
-from objstore.s3.signature.v2 import V2_MARKERS, authenticate_presigned_v2
+from objstore.s3.signature.v2 import V2_MARKERS, authenticate_header_v2, authenticate_presigned_v2
 from objstore.s3.signature.v4 import authenticate_header
 from objstore.s3.signature.verify import Trust
 
 __all__ = ["Authenticator", "choose_mechanism", "is_presigned"]
 
 _V4: Final = b"AWS4-HMAC-SHA256"
-_KNOWN_BUT_REFUSED: Final = (b"AWS", b"AWS4-ECDSA-P256-SHA256")
+_V2: Final = b"AWS"
+_V4A: Final = b"AWS4-ECDSA-P256-SHA256"
 
 
 class Authenticator:
     """Finds out who sent a request. One per gateway process; used from one thread."""
 
-    __slots__ = ("_trust",)
+    __slots__ = ("_allows_v2_header", "_trust")
 
     def __init__(
         self,
@@ -53,9 +54,11 @@ class Authenticator:
         region: RegionPolicy = RegionPolicy(),  # noqa: B008 - frozen, so it can be shared
         *,
         public_host: str = "",
+        allows_v2_header: bool = False,
     ) -> None:
         """Take what to verify against; `public_host` is the host, with its port, that clients of a proxy sign."""
         self._trust = Trust(credentials, keys, region, public_host.encode())
+        self._allows_v2_header = allows_v2_header
 
     def authenticate(self, parts: SignedParts, *, now: Instant) -> Authenticated | Anonymous:
         """Verify the signature of a request, or say that it has none.
@@ -72,6 +75,10 @@ class Authenticator:
             return authenticate_presigned(parts, headers, pairs, self._trust, now=now)
         if mechanism is Mechanism.V2_PRESIGNED:
             return authenticate_presigned_v2(parts, headers, self._trust, now=now)
+        if mechanism is Mechanism.V2_HEADER:
+            if not self._allows_v2_header:
+                raise BadRequestError(MECHANISM_NOT_SUPPORTED)
+            return authenticate_header_v2(parts, headers, self._trust, now=now)
         return _anonymous(headers)
 
     def authenticate_form(self, fields: Mapping[str, str]) -> Authenticated | Anonymous:
@@ -125,7 +132,9 @@ def choose_mechanism(headers: dict[bytes, bytes], pairs: QueryPairs) -> Mechanis
         )
     if kind == _V4:
         return Mechanism.V4_HEADER
-    if kind in _KNOWN_BUT_REFUSED:
+    if kind == _V2:
+        return Mechanism.V2_HEADER
+    if kind == _V4A:
         raise BadRequestError(MECHANISM_NOT_SUPPORTED)
     raise _bad_authorization("Unsupported Authorization Type", authorization)
 

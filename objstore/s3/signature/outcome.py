@@ -29,6 +29,7 @@ class Mechanism(Enum):
 
     V4_HEADER = "AWS4-HMAC-SHA256 header"
     V4_PRESIGNED = "AWS4-HMAC-SHA256 query"
+    V2_HEADER = "AWS header"
     V2_PRESIGNED = "AWS query"
     FORM = "form fields"
     ANONYMOUS = "none"

@@ -1,8 +1,8 @@
-"""SigV2 in the query string: the presigned URLs that boto3 and the AWS CLI create by default (s3 rules 2.1.3, 2.5).
+"""Signature Version 2, in a presigned URL or in the Authorization header (s3 rules 2.1.3, 2.5).
 
-The request that is processed is the one that was signed. The signature covers every `x-amz-*` value, in a header or in the query.
-A query parameter that SigV2 leaves unsigned is accepted only if it cannot change the operation; otherwise the holder of a link to
-an object could append `?retention` to it. SigV2 in an Authorization header is not accepted.
+The signature covers every `x-amz-*` value, but only a fixed list of query parameters. In a presigned URL, an unsigned parameter
+is accepted only if it cannot change the operation; otherwise the holder of a link to an object could append `?retention` to it.
+The header form accepts unsigned parameters, as AWS does, because its clients could not use newer operations otherwise.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import hmac
 import re
 from typing import Final
 
-from objstore.model.errors import AccessDenied, BadRequestError, InvalidAccessKeyId
+from objstore.model.errors import AccessDenied, BadRequestError, InvalidAccessKeyId, InvalidArgument
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.s3.signature.canonical import SignedParts, decode_component
 from objstore.s3.signature.keys import SigningKey
@@ -23,10 +23,10 @@ from objstore.s3.signature.outcome import (
     Payload,
     parse_payload,
 )
-from objstore.s3.signature.timestamps import format_extended
-from objstore.s3.signature.verify import Trust, signature_mismatch
+from objstore.s3.signature.timestamps import format_basic, format_extended, parse_http_date
+from objstore.s3.signature.verify import Trust, check_request_time, signature_mismatch
 
-__all__ = ["V2_MARKERS", "authenticate_presigned_v2"]
+__all__ = ["V2_MARKERS", "authenticate_header_v2", "authenticate_presigned_v2"]
 
 V2_MARKERS: Final = frozenset((b"AWSAccessKeyId", b"Signature"))
 """Either of these names, as spelled here, makes a request a presigned one of version 2."""
@@ -39,6 +39,12 @@ _SIGNED_QUERY: Final = frozenset(
     b"storageClass tagging torrent uploadId uploads versionId versioning versions website".split()
 )
 """The sub-resources that the string to sign contains (s3 rule 2.5.2)."""
+_MINIO_SIGNED_QUERY: Final = _SIGNED_QUERY - {b"object-lock"} | {
+    b"encryption",
+    b"legal-hold",
+    b"retention",
+}
+"""The list that MinIO's SDKs use instead."""
 _HARMLESS_QUERY: Final = frozenset(
     b"continuation-token delimiter encoding-type fetch-owner key-marker list-type marker max-keys max-parts max-uploads "
     b"part-number-marker prefix start-after upload-id-marker version-id-marker x-id".split()
@@ -67,29 +73,60 @@ def authenticate_presigned_v2(
     _check_validity(expires, now)
     signed = _headers_of(terms) | headers
     payload = _payload(headers)
-    access_key = parameters[b"AWSAccessKeyId"].decode("utf-8", "replace")
-    secret = trust.credentials.secret_of(access_key)
-    if secret is None:
-        raise InvalidAccessKeyId(aws_access_key_id=access_key)
     # A raw plus in a query reads as a space, but base64 has no space (s3 rule 2.5.3).
     provided = parameters[b"Signature"].replace(b" ", b"+")
     texts = [
         _string_to_sign(parts.method, resource, signed, expires)
-        for resource in _resources(parts, terms)
+        for resource in _resources(parts, terms, _SIGNED_QUERY)
     ]
-    if not any([_is_signature_of(text, secret, provided) for text in texts]):  # noqa: C419 - all of them, always
-        raise signature_mismatch(provided, texts[0], access_key)
-    token = signed.get(b"x-amz-security-token")
+    access_key = _verify(parameters[b"AWSAccessKeyId"], provided, texts, trust)
     return Authenticated(
-        Mechanism.V2_PRESIGNED,
-        access_key,
-        payload,
-        provided,
-        b"",
-        b"",
-        _NO_KEY,
-        None if token is None else token.decode("utf-8", "replace"),
+        Mechanism.V2_PRESIGNED, access_key, payload, provided, b"", b"", _NO_KEY, _token(signed)
     )
+
+
+def authenticate_header_v2(
+    parts: SignedParts, headers: dict[bytes, bytes], trust: Trust, *, now: Instant
+) -> Authenticated:
+    """Verify a request with `Authorization: AWS KEY:SIGNATURE` (s3 rule 2.5.5)."""
+    key, _, provided = headers[b"authorization"].partition(b" ")[2].strip().rpartition(b":")
+    if not key or not provided:
+        raise InvalidArgument(
+            "AWS authorization header is invalid.  Expected AwsAccessKeyId:signature",
+            argument_name="Authorization",
+            argument_value="AWS",
+        )
+    date, amz_date = headers.get(b"date", b""), headers.get(b"x-amz-date")
+    signed_at = check_request_time(parse_http_date(date if amz_date is None else amz_date), now)
+    payload, terms = _payload(headers), _terms(parts.query)
+    # With x-amz-date, AWS leaves the date line empty. Some signers fill it anyway.
+    date_lines = (date,) if amz_date is None else (b"", date)
+    texts = dict.fromkeys(
+        _string_to_sign(parts.method, resource, headers, line)
+        for line in date_lines
+        for names in (_SIGNED_QUERY, _MINIO_SIGNED_QUERY)
+        for resource in _resources(parts, terms, names)
+    )
+    access_key, timestamp = _verify(key, provided, list(texts), trust), format_basic(signed_at)
+    return Authenticated(
+        Mechanism.V2_HEADER, access_key, payload, provided, b"", timestamp, _NO_KEY, _token(headers)
+    )
+
+
+def _verify(key: bytes, provided: bytes, texts: list[bytes], trust: Trust) -> str:
+    """Return the access key if it signed one of the texts. All are compared, so that the time reveals nothing."""
+    access_key = key.decode("utf-8", "replace")
+    secret = trust.credentials.secret_of(access_key)
+    if secret is None:
+        raise InvalidAccessKeyId(aws_access_key_id=access_key)
+    if not sum(_is_signature_of(text, secret, provided) for text in texts):
+        raise signature_mismatch(provided, texts[0], access_key)
+    return access_key
+
+
+def _token(headers: dict[bytes, bytes]) -> str | None:
+    token = headers.get(b"x-amz-security-token")
+    return None if token is None else token.decode("utf-8", "replace")
 
 
 def _terms(query: bytes) -> _Terms:
@@ -170,14 +207,14 @@ def _is_signature_of(text: bytes, secret: str, provided: bytes) -> bool:
 
 
 def _string_to_sign(
-    method: str, resource: bytes, headers: dict[bytes, bytes], expires: bytes
+    method: str, resource: bytes, headers: dict[bytes, bytes], date: bytes
 ) -> bytes:
     """Return the text whose HMAC-SHA1 is the signature (s3 rule 2.5.1)."""
     lines = [
         method.encode("utf-8", "replace"),
         headers.get(b"content-md5", b"").strip(),
         headers.get(b"content-type", b"").strip(),
-        expires,
+        date,
     ]
     lines += [
         name + b":" + value.strip()
@@ -187,12 +224,12 @@ def _string_to_sign(
     return b"\n".join([*lines, resource])
 
 
-def _resources(parts: SignedParts, terms: _Terms) -> list[bytes]:
+def _resources(parts: SignedParts, terms: _Terms, names: frozenset[bytes]) -> list[bytes]:
     """Return the canonical resource (s3 rule 2.5.2), for a bucket also as it was sent: signers differ in the last slash."""
     path = parts.raw_path
     if parts.bucket_of_host:
         path = b"/" + parts.bucket_of_host + path
-    signed = sorted((term for term in terms if term[0] in _SIGNED_QUERY), key=lambda term: term[0])
+    signed = sorted((term for term in terms if term[0] in names), key=lambda term: term[0])
     written = [name if value is None else name + b"=" + value for name, value in signed]
     query = b"?" + b"&".join(written) if written else b""
     if path.count(b"/") == 1 and path != b"/":

@@ -11,22 +11,25 @@ import re
 from typing import Final
 
 from objstore.model.errors import (
-    AccessDenied,
     BadRequestError,
-    RequestTimeTooSkewed,
 )
 from objstore.model.instant import Instant
-from objstore.model.limits import CLOCK_SKEW_MS_MAX
 from objstore.s3.signature.canonical import QueryPairs, SignedParts, canonical_query
 from objstore.s3.signature.outcome import Authenticated, Mechanism, parse_payload
 from objstore.s3.signature.scope import HEADER_BLAME, parse_scope
 from objstore.s3.signature.timestamps import (
     format_basic,
-    format_extended,
     parse_basic,
     parse_http_date,
 )
-from objstore.s3.signature.verify import Claim, Trust, check_all_signed, signed_names_of, verify
+from objstore.s3.signature.verify import (
+    Claim,
+    Trust,
+    check_all_signed,
+    check_request_time,
+    signed_names_of,
+    verify,
+)
 
 __all__ = ["authenticate_header", "authorization_components"]
 
@@ -96,15 +99,8 @@ def _check_date(headers: dict[bytes, bytes], credential_date: str, now: Instant)
     """Return the timestamp as signed, once it is near enough (s3 rule 2.2.11)."""
     text = headers.get(b"x-amz-date")
     signed_at = parse_http_date(headers.get(b"date", b"")) if text is None else parse_basic(text)
-    if signed_at is None:
-        raise AccessDenied("AWS authentication requires a valid Date or x-amz-date header")
+    signed_at = check_request_time(signed_at, now)
     timestamp = format_basic(signed_at) if text is None else text
-    if abs(signed_at - now) > CLOCK_SKEW_MS_MAX:
-        raise RequestTimeTooSkewed(
-            request_time=timestamp.decode("ascii"),
-            server_time=format_extended(now),
-            max_allowed_skew_milliseconds=CLOCK_SKEW_MS_MAX,
-        )
     if timestamp[:8] != credential_date.encode("ascii"):
         raise HEADER_BLAME.error(
             f'Invalid credential date "{credential_date}". This date is not the same as '

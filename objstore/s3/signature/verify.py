@@ -16,7 +16,14 @@ from typing import Final
 
 import msgspec
 
-from objstore.model.errors import AccessDenied, InvalidAccessKeyId, SignatureDoesNotMatch
+from objstore.model.errors import (
+    AccessDenied,
+    InvalidAccessKeyId,
+    RequestTimeTooSkewed,
+    SignatureDoesNotMatch,
+)
+from objstore.model.instant import Instant
+from objstore.model.limits import CLOCK_SKEW_MS_MAX
 from objstore.s3.errors import error_code
 from objstore.s3.signature.canonical import (
     SignedParts,
@@ -29,11 +36,13 @@ from objstore.s3.signature.credentials import CredentialSource
 from objstore.s3.signature.keys import SigningKey, SigningKeyCache
 from objstore.s3.signature.outcome import RegionPolicy
 from objstore.s3.signature.scope import Scope
+from objstore.s3.signature.timestamps import format_basic, format_extended
 
 __all__ = [
     "Claim",
     "Trust",
     "check_all_signed",
+    "check_request_time",
     "signature_mismatch",
     "string_to_sign",
     "verify",
@@ -102,6 +111,19 @@ def check_all_signed(
             "There were headers present in the request which were not signed",
             headers_not_signed=b", ".join(unsigned).decode("utf-8", "replace"),
         )
+
+
+def check_request_time(signed_at: Instant | None, now: Instant) -> Instant:
+    """Return the time of a request that is signed in a header. Raises if it is missing or skewed (s3 rule 2.2.11)."""
+    if signed_at is None or signed_at < 0:
+        raise AccessDenied("AWS authentication requires a valid Date or x-amz-date header")
+    if abs(signed_at - now) > CLOCK_SKEW_MS_MAX:
+        raise RequestTimeTooSkewed(
+            request_time=format_basic(signed_at).decode("ascii"),
+            server_time=format_extended(now),
+            max_allowed_skew_milliseconds=CLOCK_SKEW_MS_MAX,
+        )
+    return signed_at
 
 
 def string_to_sign(timestamp: bytes, scope: bytes, request: bytes) -> bytes:

@@ -239,6 +239,7 @@ def _authenticator(settings: Settings, identities: Identities) -> Authenticator:
         SigningKeyCache(),
         RegionPolicy(settings.s3.region, settings.s3.region_strict),
         public_host=urlsplit(settings.listen.public_url).netloc,
+        allows_v2_header=settings.s3.signature_v2,
     )
 
 

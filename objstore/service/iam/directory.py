@@ -124,6 +124,7 @@ class Directory:
         self.sealer = sealer
         self._view = ControlView(control, PREFIX, jitter=jitter, on_change=self._take)
         self._accounts: dict[AccountId, CanonicalId] = {}
+        self._names: dict[str, str] = {}
         self._records: dict[str, Record] = {}
         self._by_id: dict[str, Entity] = {}
         self._holders: dict[str, _Holder] = {}
@@ -330,6 +331,10 @@ class Directory:
         """Return how much the buckets of an account may hold together; None for no limit."""
         return self._quotas.get(account)
 
+    def account_name(self, account: str) -> str:
+        """Return the name of an account that was created at run time, or an empty string."""
+        return self._names.get(account, "")
+
     def accounts(self) -> list[Account]:
         """Return all accounts that were made at run time."""
         return [record for record in self._records.values() if isinstance(record, Account)]
@@ -385,14 +390,17 @@ class Directory:
         self._callers.clear()
         if kind is Kind.ACCOUNT:
             self._quotas.pop(account, None)
+            self._names.pop(account, None)
         if change.value is None:
             return
         record: Record = _CODECS[kind].decode(change.value)
         self._records[change.key] = record
         if isinstance(record, Entity):
             self._by_id[record.entity_id] = record
-        if isinstance(record, Account) and record.quota is not None:
-            self._quotas[account] = record.quota
+        if isinstance(record, Account):
+            self._names[account] = record.name
+            if record.quota is not None:
+                self._quotas[account] = record.quota
         if isinstance(record, _KeyRecord):
             for key in record.keys:
                 self._remember(_Holder(account, record, key))
