@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import time
+from functools import cache
+from pathlib import Path
 
 from objstore.model.instant import Instant
+from objstore.model.trusted_time import Uptime
 
 __all__ = ["SystemClock"]
 
 _NS_PER_MS = 1_000_000
+_BOOT_CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
 
 class SystemClock:
@@ -23,3 +27,16 @@ class SystemClock:
     def monotonic_s(self) -> float:
         """Return seconds that only grow, for deadlines and durations."""
         return time.monotonic()
+
+    def uptime(self) -> Uptime:
+        """Return the time since boot, including suspension."""
+        return Uptime(_boot_id(), time.clock_gettime_ns(_BOOT_CLOCK) // _NS_PER_MS)
+
+
+@cache
+def _boot_id() -> str:
+    """Return an empty ID without /proc. Every restart then counts as a reboot."""
+    try:
+        return Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()
+    except OSError:
+        return ""
