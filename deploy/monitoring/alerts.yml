@@ -114,6 +114,14 @@ groups:
           summary: A node needs a restart after an upgrade.
           description: "{{ $labels.instance }} cannot replace a worker process that exited."
           runbook: docs/runbook.md#objstorerestartrequired
+      - alert: ObjstoreClockUntrusted
+        expr: abs(objstore_clock_offset_seconds) > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The system clock of a node has jumped.
+          description: "The clock of {{ $labels.instance }} differs from the trusted time by more than a minute."
+          runbook: docs/runbook.md#objstoreclockuntrusted
       - alert: ObjstoreCertificateExpiring
         expr: (objstore_certificate_expires_seconds > 0) - time() < 14 * 86400
         for: 1h

@@ -117,6 +117,7 @@ _ELSEWHERE = {
     ),
     **dict.fromkeys(("backup", "restore"), "objstore.cli.backup"),
     "bench": "objstore.cli.bench.command",
+    "clock": "objstore.cli.clock",
     "cluster": "objstore.cli.cluster.commands",
     "server": "objstore.cli.server",
 }

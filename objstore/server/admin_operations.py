@@ -6,11 +6,13 @@ from collections.abc import Iterator
 
 from objstore.console.admin.activity import activity_operation
 from objstore.console.admin.capacity import capacity_operation
+from objstore.console.admin.clock import clock_operations
 from objstore.console.admin.explain import ExplainAsked, Explainer, Explanation
 from objstore.console.admin.history import history_operation
 from objstore.console.admin.operation import Operation
 from objstore.console.admin.store import StoreView
 from objstore.jobs.activity import JobActivity
+from objstore.jobs.clock_guard import ClockGuard
 from objstore.jobs.metrics_history import History
 from objstore.observability.health import Readiness
 from objstore.server.backends.interface import Backend
@@ -25,6 +27,7 @@ def store_operations(
     readiness: Readiness,
     activity: JobActivity,
     history: History,
+    guard: ClockGuard,
 ) -> Iterator[Operation]:
     store = StoreView(
         directories=backend.directories,
@@ -51,5 +54,6 @@ def store_operations(
         action="objstore:ExplainObject",
     )
     yield activity_operation(activity)
+    yield from clock_operations(guard)
     yield history_operation(history, "" if backend.peers is None else backend.peers.address)
     yield from backend.admin_operations()

@@ -19,6 +19,7 @@ from objstore.config.root_keys import RootKeys
 from objstore.config.settings import Settings
 from objstore.drives.ephemeral import ephemeral_directories
 from objstore.jobs.activity import JobActivity
+from objstore.jobs.clock_guard import TRUSTED_TIME, ClockGuard
 from objstore.jobs.metrics_history import History
 from objstore.jobs.repair import Repairer
 from objstore.jobs.runner import JobRunner
@@ -81,8 +82,14 @@ async def open_node(
         register_catalog_metrics(metrics, backend.catalog_writers, backend.replica_statistics)
         ids = await new_ids(in_service(backend.directories), clock)
         repairer = Repairer(backend.job_catalog, ids, clock)
+        guard = await _open_clock_guard(process, backend)
         path = await open_request_path(
-            process, backend, ids=ids, on_damage=repairer.report_damage, host_id=os.urandom(24)
+            process,
+            backend,
+            ids=ids,
+            on_damage=repairer.report_damage,
+            host_id=os.urandom(24),
+            trusted_time=guard.read,
         )
         repairer.serve(path.data)
         readiness.step = "creating buckets"
@@ -98,7 +105,7 @@ async def open_node(
         )
         jobs = node_jobs(backend, path, repairer, started_at=started_at)
         runner = JobRunner(
-            [*jobs, history, *([folders] if folders else [])],
+            [*jobs, guard, history, *([folders] if folders else [])],
             None if backend.peers is None else backend.is_coordinator,
         )
         metrics.add(*runner.gauges())
@@ -108,7 +115,9 @@ async def open_node(
         await process.start(runner.run)
 
         app = path.gateway.application(backend.settings, endpoints)
-        console.make = partial(_make_console, backend, path, app, readiness, activity, history)
+        console.make = partial(
+            _make_console, backend, path, app, readiness, activity, history, guard
+        )
         readiness.become_ready()
         notices = tuple(_notices(backend, folders))
         yield Node(
@@ -148,6 +157,17 @@ async def _open_backend(process: Process, settings: Settings) -> Backend:
     return await open_single(process, settings, directories)
 
 
+async def _open_clock_guard(process: Process, backend: Backend) -> ClockGuard:
+    peers, directories = backend.peers, backend.directories
+    node_id = directories.node_id if backend.settings.storage.dirs else None
+    guard = ClockGuard(process.clock, backend.control, node_id, peers.others if peers else ())
+    await guard.load()
+    if peers is not None:
+        guard.register(peers.router)
+    process.readiness.add_notice("clock", guard.notice)
+    return guard
+
+
 async def _prepare_buckets(path: RequestPath, backend: Backend) -> BucketDirectories | None:
     """Create the initial buckets. Return the job that watches for bucket directories, if that is enabled."""
     if backend.peers is None:
@@ -182,6 +202,7 @@ async def _open_endpoints(
     workers = make_workers(process, backend, path, repairer.report_damage)
     endpoints = AdminApiRouter(health(gather=workers.gather), console)
     register_endpoints(workers.router, endpoints)
+    workers.router.register(TRUSTED_TIME, lambda _: path.parts.trusted_time())
     await process.stack.enter_async_context(workers)
     return endpoints, workers
 
@@ -199,18 +220,19 @@ def _process_gauges(fast_path: FastPath | None, workers: WorkerGroup | None) -> 
     )
 
 
-def _make_console(
+def _make_console(  # noqa: PLR0913, PLR0917 - the sources of the admin API
     backend: Backend,
     path: RequestPath,
     app: NodeApp,
     readiness: Readiness,
     activity: JobActivity,
     history: History,
+    guard: ClockGuard,
 ) -> ConsoleApps:
     from objstore.server.admin_operations import store_operations
     from objstore.server.console.mount import mount_console
 
-    operations = list(store_operations(backend, path, readiness, activity, history))
+    operations = list(store_operations(backend, path, readiness, activity, history, guard))
     apps = mount_console(path.parts, path.gateway, app, operations)
     wrap = path.gateway.instruments.wrap
     return apps._replace(console=wrap(apps.console, "console"), api=wrap(apps.api, "admin"))

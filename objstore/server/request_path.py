@@ -17,6 +17,7 @@ from objstore.drives.write_fence import write_fence
 from objstore.metadata.catalog import Catalog
 from objstore.model.instant import Clock
 from objstore.model.names import DriveId
+from objstore.model.trusted_time import ReadTrustedTime
 from objstore.observability.health import Readiness
 from objstore.observability.metrics import Metrics
 from objstore.replication.data_rings import DataRings
@@ -72,7 +73,13 @@ async def new_ids(directories: Sequence[Path], clock: Clock) -> Ids:
 
 
 async def open_request_path(
-    process: Process, stores: Stores, *, ids: Ids, on_damage: DamageReport, host_id: bytes
+    process: Process,
+    stores: Stores,
+    *,
+    ids: Ids,
+    on_damage: DamageReport,
+    host_id: bytes,
+    trusted_time: ReadTrustedTime,
 ) -> RequestPath:
     """Return when the gateway has loaded its users and can serve."""
     data = DataStore(
@@ -90,6 +97,7 @@ async def open_request_path(
         data=data,
         ids=ids,
         clock=process.clock,
+        trusted_time=trusted_time,
         root_keys=stores.root_keys,
         metrics=process.metrics,
         host_id=host_id,

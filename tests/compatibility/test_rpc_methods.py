@@ -41,6 +41,9 @@ RECOVERY = RECOVERED | {
     "obstacle": "",
 }
 ADDED = {
+    "clock.accept": (Method, [b""], [b""]),
+    "clock.estimate": (Method, [b""], [pack(1_800_000_000_000)]),
+    "clock.trusted": (Method, [b""], [pack([1_800_000_000_000, 1_800_000_000_001])]),
     "control.updates": (
         SizedMethod,
         [pack(CURSOR)],

@@ -45,6 +45,7 @@ def web_of(node):
         data=None,
         ids=Ids(os.urandom),
         clock=Clock(),
+        trusted_time=None,
         root_keys=RootKeys("root-key", SETTINGS.access.root_secret_key, KeyOrigin.GIVEN),
         metrics=Metrics(),
         host_id=bytes(24),

@@ -31,6 +31,7 @@ from objstore.config.settings import ListenSettings, Settings
 from objstore.machine import ThreadPool
 from objstore.metadata.catalog import Catalog
 from objstore.model.instant import Clock
+from objstore.model.trusted_time import ReadTrustedTime
 from objstore.observability.metrics import Metrics
 from objstore.s3.cors import default_configuration
 from objstore.s3.hosts import HostNames
@@ -69,6 +70,7 @@ class GatewayParts(Struct, frozen=True, kw_only=True):
     data: DataStore
     ids: Ids
     clock: Clock
+    trusted_time: ReadTrustedTime
     root_keys: RootKeys
     metrics: Metrics
     host_id: bytes

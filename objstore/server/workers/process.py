@@ -26,6 +26,7 @@ from objstore.api.app import NodeApp
 from objstore.clock import SystemClock
 from objstore.config.addresses import parse_address
 from objstore.config.sockets import bind
+from objstore.jobs.clock_guard import TRUSTED_TIME
 from objstore.jobs.runner import JobRunner
 from objstore.jobs.share_counters import ShareCounterJob
 from objstore.lazy_imports import preload_lazy_imports
@@ -132,7 +133,12 @@ async def _open(
     await process.start(reports.send)
     ids = await new_ids(stores.settings.storage.dirs, clock)
     *_, gateway = await open_request_path(
-        process, stores, ids=ids, on_damage=reports.report, host_id=assignment.host_id
+        process,
+        stores,
+        ids=ids,
+        on_damage=reports.report,
+        host_id=assignment.host_id,
+        trusted_time=partial(TRUSTED_TIME.call, context.main, None),
     )
     gather_from_main(router, gateway.refused, context.main)
     propagate_through_main(router, gateway.directory, context.main)

@@ -37,6 +37,7 @@ def test_only_a_gateway_that_is_alone_remembers_buckets(tmp_path, workers) -> No
                 data=None,
                 ids=Ids(os.urandom),
                 clock=SystemClock(),
+                trusted_time=None,
                 root_keys=RootKeys("root", Secret("secret-key"), KeyOrigin.GIVEN),
                 metrics=Metrics(),
                 host_id=bytes(range(24)),
