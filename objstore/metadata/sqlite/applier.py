@@ -51,6 +51,8 @@ class Applier:
         self, connection: apsw.Connection, partition: PartitionId, inline_ids: InlineIds
     ) -> None:
         self.state = SqlState(connection, partition, inline_ids)
+        self.is_cluster_entry = False
+        """Whether other nodes, which may run another release, apply the current log entry too."""
         self._results = OpResults(connection, partition)
 
     def read_ahead(self, commands: Sequence[Command]) -> None:
@@ -73,7 +75,7 @@ class Applier:
             return _answer_of(known)
         before = self.state.change_count
         try:
-            result = apply(self.state, command)
+            result = apply(self.state, command, is_cluster_entry=self.is_cluster_entry)
         except REFUSALS as error:
             if self.state.change_count != before:
                 raise InvariantError("a command was refused after its first write") from error

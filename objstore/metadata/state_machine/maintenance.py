@@ -13,10 +13,11 @@ from objstore.metadata.state_machine.commands import (
     RaiseFence,
     ReplaceExtent,
 )
-from objstore.metadata.state_machine.objects import check_fence, has_lost_shards
+from objstore.metadata.state_machine.objects import check_fence, has_lost_shards, is_same_write
 from objstore.metadata.state_machine.records import (
     PART_CODEC,
     RepairItem,
+    VersionRow,
     part_row,
     version_of,
     version_row,
@@ -60,13 +61,43 @@ def move_shards(state: CatalogState, shard: BucketPartition, command: MoveShards
 
 
 def replace_extent(state: CatalogState, shard: BucketPartition, command: ReplaceExtent) -> Done:
-    """Refer to the new extent, and let go of the old one; the other way round where nothing refers to the old one."""
+    """Refer to the new extent, and let go of the old one; the other way round where nothing refers to the old one.
+
+    A replay finds the new extent in the record, and queues nothing.
+    """
     check_fence(state, command.extent)
+    if _refers_to_new_extent(state, shard, command):
+        # The release fadf873 uses up a sequence number here. Later results contain one, and replicas compare them.
+        state.next_sequence()
+        return DONE
     old = _change(state, shard, command, lambda _extent: command.extent)
     if old is not None:
         state.remove_repair(command.data_id, command.part)
     state.add_garbage(command.extent if old is None else old, command.at)
     return DONE
+
+
+def _refers_to_new_extent(
+    state: CatalogState, shard: BucketPartition, command: ReplaceExtent
+) -> bool:
+    row = (
+        _version_of_command(state, shard, command)[0]
+        if command.upload_id is None
+        else state.part(shard, command.upload_id, command.part)
+    )
+    return row is not None and is_same_write(row.record, ExtentBody(command.extent))
+
+
+def _version_of_command(
+    state: CatalogState, shard: BucketPartition, command: MoveShards | ReplaceExtent
+) -> tuple[VersionRow | None, bool]:
+    """Return the version that a command names, and whether it is the current one."""
+    current = state.current(shard, command.key)
+    if command.version_id is None or (
+        current is not None and current.version_id == command.version_id
+    ):
+        return current, True
+    return state.noncurrent(shard, command.key, command.version_id), False
 
 
 def _change(
@@ -110,13 +141,7 @@ def _change_in_version(
     command: MoveShards | ReplaceExtent,
     change: Callable[[Extent], Extent],
 ) -> tuple[Extent, Extent] | None:
-    current = state.current(shard, command.key)
-    is_current = current is not None and command.version_id in {None, current.version_id}
-    row = current
-    if not is_current:
-        if command.version_id is None:
-            return None
-        row = state.noncurrent(shard, command.key, command.version_id)
+    row, is_current = _version_of_command(state, shard, command)
     if row is None or row.is_delete_marker:
         return None
     version = version_of(row)

@@ -1,0 +1,257 @@
+"""Catalog format 2: when a file gets it, and that all code which lists tables covers its tables."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import closing
+
+import apsw.ext
+import pytest
+
+from objstore.metadata import CatalogStore, SqlCatalog
+from objstore.metadata.sqlite import row_scan, statements
+from objstore.metadata.sqlite.file import open_catalog_reader, open_catalog_writer
+from objstore.metadata.sqlite.partition_rows import (
+    SnapshotStage,
+    digest_of,
+    doomed,
+    read_slices,
+)
+from objstore.metadata.sqlite.schema import METADATA
+from objstore.metadata.sqlite.state import InlineIds, SqlState
+from objstore.metadata.state_machine.apply import apply
+from objstore.metadata.state_machine.commands import (
+    ApplySettings,
+    CloseShard,
+    DropShard,
+    OpenShard,
+    SetVersioning,
+)
+from objstore.metadata.state_machine.records import DueEntry
+from objstore.metadata.unreplicated.transaction import Transactor
+from objstore.model.bucket_settings import BucketSettings
+from objstore.model.objects import Versioning
+from objstore.observability.catalog_stats import CatalogStats
+from objstore.sqlite.format import format_of
+from tests.kit.catalogues.commands import CommandKit, bucket_record
+from tests.kit.fakes.memory_state import MemoryState
+
+PARTITION = 7
+BUCKET = bucket_record().bucket_id
+COPY = ("source", 0)
+TABLES = {name: table for name, table in METADATA.tables.items() if not table.info.get("is_local")}
+
+
+def submit(connection, *commands):
+    return Transactor(connection, CatalogStats()).run([(PARTITION, each) for each in commands])
+
+
+def schedule(connection, entries, *, bucket=BUCKET, partition=PARTITION):
+    with connection:
+        state = SqlState(connection, partition, InlineIds(connection))
+        apply(state, CommandKit(bucket).make(OpenShard))
+        for entry in entries:
+            state.put_due(state.shard(bucket), entry)
+        state.flush()
+
+
+def entry(at, *, lane=0):
+    return DueEntry(b"key-%d" % at, lane, "", lane, at)
+
+
+def filled_tables(connection):
+    return {name for name in TABLES if connection.execute(f"SELECT count(*) FROM {name}").get}
+
+
+def fill_format_1(connection, kit):
+    """Put a row into every table of format 1."""
+    done, open_upload = kit.create_upload(b"done"), kit.create_upload(b"open")
+    part = kit.put_part(done.upload, 1, 100)
+    submit(
+        connection,
+        kit.make(OpenShard),
+        kit.put_extent(b"key", 100),
+        kit.put_extent(b"key", 100, lost=True),
+        kit.make(SetVersioning, versioning=Versioning.ENABLED),
+        kit.put(b"key", b"inline"),
+        *(done, open_upload, part, kit.complete(done.upload, [part.part])),
+    )
+
+
+def fill(connection, kit):
+    fill_format_1(connection, kit)
+    submit(connection, kit.make(ApplySettings, settings=BucketSettings(1)))
+    schedule(connection, [entry(1)])
+    assert filled_tables(connection) == TABLES.keys(), "add a row of the new table here"
+
+
+def copy_partition(source, target):
+    stage = SnapshotStage(target, InlineIds(target))
+    with target:
+        stage.begin(PARTITION, COPY)
+        for piece in read_slices(source, PARTITION):
+            stage.add(PARTITION, COPY, piece)
+        stage.install(PARTITION)
+        while stage.purge(doomed(PARTITION)):
+            pass
+    assert stage.leftovers() == []
+    assert digest_of(target, PARTITION) == digest_of(source, PARTITION)
+
+
+@pytest.fixture
+def kit():
+    return CommandKit(BUCKET)
+
+
+@pytest.fixture
+def other(tmp_path):
+    with closing(open_catalog_writer(tmp_path / "other.sqlite")) as connection:
+        yield connection
+
+
+def test_format_changes_only_with_a_committed_row_that_needs_it(connection, path, kit):
+    """The previous release opens the file until then. A reader that was opened before sees the new tables."""
+    fill_format_1(connection, kit)
+    settings = kit.make(ApplySettings, settings=BucketSettings(1))
+    transactor = Transactor(connection, CatalogStats())
+    with closing(open_catalog_reader(path)) as reader:
+        before = digest_of(reader, PARTITION)
+        transactor.apply([(PARTITION, settings)])
+        assert (format_of(reader), digest_of(reader, PARTITION)) == (1, before)
+        transactor.abandon()
+        assert transactor.run([(PARTITION, kit.put(b"later"))])[0].sequence
+        assert format_of(connection) == 1
+        transactor.run([(PARTITION, settings)])
+        assert format_of(reader) == 2
+        assert "settings" in {piece.table for piece in read_slices(reader, PARTITION)}
+    with closing(open_catalog_writer(path)) as reopened:
+        state = SqlState(reopened, PARTITION, InlineIds(reopened))
+        assert state.shard(BUCKET).settings == settings.settings
+    assert not list(path.parent.glob("*.format-*"))
+
+
+def test_snapshot_carries_every_table_and_replaces_every_row(connection, other, tmp_path, kit):
+    fill(connection, kit)
+    copy_partition(connection, other)
+    assert (format_of(other), filled_tables(other)) == (2, TABLES.keys())
+    with closing(open_catalog_writer(tmp_path / "empty.sqlite")) as empty:
+        submit(empty, kit.make(DropShard))
+        copy_partition(empty, other)
+    assert filled_tables(other) == {"partitions", "results"}
+
+
+def test_snapshot_without_new_rows_does_not_extend_its_target(connection, other, kit):
+    fill_format_1(connection, kit)
+    before = digest_of(connection, PARTITION)
+    schedule(connection, [entry(1)], partition=PARTITION + 1)
+    assert (format_of(connection), digest_of(connection, PARTITION)) == (2, before)
+    copy_partition(connection, other)
+    assert format_of(other) == 1
+
+
+def test_dropped_bucket_leaves_no_row_for_the_next_bucket_with_its_number(connection, kit):
+    fill(connection, kit)
+    versions = "SELECT key, version_id FROM objects UNION SELECT key, version_id FROM versions"
+    deletes = [kit.delete_version(*row) for row in connection.execute(versions).fetchall()]
+    submit(connection, *deletes, kit.make(CloseShard), kit.make(DropShard))
+    assert filled_tables(connection) == {"partitions", "results", "gc"}
+
+
+@pytest.mark.parametrize("name", [name for name in TABLES if "record" in TABLES[name].columns])
+def test_row_scan_finds_a_damaged_record_in_every_table(connection, kit, name):
+    fill(connection, kit)
+
+    def damage():
+        found = row_scan.scan_partition(connection, PARTITION)
+        return [each for each in found if isinstance(each, row_scan.DamagedRow)]
+
+    assert damage() == []
+    connection.execute(f"UPDATE {name} SET record=zeroblob(20)")
+    assert damage()
+
+
+def test_tables_outside_the_reference_walk_hold_no_extents():
+    """The sweep deletes data that the walk does not find. Extend the walk before you add a table with extents."""
+    without_extents = {
+        "partitions",
+        "shards",
+        "inline",
+        "uploads",
+        "finished",
+        "results",
+        "settings",
+        "due",
+    }
+    walked = {"objects", "versions", "parts", "gc"}
+    # An extent in `repair` is always also in the row that owns it.
+    assert TABLES.keys() == without_extents | walked | {"repair"}
+
+
+def test_due_shares_its_limit_among_the_bucket_partitions_with_due_entries(connection, path):
+    busy, quiet, later = (bucket_record(number).bucket_id for number in (1, 2, 3))
+
+    async def due(until):
+        async with CatalogStore(path, on_fatal=print) as store:
+            found = await SqlCatalog([store]).due(lane=0, until=until, limit=4)
+        return [(partition, bucket, each.at) for partition, bucket, each in found]
+
+    assert asyncio.run(due(99)) == []
+    schedule(connection, map(entry, range(20, 10, -1)), bucket=busy)
+    schedule(connection, [entry(50), entry(1, lane=1)], bucket=later)
+    schedule(connection, [entry(30), entry(31)], bucket=quiet, partition=9)
+    assert asyncio.run(due(10)) == []
+    assert asyncio.run(due(30)) == [(7, busy, 11), (7, busy, 12), (9, quiet, 30)]
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "READ_DUE_SHARDS",
+        "READ_DUE",
+        "SCAN_CURRENT",
+        "SCAN_NONCURRENT",
+        "SCAN_UPLOADS",
+        "SELECT_NEWER_ROWS",
+    ],
+)
+def test_lifecycle_queries_seek_and_never_sort(connection, name):
+    """Their cost must follow what they return, not the size of the bucket."""
+    schedule(connection, [entry(1)])
+    query = getattr(statements, name)
+    count = apsw.ext.query_info(connection, query).bindings_count
+    plan = [row[3] for row in connection.execute(f"EXPLAIN QUERY PLAN {query}", [0] * count)]
+    assert [
+        step
+        for step in plan
+        if "TEMP B-TREE" in step
+        or (step.startswith("SCAN") and step not in {"SCAN t", "SCAN CONSTANT ROW"})
+    ] == []
+
+
+def test_scans_of_sqlite_and_memory_agree(connection, kit):
+    """The scans run within the transaction that wrote the rows, so they must see the write buffer."""
+    commands = [kit.make(OpenShard), kit.make(SetVersioning, versioning=Versioning.ENABLED)]
+    for key in (b"b", b"a", b"c", b"a", b"b", b"a"):
+        kit.at += 1
+        commands += [kit.put(key, b"x"), kit.create_upload(key)]
+    upload = commands[-1].upload
+    commands += [kit.delete(b"c"), kit.put_part(upload, 2, 10), kit.put_part(upload, 1, 10)]
+
+    def scans(state):
+        for command in commands:
+            apply(state, command)
+        shard = state.shard(BUCKET)
+        yield state.part_rows(shard, upload.upload_id)
+        for limit in (1, 3, 9):
+            yield state.scan_noncurrent(shard, None, limit)
+            for key in (b"", b"a", b"b", b"c"):
+                yield state.scan_current(shard, key, limit)
+                yield state.scan_uploads(shard, (key, commands[5].upload.upload_id), limit)
+                yield state.newest_noncurrents(shard, key, limit)
+                for sequence in range(5):
+                    yield state.scan_noncurrent(shard, (key, sequence), limit)
+                    yield state.newer_times(shard, key, sequence, limit)
+
+    with connection:
+        found = list(scans(SqlState(connection, PARTITION, InlineIds(connection))))
+    assert found == list(scans(MemoryState()))

@@ -1,0 +1,64 @@
+"""Late replays in a cluster, where replicas of the release fadf873 may apply the same log."""
+
+from __future__ import annotations
+
+import pytest
+
+from objstore.metadata.state_machine.apply import apply
+from objstore.metadata.state_machine.commands import (
+    AdvanceVersioning,
+    ApplySettings,
+    OpenShard,
+    ReplaceExtent,
+    SetVersioning,
+)
+from objstore.model.bucket_settings import BucketSettings
+from objstore.model.objects import Versioning
+from tests.kit.catalogues.commands import CommandKit, bucket_record
+from tests.kit.fakes.memory_state import MemoryState
+
+ENABLED = Versioning.ENABLED
+
+
+def versioned():
+    kit, state = CommandKit(bucket_record().bucket_id), MemoryState()
+    apply(state, kit.make(OpenShard))
+    apply(state, kit.make(SetVersioning, versioning=ENABLED))
+    return kit, state
+
+
+@pytest.mark.parametrize(
+    ("proof", "fields"),
+    [
+        (ApplySettings, {"settings": BucketSettings(1)}),
+        (AdvanceVersioning, {"versioning": ENABLED, "generation": 1}),
+    ],
+)
+def test_cluster_recognizes_a_replay_only_after_a_command_of_level_2(proof, fields):
+    """Until then the result must be that of the release, which writes a second version."""
+    kit, state = versioned()
+    early, late = kit.put(b"early", b"x"), kit.put(b"late", b"x")
+    first, second = (apply(state, early, is_cluster_entry=True) for _ in range(2))
+    assert second.sequence == first.sequence + 1
+    apply(state, kit.make(proof, **fields))
+    first, second = (apply(state, late, is_cluster_entry=True) for _ in range(2))
+    assert second == first
+
+
+def test_replayed_replace_extent_keeps_the_data_and_the_sequence_numbers_of_the_release():
+    kit, state = versioned()
+    put = kit.put_extent(b"key", 100)
+    old = put.version.body.extent
+    replace = kit.make(
+        ReplaceExtent,
+        key=b"key",
+        version_id=put.version.version_id,
+        upload_id=None,
+        data_id=old.data_id,
+        part=0,
+        extent=kit.extent(100),
+    )
+    for command in (put, replace, replace):
+        apply(state, command, is_cluster_entry=True)
+    assert [extent for _, extent in state.garbage.values()] == [old]
+    assert apply(state, kit.put(b"next"), is_cluster_entry=True).sequence == 4
