@@ -13,13 +13,20 @@ from objstore.metadata.sqlite.file import SETTINGS_FORMAT, open_catalog_writer
 from objstore.metadata.state_machine.apply import apply
 from objstore.metadata.state_machine.commands import (
     AbortUpload,
+    ApplySettings,
     CloseShard,
+    CompleteUpload,
+    CreateUpload,
+    DeleteKey,
     DropShard,
     ForgetGarbage,
     MoveShards,
     OpenShard,
+    PutPart,
+    PutVersion,
     RaiseFence,
     ReopenShard,
+    ReplaceExtent,
     SetTags,
     SetVersioning,
 )
@@ -30,9 +37,11 @@ from objstore.metadata.state_machine.records import (
     VERSION_CODEC,
 )
 from objstore.metadata.unreplicated.transaction import Transactor
+from objstore.model.bucket_settings import BucketSettings
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Instant
 from objstore.model.names import BucketId, PartitionId, UploadId, VersionId
+from objstore.model.object_lock import LockConfiguration
 from objstore.model.objects import ExtentBody, InlineBody, Usage, Versioning
 from objstore.observability.catalog_stats import CatalogStats
 from tests.kit.catalogues.commands import CommandKit, md5_of
@@ -47,7 +56,7 @@ MIB = 1 << 20
 KINDS = (
     ["put"] * 4 + ["put_extent"] * 4 + ["delete"] * 3 + ["delete_version"] * 3 + ["create"] * 3
     + ["part"] * 6 + ["inline_part"] * 2 + ["complete"] * 3 + ["abort"] + ["versioning"] * 2
-    + ["tags", "fence", "forget", "move", "move", "clock"]
+    + ["tags", "fence", "forget", "move", "move", "clock", "replace", "replace", "settings"]
     + ["close", "reopen", "reopen", "drop", "open"]
 )  # fmt: skip
 step = st.tuples(st.sampled_from(KINDS), st.integers(0, 2), st.integers(0, 5))
@@ -62,6 +71,7 @@ class History:
         self.uploads = []
         self.parts = defaultdict(dict)
         self.extents = []
+        self.revision = 1
 
     def command(self, kind, key_index, number):
         return getattr(self, f"make_{kind}")(KEYS[key_index], number)
@@ -165,6 +175,20 @@ class History:
             part=extent.part,
             misplaced=extent.misplaced[:1] if number % 2 else (),
         )
+
+    def make_replace(self, key, number):
+        move = self.make_move(key, number)
+        extent = self.kit.extent(1, part=move.part, lost=number == 3)
+        self.extents.append((move.key, move.version_id, move.upload_id, extent))
+        named = ("key", "version_id", "upload_id", "data_id", "part")
+        return self.kit.make(
+            ReplaceExtent, extent=extent, **{name: getattr(move, name) for name in named}
+        )
+
+    def make_settings(self, _key, number):
+        self.revision += number % 3  # 0 repeats a revision with other settings
+        lock = LockConfiguration() if number == 5 else None
+        return self.kit.make(ApplySettings, settings=BucketSettings(self.revision, lock))
 
     def make_clock(self, key, number):
         self.kit.at = Instant(self.kit.at + (number - 2) * 10_000)
@@ -321,3 +345,51 @@ def test_replay_changes_nothing(steps, cut):
         assert again == first[cut:]
         assert sql_rows(connection) == rows
         connection.close()
+
+
+JOB_COMMANDS = (ReplaceExtent, ForgetGarbage, RaiseFence, ApplySettings)
+"""Jobs may repeat these at any later time."""
+
+
+def is_replayable(command, rows):
+    """Return whether a command is one of a job, or a client's write whose rows are still there."""
+    version_ids = {row[2] for table in ("objects", "versions") for _, row in rows[table]}
+    uploads = {row[2] for row in rows["uploads"]} | {row[1] for row in rows["finished"]}
+    match command:
+        case PutVersion(version=version) | DeleteKey(marker=version):
+            return version.version_id in version_ids
+        case CreateUpload():
+            return command.upload.upload_id in uploads
+        case CompleteUpload():
+            return command.upload_id in uploads
+        case PutPart(part=part) if isinstance(part.body, ExtentBody):
+            return (part.body.extent.data_id, part.number) in live_extents(rows)
+    return isinstance(command, JOB_COMMANDS)
+
+
+def live_extents(rows):
+    versions = [VERSION_CODEC.decode(row[3]) for _, row in (*rows["objects"], *rows["versions"])]
+    bodies = [
+        each.body for each in (*versions, *(PART_CODEC.decode(row[3]) for row in rows["parts"]))
+    ]
+    return {
+        (body.extent.data_id, body.extent.part) for body in bodies if isinstance(body, ExtentBody)
+    }
+
+
+@settings(max_examples=100, deadline=None)
+@given(steps=st.lists(step, min_size=20, max_size=50), versioning=st.integers(0, 2))
+def test_late_replay_neither_changes_contents_nor_frees_live_data(steps, versioning):
+    """`apply` gets each command again when its result is long forgotten. A gateway deletes the data of a rejected write."""
+    history, memory = History(), MemoryState()
+    steps = [("open", 0, 0), ("versioning", 0, versioning), *steps]
+    commands = [history.command(*drawn) for drawn in steps if drawn[0] not in {"close", "drop"}]
+    accepted = [each for each in commands if not isinstance(answer_of(memory, each), ObjstoreError)]
+    before = memory.rows()
+    for command in accepted:
+        if is_replayable(command, before):
+            answer = answer_of(memory, command)
+            assert isinstance(command, JOB_COMMANDS) or not isinstance(answer, ObjstoreError)
+            after = memory.rows()
+            assert after | {name: before[name] for name in ("sequence", "garbage")} == before
+            assert live_extents(after).isdisjoint(row[2:] for row in after["garbage"])

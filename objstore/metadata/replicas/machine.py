@@ -73,6 +73,7 @@ from objstore.metadata.replicas.partition import (
     Refused,
     commands_in,
     encode_commands,
+    is_cluster_entry,
     log_config,
     read_entry,
 )
@@ -428,6 +429,7 @@ class ReplicaMachine:
     def _apply_commands(self, replica: PartitionReplica, applier: Applier, entry: Entry) -> None:
         pending = replica.pending.get(entry.index)
         commands, at = read_entry(entry)
+        applier.is_cluster_entry = is_cluster_entry(entry)
         answers = [
             self._apply_command(applier, command, (replica.partition, entry.index, position))
             for position, command in enumerate(commands)

@@ -37,6 +37,7 @@ __all__ = [
     "Refused",
     "commands_in",
     "encode_commands",
+    "is_cluster_entry",
     "log_config",
     "read_entry",
 ]
@@ -125,13 +126,18 @@ def encode_commands(commands: tuple[AnyCommand, ...], now: Instant | None = None
     return payload
 
 
+def is_cluster_entry(entry: Entry) -> bool:
+    """Return whether an entry of commands was proposed by the leader of a partition with replicas on several nodes."""
+    return isinstance(entry.payload, bytes) and entry.payload[:1] == b"\x02"
+
+
 def read_entry(entry: Entry) -> tuple[tuple[Command, ...], Instant]:
     """Return the commands of an entry, whichever process proposed it, and its time."""
     payload = entry.payload
     if isinstance(payload, _Payload):
         return payload.commands, payload.at
     data = payload if isinstance(payload, bytes) else b""
-    if data[:1] == b"\x02":
+    if is_cluster_entry(entry):
         stamped = _STAMPED.decode(data)
         return stamped.commands, stamped.at
     commands = _PAYLOAD.decode(data)

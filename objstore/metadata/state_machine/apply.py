@@ -63,6 +63,7 @@ from objstore.metadata.state_machine.objects import (
     set_tags,
     update_attributes,
 )
+from objstore.metadata.state_machine.replays import replayed_result
 from objstore.metadata.state_machine.settings import apply_settings
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
 from objstore.metadata.state_machine.uploads import (
@@ -108,7 +109,9 @@ _ON_SHARD: Final[
 }
 
 
-def apply(state: CatalogState, command: Command) -> CommandResult:
+def apply(
+    state: CatalogState, command: Command, *, is_cluster_entry: bool = False
+) -> CommandResult:
     """Carry a command out and return its result; raise the leaf that refuses it, before any write."""
     on_shard = _ON_SHARD.get(type(command))
     if on_shard is None:
@@ -116,6 +119,9 @@ def apply(state: CatalogState, command: Command) -> CommandResult:
     shard = state.shard(command.bucket_id)
     if shard is None or not shard.is_open:
         raise NoSuchBucket
+    earlier = replayed_result(state, shard, command, is_cluster_entry=is_cluster_entry)
+    if earlier is not None:
+        return earlier
     if shard.deletion and _adds_content(shard, command):
         raise OperationAborted(deletion=shard.deletion)
     return on_shard(state, shard, command)
