@@ -15,6 +15,7 @@ from objstore.cluster.drive_records import DRIVES, DriveRecord
 from objstore.cluster.feature_level import LEVEL_KEY
 from objstore.cluster.rings import DATA_RINGS, ring_key
 from objstore.config.root_keys import RootKeys
+from objstore.encryption.key_ring import PREFIX as MASTER_KEYS
 from objstore.model.names import BucketId, DriveId, NodeId
 from objstore.model.objects import BucketRecord
 from objstore.model.versioned import RecordCodec
@@ -25,7 +26,7 @@ from objstore.service.registry import BUCKETS, configuration_prefix
 
 __all__ = ["ControlExport", "write_control"]
 
-_SAVED_PREFIXES: Final = (IAM, "shares/", "console/ended/", "console/growth/")
+_SAVED_PREFIXES: Final = (IAM, MASTER_KEYS, "shares/", "console/ended/", "console/growth/")
 """Besides buckets and the feature level. All other items describe the cluster's nodes, drives and jobs."""
 _BUCKET: Final = RecordCodec(BucketRecord, version=1)
 
@@ -55,6 +56,11 @@ class ControlExport(NamedTuple):
         for key, value in self.content.items():
             if key in keys or "/".join(key.split("/")[:2]) + "/" in prefixes:
                 items[key] = value
+        for bucket in kept:
+            if bucket.settings_revision:
+                # The partitions were read before the record, so the restored server sends them its settings again.
+                pending = msgspec.structs.replace(bucket, settings_applied=0)
+                items[BUCKETS + bucket.name] = _BUCKET.encode(pending)
         return items
 
     def _below(self, *prefixes: str) -> dict[str, bytes]:
