@@ -17,6 +17,7 @@ LAZY_IMPORTS: Final = (
     "awscrt.checksums",
     "cryptography.exceptions",
     "cryptography.hazmat.primitives.ciphers.aead",
+    "cryptography.hazmat.primitives.kdf.hkdf",
     "jwt",
     "prometheus_client.core",
     "prometheus_client.exposition",

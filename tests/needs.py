@@ -263,6 +263,7 @@ NEEDS = {
         "Litestream as a client", programs("litestream"), "run `make clients-all` (needs Go)"
     ),
     "mc": Need("the MinIO client", _why_no_mc, GET_CONDA),
+    "vault": Need("master keys in Vault", programs("vault"), GET_CONDA),
     "helm": Need("the Helm chart", programs("helm"), GET_CONDA),
     "kube-apiserver": Need(
         "the Helm chart on a Kubernetes API server",

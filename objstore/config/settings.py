@@ -24,6 +24,7 @@ __all__ = [
     "AccessSettings",
     "ClusterSettings",
     "Kind",
+    "KmsSettings",
     "ListenSettings",
     "LogSettings",
     "S3Settings",
@@ -41,6 +42,7 @@ GROUP_TITLES = {
     "s3": "S3 API",
     "storage": "Storage",
     "access": "Credentials and OIDC",
+    "kms": "Encryption keys",
     "cluster": "Cluster",
     "log": "Logging",
     "": "Process",
@@ -443,6 +445,66 @@ class AccessSettings:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class KmsSettings:
+    """The master keys of server-side encryption. All nodes of a cluster need the same values."""
+
+    kms_default_key: str = _setting(
+        Kind.TEXT,
+        "Name of the master key for SSE-S3, and for SSE-KMS requests that name no key. It is created at first use.",
+        default="objstore-default",
+    )
+    kms_keys: tuple[str, ...] = _setting(
+        Kind.TEXTS,
+        "Names of further master keys that are created at first use.",
+        default=(),
+        flag="--kms-key",
+    )
+    kms_secret_key_file: Path | None = _setting(
+        Kind.PATH,
+        "File with the secret key that encrypts the local key ring: 32 bytes in base64 or hex. Further lines hold previous "
+        "keys. Keep it off the data drives. Without a secret key, the drives alone are enough to decrypt objects.",
+        danger="Backups do not contain this key. If it is lost, so are all objects that use SSE-S3 or SSE-KMS.",
+    )
+    kms_secret_key: Secret = _setting(
+        Kind.SECRET,
+        "The secret key itself, instead of `kms_secret_key_file`.",
+        default=Secret(""),
+        flag="",
+        danger="Prefer the file, because other processes of the same user can read the environment.",
+    )
+    vault_address: str = _setting(
+        Kind.TEXT,
+        "URL of a Vault server. New master keys then live in its transit engine instead of the local key ring.",
+        default="",
+        danger="Encrypted objects are unavailable while Vault is. Without `https`, the token and data keys are sent unencrypted.",
+    )
+    vault_mount: str = _setting(Kind.TEXT, "Path of Vault's transit engine.", default="transit")
+    vault_namespace: str = _setting(Kind.TEXT, "Vault namespace.", default="")
+    vault_ca_file: Path | None = _setting(
+        Kind.PATH, "CA certificates for Vault in PEM format, instead of those of the system."
+    )
+    vault_token_file: Path | None = _setting(
+        Kind.PATH,
+        "File with a Vault token. It is read again when Vault rejects the token, so Vault Agent can replace it.",
+    )
+    vault_token: Secret = _setting(
+        Kind.SECRET,
+        "The token itself, instead of `vault_token_file`. The server renews a renewable token.",
+        default=Secret(""),
+        flag="",
+    )
+    vault_role_id: str = _setting(
+        Kind.TEXT, "Role ID for Vault's AppRole login, instead of a token.", default=""
+    )
+    vault_secret_id: Secret = _setting(
+        Kind.SECRET,
+        "Secret ID for the AppRole login. `vault_secret_id_file` reads it from a file.",
+        default=Secret(""),
+        flag="",
+    )
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterSettings:
     """Cluster membership."""
 
@@ -522,6 +584,7 @@ class Settings:
     s3: S3Settings = S3Settings()
     storage: StorageSettings = StorageSettings()
     access: AccessSettings = AccessSettings()
+    kms: KmsSettings = KmsSettings()
     cluster: ClusterSettings = ClusterSettings()
     log: LogSettings = LogSettings()
     workers: int = _setting(

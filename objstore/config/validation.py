@@ -16,6 +16,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from objstore.config.addresses import parse_address, parse_network
+from objstore.config.kms import kms_problems
 from objstore.config.nodes import cluster_problems
 from objstore.config.settings import Secret, Settings, setting_rows
 from objstore.model.limits import INLINE_BYTES_MAX, KIB, MIB
@@ -291,5 +292,6 @@ _RULES = (
     _limits,
     _choices,
     _keys,
+    kms_problems,
     cluster_problems,
 )

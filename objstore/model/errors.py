@@ -408,6 +408,10 @@ class NoSuchWebsiteConfiguration(NotFound):
     """The bucket is no website (`bucket_name`)."""
 
 
+class KmsKeyNotFound(NotFound):
+    """No master key has the requested ID."""
+
+
 class NoSuchPath(NotFound):
     """Nothing of the server's own pages lives there."""
 
@@ -437,6 +441,14 @@ class NotModified(Conflict):
 
 class ConditionalRequestConflict(Conflict):
     """The key changed while a conditional upload was open (`condition`, `key`)."""
+
+
+class KmsKeyExists(Conflict):
+    """A master key has that name already."""
+
+
+class MasterKeyUnavailable(Conflict):
+    """A master key, or the secret key that encrypts it, is missing or wrong. An administrator has to act."""
 
 
 class NotEnoughDrives(Conflict):
@@ -476,6 +488,10 @@ class NotLeader(Unavailable):
 
 class LevelTooHigh(Unavailable):
     """The cluster feature level is above what a release supports. Only older releases raise this."""
+
+
+class KmsUnavailable(Unavailable):
+    """Vault is unreachable or sealed, or rejects the server's credentials."""
 
 
 class RingUnknown(Unavailable):

@@ -323,6 +323,11 @@ ERROR_CODES: Final[dict[type[ObjstoreError], S3ErrorCode]] = {
         403,
         "The operation is not valid for the object's storage class",
     ),
+    model.KmsKeyExists: S3ErrorCode("KMS.AlreadyExistsException", 409, "The key already exists."),
+    model.KmsKeyNotFound: S3ErrorCode("KMS.NotFoundException", 400, "Invalid keyId"),
+    model.MasterKeyUnavailable: S3ErrorCode(
+        "KMS.KMSInvalidStateException", 400, "The master key is not available."
+    ),
     model.NotEnoughDrives: S3ErrorCode("NotEnoughDrives", 409, "Not enough drives are available."),
     model.NotModified: S3ErrorCode("NotModified", 304, "Not Modified"),
     model.OperationAborted: S3ErrorCode(
@@ -350,6 +355,7 @@ ERROR_CODES: Final[dict[type[ObjstoreError], S3ErrorCode]] = {
     model.NotLeader: _AWAY,
     model.QuorumNotReached: _AWAY,
     model.LevelTooHigh: _AWAY,
+    model.KmsUnavailable: _AWAY,
     model.RingUnknown: _AWAY,
     model.SlowDown: _BUSY,
     # Clients retry every 503; waiting does not make room (s3 rule 1.7.8).

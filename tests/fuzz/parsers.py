@@ -18,6 +18,8 @@ from typing import Final
 from urllib.parse import quote, urlencode
 
 from objstore.api.minio import encryption
+from objstore.config.kms import parse_secret_keys
+from objstore.config.text import decode
 from objstore.model.checksum import ChecksumAlgorithm
 from objstore.model.errors import InvariantError, ObjstoreError
 from objstore.model.instant import Instant
@@ -383,6 +385,16 @@ def fuzz_checksums(data: bytes) -> None:
         if found is not None:
             shown = {f"x-amz-checksum-{found.algorithm.value}": checksums.checksum_text(found)}
             assert checksums.object_checksum(shown) == found
+
+
+def fuzz_key_file(data: bytes) -> None:
+    """The file with the secret keys of the key ring: it yields whole keys, or an error."""
+    try:
+        keys = parse_secret_keys(decode(data))
+    except ValueError:
+        return
+    assert {len(key) for key in keys} == {32}
+    assert parse_secret_keys("\n".join(key.hex() for key in keys)) == keys
 
 
 def fuzz_metadata(data: bytes) -> None:

@@ -17,7 +17,8 @@ import pytest
 HERE = Path(__file__).resolve().parent
 CORPUS = HERE / "corpus"
 PARSERS = (
-    "authorization", "aws_chunked", "checksums", "copy_source", "dates", "document", "form", "forwarded", "headers", "metadata",
+    "authorization", "aws_chunked", "checksums", "copy_source", "dates", "document", "form", "forwarded", "headers", "key_file",
+    "metadata",
     "minio_body", "minio_policy", "presigned", "ranges", "tagging", "target", "tokens", "xml",
 )  # fmt: skip
 SEARCH_S = 1

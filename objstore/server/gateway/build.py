@@ -28,6 +28,7 @@ from objstore.cluster.feature_level import FeatureGate
 from objstore.config.addresses import ANY_HOST, host_names, parse_address
 from objstore.config.root_keys import RootKeys
 from objstore.config.settings import ListenSettings, Settings
+from objstore.encryption.key_service import KeyService
 from objstore.machine import ThreadPool
 from objstore.metadata.catalog import Catalog
 from objstore.model.instant import Clock
@@ -100,6 +101,7 @@ class Gateway(Struct, frozen=True):
     """Below which a host names a bucket."""
     catalog: Catalog
     """`GatewayParts.catalog` behind the feature gate. All code that submits commands must use this one."""
+    keys: KeyService
     parts: GatewayParts
     instruments: Instruments
 
@@ -144,6 +146,7 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
     directory.now = parts.clock.now
     quotas = AccountQuotas(directory.quota_of, registry, parts.catalog, parts.clock)
     catalog = with_spread_writes(catalog, parts.ids, lambda: quotas.under_way)
+    keys = KeyService(parts.control, settings.kms, clock=parts.clock, region=settings.s3.region)
     services = Services(
         settings,
         registry=registry,
@@ -153,6 +156,7 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
         hash_pool=hash_pool,
         principals=PrincipalIds(directory),
         control=parts.control,
+        keys=keys,
     )
     refused = DenialLog(directory, parts.clock)
     edge = _edge(parts, registry, identities, refused)
@@ -161,6 +165,7 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
     fast_path = _fast_path(parts, edge, pipeline, directory)
     with ExitStack() as stack:
         stack.callback(hash_pool.shutdown, wait=False)
+        stack.callback(keys.close)
         instruments = stack.enter_context(
             open_instruments(settings, parts.metrics, edge, directory, pipeline.new_request_id)
         )
@@ -189,6 +194,7 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
             queries,
             edge.names,
             catalog,
+            keys,
             parts,
             instruments,
         )

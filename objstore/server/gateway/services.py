@@ -10,6 +10,7 @@ from objstore.api.pipeline import Handler
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.feature_level import FeatureGate
 from objstore.config.settings import Settings
+from objstore.encryption.key_service import KeyService
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.partitioning import CLUSTER_SPREAD
 from objstore.model.errors import check
@@ -54,7 +55,9 @@ class Services:
         hash_pool: Executor,
         principals: PrincipalIds,
         control: ControlStore,
+        keys: KeyService,
     ) -> None:
+        self.keys = keys
         ingest = Ingest(
             data,
             inline_bytes_max=settings.storage.inline_bytes_max,

@@ -44,7 +44,7 @@ def test_every_leaf_has_its_own_row(kind: type[ObjstoreError]) -> None:
     """An error without a row would answer like its family and nobody would notice."""
     assert kind in ERROR_CODES
     row = ERROR_CODES[kind]
-    assert row.code.isalnum()
+    assert row.code.removeprefix("KMS.").isalnum()
     assert row.message
 
 

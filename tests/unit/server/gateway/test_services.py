@@ -13,7 +13,7 @@ from objstore.server.gateway.services import Services
 
 
 def services():
-    parts = ("registry", "catalog", "data", "ids", "hash_pool", "principals", "control")
+    parts = ("registry", "catalog", "data", "ids", "hash_pool", "principals", "control", "keys")
     return Services(Settings(), **dict.fromkeys(parts))
 
 
