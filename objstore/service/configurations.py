@@ -77,7 +77,7 @@ class ConfigurationService:
         _, (value,) = await self._items.read(bucket, (kind,))
         return cast("T | None", value)
 
-    async def create_bucket(
+    async def create_with_setting(
         self, record: BucketRecord, kind: ConfigurationKind[T], value: T, now: Instant
     ) -> bool:
         """Create a bucket that has a setting from the moment it is visible. Return False if the name is taken."""
