@@ -86,7 +86,9 @@ _KEYS: Final[Mapping[str, frozenset[str]]] = {
         _WRITES,
     ),
     **_keys(
-        "s3:object-lock-legal-hold s3:object-lock-mode s3:object-lock-retain-until-date",
+        """
+        s3:object-lock-legal-hold s3:object-lock-mode s3:object-lock-remaining-retention-days s3:object-lock-retain-until-date
+        """,
         actions_named("s3", "PutObject PutObjectLegalHold PutObjectRetention"),
     ),
     **_keys("iam:PermissionsBoundary", _IAM),

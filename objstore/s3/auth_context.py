@@ -8,16 +8,19 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from enum import Enum
+from types import MappingProxyType
 from typing import Final, NamedTuple
 from urllib.parse import parse_qsl
 
-from objstore.model.instant import Instant
+from objstore.model.instant import MS_PER_DAY, Instant
 from objstore.model.names import CanonicalId
+from objstore.model.object_lock import ObjectLock, Retention
 from objstore.model.objects import BucketRecord, Tags
 from objstore.policy.caller import Caller
 from objstore.policy.condition_keys import is_carried_by
 from objstore.s3.copy_source import parse_source
 from objstore.s3.dates import iso_date
+from objstore.s3.object_lock import BYPASS_HEADER, date_text, lock_of, status_text
 from objstore.s3.operation import Further, Operation, Scope
 from objstore.s3.request import S3Request
 from objstore.s3.signature import Mechanism
@@ -40,6 +43,7 @@ class Fact(Enum):
     OBJECT_TAGS = "tags of the object"
     OBJECT_OWNER = "whose the object is"
     DOCUMENT = "the document of the request"
+    UPLOAD = "the encryption of the multipart upload"
     WHOLE_REQUEST = "what a recognised request does not show"
 
 
@@ -90,6 +94,10 @@ class AuthorizationContext(NamedTuple):
     """`LocationConstraint` of CreateBucket, empty if it has none; None until the document is read."""
     region: str = ""
     """Of the server, for requests that address no existing bucket."""
+    request_lock: ObjectLock | None = None
+    """The document of PutObjectRetention or PutObjectLegalHold; None until it is read."""
+    upload_headers: Mapping[str, str] | None = MappingProxyType({})
+    """The encryption headers of the multipart upload that the request continues; None until it is looked up."""
 
     def lookup(self, name: str) -> tuple[str, ...] | None:
         """Return the request's values for a lower-case condition key."""
@@ -126,8 +134,16 @@ def actions_of(asked: AuthorizationContext) -> Iterable[str]:
     for further in operation.further:
         if further.is_in_document:
             continue
-        if not further.headers or any(header in headers for header in further.headers):
+        if not further.headers or any(_asks_for(headers, name) for name in further.headers):
             yield action_of(further, has_version=has_version)
+
+
+def _asks_for(headers: Mapping[str, str], name: str) -> bool:
+    """Return whether a header needs its permission. A flag that is `false` requests nothing."""
+    return name in headers and (name not in _FLAGS or headers[name].lower() != "false")
+
+
+_FLAGS: Final = (BYPASS_HEADER, "x-amz-bucket-object-lock-enabled")
 
 
 def action_of(permission: Further, *, has_version: bool) -> str:
@@ -213,6 +229,44 @@ def _copy_source(asked: AuthorizationContext) -> str | None:
     return f"{bucket}/{key.decode()}"
 
 
+def _of_upload(name: str) -> Callable[[AuthorizationContext], str | None]:
+    def read(asked: AuthorizationContext) -> str | None:
+        if asked.upload_headers is None:
+            raise FactAway(Fact.UPLOAD)
+        return asked.upload_headers.get(name) or asked.request.headers.get(name)
+
+    return read
+
+
+def _requested_lock(asked: AuthorizationContext) -> ObjectLock:
+    """Return the lock that the request would store. The operations that take a document ignore lock headers."""
+    if asked.operation.name not in ("PutObjectRetention", "PutObjectLegalHold"):
+        return lock_of(asked.request.headers) or ObjectLock()
+    if asked.request_lock is None:
+        raise FactAway(Fact.DOCUMENT)
+    return asked.request_lock
+
+
+def _legal_hold(asked: AuthorizationContext) -> str | None:
+    is_on = _requested_lock(asked).legal_hold
+    return None if is_on is None else status_text(is_on)
+
+
+def _of_retention(
+    read: Callable[[Retention, Instant], str],
+) -> Callable[[AuthorizationContext], str | None]:
+    def value(asked: AuthorizationContext) -> str | None:
+        retention = _requested_lock(asked).retention
+        return None if retention is None else read(retention, asked.now)
+
+    return value
+
+
+def _remaining_days(retention: Retention, now: Instant) -> str:
+    """Round up, so that a retention cannot exceed a limit by part of a day."""
+    return str(-((now - retention.until) // MS_PER_DAY))
+
+
 def _owner_account(asked: AuthorizationContext) -> str | None:
     if asked.bucket is None:
         return asked.caller.identity.account_id or None
@@ -264,9 +318,12 @@ _FACTS: Final[Mapping[str, Callable[[AuthorizationContext], str | None]]] = {
     "s3:if-none-match": _of_header("if-none-match"),
     "s3:locationconstraint": _location,
     "s3:max-keys": _of_query("max-keys"),
-    "s3:object-lock-legal-hold": _of_header("x-amz-object-lock-legal-hold"),
-    "s3:object-lock-mode": _of_header("x-amz-object-lock-mode"),
-    "s3:object-lock-retain-until-date": _of_header("x-amz-object-lock-retain-until-date"),
+    "s3:object-lock-legal-hold": _legal_hold,
+    "s3:object-lock-mode": _of_retention(lambda retention, _: retention.mode.value),
+    "s3:object-lock-remaining-retention-days": _of_retention(_remaining_days),
+    "s3:object-lock-retain-until-date": _of_retention(
+        lambda retention, _: date_text(retention.until)
+    ),
     "s3:objectcreationoperation": lambda asked: _CREATIONS.get(asked.operation.name),
     "s3:prefix": _of_query("prefix"),
     "s3:resourceaccount": _owner_account,
@@ -276,6 +333,10 @@ _FACTS: Final[Mapping[str, Callable[[AuthorizationContext], str | None]]] = {
     "s3:versionid": _version_id,
     "s3:x-amz-content-sha256": _payload_hash,
     "s3:x-amz-copy-source": _copy_source,
+    "s3:x-amz-server-side-encryption": _of_upload("x-amz-server-side-encryption"),
+    "s3:x-amz-server-side-encryption-aws-kms-key-id": _of_upload(
+        "x-amz-server-side-encryption-aws-kms-key-id"
+    ),
 }
 
 

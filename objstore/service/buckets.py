@@ -16,14 +16,17 @@ from objstore.model.errors import (
     InvalidArgument,
     InvalidBucketAclWithObjectOwnership,
     InvalidBucketName,
+    InvalidBucketState,
     NoSuchTagSet,
     OperationAborted,
     TooManyTags,
 )
 from objstore.model.limits import BUCKET_TAGS_MAX, BUCKETS_PER_PAGE_MAX
 from objstore.model.names import is_bucket_name
+from objstore.model.object_lock import LockConfiguration
 from objstore.model.objects import BucketRecord, Tags, Versioning
 from objstore.s3.acl import WITH_LISTS, for_others
+from objstore.s3.configurations.object_lock import OBJECT_LOCK, has_object_lock
 from objstore.s3.inputs import (
     BucketInput,
     CreateBucketInput,
@@ -42,6 +45,7 @@ from objstore.s3.outputs import (
     TaggingOutput,
 )
 from objstore.s3.signature.outcome import RegionPolicy
+from objstore.service.configurations import ConfigurationService
 from objstore.service.ports import Call, Ids
 from objstore.service.registry import BUCKETS_AT_ONCE, BucketRegistry
 
@@ -56,11 +60,12 @@ _REGION_OF_AWS = re.compile(r"(?:af|ap|ca|cn|eu|il|me|mx|sa|us)(?:-[a-z]+)+-[1-9
 class BucketService:
     """The operations whose subject is a bucket."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - its collaborators and the settings of new buckets
         self,
         registry: BucketRegistry,
         catalog: Catalog,
         ids: Ids,
+        configurations: ConfigurationService,
         *,
         regions: RegionPolicy,
         spread: int,
@@ -69,6 +74,7 @@ class BucketService:
         self._registry = registry
         self._catalog = catalog
         self._ids = ids
+        self._configurations = configurations
         self._region = regions.region
         self._is_region_strict = regions.strict
         self._spread = spread
@@ -151,11 +157,18 @@ class BucketService:
                 ownership=ownership,
                 acl=acl,
             )
-            if await self._registry.publish(record, call.now):
+            if await self._publish(call, request, record):
                 return CreateBucketOutput(request.bucket, self._region)
             existing = await self._registry.find(request.bucket)
         self._judge_repeat(call, request, existing)
         return CreateBucketOutput(request.bucket, self._region)
+
+    async def _publish(self, call: Call, request: CreateBucketInput, record: BucketRecord) -> bool:
+        if not request.object_lock_enabled:
+            return await self._registry.publish(record, call.now)
+        return await self._configurations.create_with_setting(
+            record, OBJECT_LOCK, LockConfiguration(), call.now
+        )
 
     async def head_bucket(self, _: Call, request: BucketInput) -> HeadBucketOutput:
         """Tell that the bucket is there (s3 rule 1.3.10)."""
@@ -187,6 +200,8 @@ class BucketService:
         self, call: Call, request: PutBucketVersioningInput
     ) -> EmptyOutput:
         """Enable or suspend versioning; in force for every write that begins after the answer."""
+        if request.versioning is not Versioning.ENABLED and has_object_lock(call.bucket):
+            raise InvalidBucketState
         await self._registry.versioning.put(call.bucket, request.versioning, call.now)
         return EmptyOutput()
 
@@ -245,5 +260,6 @@ class BucketService:
         if existing.owner != call.identity.canonical_id:
             raise BucketAlreadyExists(bucket_name=request.bucket)
         region = request.location_constraint or self._region
-        if region != _REGION_WITH_QUIET_REPEATS or request.tags:
+        lacks_lock = request.object_lock_enabled and not has_object_lock(existing)
+        if region != _REGION_WITH_QUIET_REPEATS or request.tags or lacks_lock:
             raise BucketAlreadyOwnedByYou(bucket_name=request.bucket)

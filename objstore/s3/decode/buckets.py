@@ -81,22 +81,19 @@ def create_bucket(request: S3Request, document: Element | None) -> CreateBucketI
         raise InvalidBucketName(bucket_name=name)
     headers = request.headers
     refusals.refuse(headers, refusals.ACCESS_HEADERS)
-    _judge_lock(headers)
+    has_lock = _is_lock_enabled(headers)
     ownership = _ownership(headers)
     if headers.get(_NAMESPACE, "global") != "global":
         raise refusals.not_implemented(_NAMESPACE)
     acl = acl_of(headers)
     location, tags = _configuration(document)
-    return CreateBucketInput(name, location, tags, ownership=ownership, acl=acl)
+    return CreateBucketInput(name, location, tags, has_lock, ownership=ownership, acl=acl)
 
 
-def _judge_lock(headers: Headers) -> None:
-    """Let `false` through, which is what every bucket is."""
-    value = headers.get(_LOCK_ENABLED)
-    if value is None or value.lower() == "false":
-        return
-    if value.lower() == "true":
-        raise refusals.not_implemented(_LOCK_ENABLED)
+def _is_lock_enabled(headers: Headers) -> bool:
+    value = headers.get(_LOCK_ENABLED, "false")
+    if value.lower() in {"true", "false"}:
+        return value.lower() == "true"
     raise invalid_argument(
         f"Invalid {_LOCK_ENABLED} header: {value}", name=_LOCK_ENABLED, value=value
     )

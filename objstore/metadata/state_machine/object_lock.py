@@ -1,0 +1,78 @@
+"""Object lock in the state machine: the checks that commands on versions call before their first write. Pure.
+
+The partition's own copy of the bucket settings decides, because a gateway's copy can be stale. A gateway that does not know of
+the lock sends no trusted time, and no retention period has ended for such a command.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from objstore.metadata.state_machine.commands import SetLegalHold, SetRetention
+from objstore.metadata.state_machine.records import VersionRow, version_of
+from objstore.metadata.state_machine.state import BucketPartition
+from objstore.model.errors import BadRequestError, ObjectLocked
+from objstore.model.instant import Instant
+from objstore.model.object_lock import ObjectLock, is_protected, may_replace
+from objstore.model.objects import ObjectVersion
+
+__all__ = [
+    "changed_lock",
+    "check_lockable",
+    "check_removable",
+    "has_object_lock",
+    "with_default_retention",
+]
+
+_NO_LOCK: Final = ObjectLock()
+_NO_TIME: Final = Instant(0)
+
+
+def has_object_lock(shard: BucketPartition) -> bool:
+    return shard.settings is not None and shard.settings.lock is not None
+
+
+def check_lockable(shard: BucketPartition) -> None:
+    """Reject a lock that this partition would not enforce."""
+    if not has_object_lock(shard):
+        raise BadRequestError("Bucket is missing Object Lock Configuration")
+
+
+def check_removable(
+    shard: BucketPartition, row: VersionRow, now: Instant | None, *, bypass_governance: bool
+) -> None:
+    """Raise `ObjectLocked` for a protected version, and `CorruptRecord` if its lock cannot be read."""
+    if row.is_delete_marker or not has_object_lock(shard):
+        return
+    if is_protected(version_of(row).lock, now or _NO_TIME, bypass_governance=bypass_governance):
+        raise ObjectLocked
+
+
+def with_default_retention(
+    shard: BucketPartition, version: ObjectVersion, start: Instant
+) -> ObjectVersion:
+    """Give a new version the bucket's default unless it has a retention. A legal hold does not replace the default."""
+    if version.lock is not None:
+        check_lockable(shard)
+    configuration = None if shard.settings is None else shard.settings.lock
+    lock = version.lock or _NO_LOCK
+    if configuration is None or configuration.mode is None or lock.retention is not None:
+        return version
+    return replace(version, lock=replace(lock, retention=configuration.default_retention(start)))
+
+
+def changed_lock(
+    shard: BucketPartition, present: ObjectLock | None, command: SetRetention | SetLegalHold
+) -> ObjectLock | None:
+    """Return the lock of a version after a command. Raises `ObjectLocked` if the command would weaken its retention."""
+    check_lockable(shard)
+    lock = present or _NO_LOCK
+    if isinstance(command, SetLegalHold):
+        return replace(lock, legal_hold=command.is_on)
+    now, bypasses = command.trusted_at or _NO_TIME, command.bypass_governance
+    if not may_replace(lock.retention, command.retention, now, bypass_governance=bypasses):
+        raise ObjectLocked
+    lock = replace(lock, retention=command.retention)
+    return None if lock == _NO_LOCK else lock

@@ -1,0 +1,100 @@
+"""A `Catalog` that adds the trusted time to commands for buckets with object lock, and counts denials and bypasses."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Awaitable
+from typing import Any, TypeVar, cast
+
+import structlog
+from msgspec.structs import replace
+
+from objstore.metadata.catalog import Catalog
+from objstore.metadata.state_machine.commands import (
+    Command,
+    CommandResult,
+    CompleteUpload,
+    DeleteVersion,
+    PutVersion,
+    SetRetention,
+)
+from objstore.model.errors import ObjectLocked
+from objstore.model.names import ObjectKey
+from objstore.model.objects import BucketRecord
+from objstore.model.trusted_time import ReadTrustedTime
+from objstore.s3.configurations.object_lock import has_object_lock
+from objstore.service.ports import Ids
+from objstore.service.versions import key_text
+
+__all__ = ["with_object_lock"]
+
+_Catalog = TypeVar("_Catalog", bound=Catalog)
+
+_log = structlog.get_logger("objstore.lock")
+
+
+def with_object_lock(
+    catalog: _Catalog, ids: Ids, trusted_time: ReadTrustedTime, events: Counter[str]
+) -> _Catalog:
+    """Return the catalog with a `submit` for buckets with object lock. `events` is `Metrics.lock_events`."""
+    return cast("_Catalog", _LockingCatalog(catalog, ids, trusted_time, events))
+
+
+class _LockingCatalog:
+    def __init__(
+        self, catalog: Catalog, ids: Ids, trusted_time: ReadTrustedTime, events: Counter[str]
+    ) -> None:
+        self._catalog = catalog
+        self._ids = ids
+        self._trusted_time = trusted_time
+        self._events = events
+
+    def __getattr__(self, name: str) -> Any:
+        """Forward any other method. It is cached, so that later calls cost nothing extra."""
+        method = getattr(self._catalog, name)
+        setattr(self, name, method)
+        return method
+
+    def submit(
+        self, bucket: BucketRecord, key: ObjectKey, command: Command
+    ) -> Awaitable[CommandResult]:
+        if bucket.configurations and has_object_lock(bucket):
+            if isinstance(command, PutVersion | CompleteUpload):
+                return self._write(bucket, key, command)
+            if isinstance(command, DeleteVersion | SetRetention):
+                return self._release(bucket, key, command)
+        return self._catalog.submit(bucket, key, command)
+
+    async def _write(
+        self, bucket: BucketRecord, key: ObjectKey, command: PutVersion | CompleteUpload
+    ) -> CommandResult:
+        start = (await self._trusted_time()).latest
+        return await self._catalog.submit(bucket, key, replace(command, trusted_at=start))
+
+    async def _release(
+        self, bucket: BucketRecord, key: ObjectKey, command: DeleteVersion | SetRetention
+    ) -> CommandResult:
+        """Try without the bypass first, so that only a bypass that overrode a retention is counted and logged."""
+        change = "deletion" if isinstance(command, DeleteVersion) else "retention_change"
+        command = replace(command, trusted_at=(await self._trusted_time()).earliest)
+        try:
+            try:
+                plain = replace(command, bypass_governance=False)
+                return await self._catalog.submit(bucket, key, plain)
+            except ObjectLocked:
+                if not command.bypass_governance:
+                    raise
+            # The rejection is the stored result of the first operation ID.
+            result = await self._catalog.submit(bucket, key, replace(command, op_id=self._ids.op()))
+        except ObjectLocked:
+            self._events[f"denied_{change}"] += 1
+            raise
+        self._events[f"bypassed_{change}"] += 1
+        _log.info(
+            "governance_bypassed",
+            change=change,
+            bucket=bucket.name,
+            key=key_text(key),
+            version_id=command.version_id,
+        )
+        return result
