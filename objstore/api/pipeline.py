@@ -304,6 +304,8 @@ class _Exchange:
             body=self._body,  # type: ignore[arg-type]  # None only for operations without a stream
             permission=permits,
             bucket_url=_bucket_url(request, app._public_url),
+            has_content_md5="content-md5" in request.headers,
+            is_from_console=known is not None,
         )
         output = await _served(handler, call, typed, permits)
         scope[REPEATABLE] = True

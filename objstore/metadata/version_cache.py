@@ -33,6 +33,8 @@ from objstore.metadata.state_machine.commands import (
     PutVersion,
     RaiseFence,
     ReplaceExtent,
+    SetLegalHold,
+    SetRetention,
     SetTags,
     UpdateAttributes,
 )
@@ -51,6 +53,8 @@ _WITH_KEY: Final = (
     DeleteKey,
     DeleteVersion,
     SetTags,
+    SetRetention,
+    SetLegalHold,
     CompleteUpload,
     MoveShards,
     ReplaceExtent,

@@ -186,6 +186,10 @@ class IllegalVersioningConfiguration(InvalidRequest):
     """The versioning document carries no Status."""
 
 
+class InvalidRetentionPeriod(InvalidRequest):
+    """A default retention period is not positive (`argument_name`, `argument_value`)."""
+
+
 class MalformedXml(InvalidRequest):
     """The document is not well formed or does not fit its schema."""
 
@@ -325,6 +329,10 @@ class AccessDenied(Denied):
     """Refused (`headers_not_signed`, `expires`, `server_time` where they explain it)."""
 
 
+class ObjectLocked(Denied):
+    """A retention period or a legal hold protects the version."""
+
+
 class InvalidAccessKeyId(Denied):
     """The access key is unknown (`aws_access_key_id`)."""
 
@@ -386,6 +394,10 @@ class NoSuchEncryptionConfiguration(NotFound):
 
 class NoSuchLifecycleConfiguration(NotFound):
     """The bucket has no lifecycle rules (`bucket_name`)."""
+
+
+class NoSuchObjectLock(NotFound):
+    """The version has no retention, or never had a legal hold."""
 
 
 class NoSuchObjectLockConfiguration(NotFound):
@@ -453,6 +465,10 @@ class MasterKeyUnavailable(Conflict):
 
 class NotEnoughDrives(Conflict):
     """Too few drives are left for the width of a ring (`drives`, `width`)."""
+
+
+class InvalidBucketState(Conflict):
+    """Object lock needs versioning to be enabled."""
 
 
 class InvalidObjectState(Conflict):

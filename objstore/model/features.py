@@ -52,7 +52,15 @@ SPREAD_BUCKETS: Final = Feature(
 )
 """Also `BucketRecord.spread` above 1. Older releases store that field, but do not handle such a bucket correctly."""
 
-OBJECT_LOCK: Final = Feature("object lock", 2, ("ObjectVersion.lock", "Upload.lock"))
+OBJECT_LOCK: Final = Feature(
+    "object lock",
+    2,
+    (
+        *("?object-lock", "ObjectVersion.lock", "Upload.lock", "SetRetention", "SetLegalHold"),
+        *("PutVersion.trusted_at", "CompleteUpload.trusted_at"),
+        *("DeleteVersion.trusted_at", "DeleteVersion.bypass_governance"),
+    ),
+)
 
 LIFECYCLE: Final = Feature("lifecycle rules", 2, ())
 

@@ -36,6 +36,8 @@ __all__ = [
     "PART_BYTES_MIN",
     "PRESIGNED_EXPIRES_S_MAX",
     "REDIRECT_LOCATION_BYTES_MAX",
+    "RETENTION_DAYS_MAX",
+    "RETENTION_YEARS_MAX",
     "SINGLE_PUT_BYTES_MAX",
     "SLICE_ROWS_MAX",
     "TAG_KEY_UNITS_MAX",
@@ -106,6 +108,10 @@ TAG_VALUE_UNITS_MAX: Final = 256
 CORS_RULES_MAX: Final = 100
 """Maximum CORS rules per bucket; S3 rule 6.5.1."""
 
+RETENTION_DAYS_MAX: Final = 36_500
+"""Longest default retention period of a bucket, in days; S3 rule 4.16.3."""
+RETENTION_YEARS_MAX: Final = 100
+"""Longest default retention period of a bucket, in years; S3 rule 4.16.3."""
 CLOCK_SKEW_MS_MAX: Final = 15 * 60 * 1000
 """Maximum clock skew between a client and the server, in either direction; S3 rule 2.2.11."""
 PRESIGNED_EXPIRES_S_MAX: Final = 7 * 24 * 3600

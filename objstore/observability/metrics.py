@@ -12,6 +12,7 @@ Names, labels and units are a public interface. docs/metrics.md lists them.
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from time import monotonic
 from typing import TYPE_CHECKING, NamedTuple
@@ -38,6 +39,12 @@ __all__ = ["AuditCounts", "Gauge", "Metrics", "ProcessCounts", "Totals"]
 
 _LAG_SAMPLE_S = 0.5
 _OUTCOMES = ("success", "client_error", "server_error")
+_LOCK_EVENTS = (
+    "denied_deletion",
+    "denied_retention_change",
+    "bypassed_deletion",
+    "bypassed_retention_change",
+)
 _log = structlog.get_logger("objstore.metrics")
 
 
@@ -76,6 +83,7 @@ class ProcessCounts(msgspec.Struct, frozen=True, array_like=True, omit_defaults=
     open_files: float
     resident_bytes: float
     audit: AuditCounts | None = None
+    lock_events: dict[str, int] = {}
 
 
 class _Operation:
@@ -113,6 +121,8 @@ class Metrics:
         self.audit = AuditCounts()
         self._retired_audit = AuditCounts()
         """Of other processes. The audit log's thread writes to `audit`, so nothing else may."""
+        self.lock_events: Counter[str] = Counter()
+        """Denials and governance bypasses of object lock."""
         self.commit_batch = Histogram(BATCH_BOUNDS)
         """Commands that shared one commit of a metadata store."""
         self.commit_seconds = Histogram(SYNC_BOUNDS_S)
@@ -148,7 +158,12 @@ class Metrics:
         }
         audit = _sum_audit(self.audit, self._retired_audit)
         return ProcessCounts(
-            operations, self._counted(), _open_files(), machine.resident_bytes(), audit
+            operations,
+            self._counted(),
+            _open_files(),
+            machine.resident_bytes(),
+            audit,
+            dict(self.lock_events),
         )
 
     def _counted(self) -> list[HistogramCounts]:
@@ -182,6 +197,7 @@ class Metrics:
             own.bytes_out += counts.bytes_out
         for (_, _, histogram), more in zip(self._histograms(), other.histograms, strict=True):
             histogram.add(more)
+        self.lock_events.update(other.lock_events)
         if other.audit is not None:
             self._retired_audit = _sum_audit(self._retired_audit, other.audit)
 
@@ -259,6 +275,7 @@ class Metrics:
         yield from self._collect_requests()
         yield from self._collect_histograms()
         yield from self._collect_audit()
+        yield self._collect_lock_events()
 
     def _collect_requests(self) -> Iterable[Metric]:
         with importing("prometheus_client"):
@@ -306,6 +323,16 @@ class Metrics:
             ("write_errors", "Failed or stalled writes to the audit log.", audit.write_errors),
         ):
             yield CounterMetricFamily(f"objstore_audit_{name}", meaning, count)
+
+    def _collect_lock_events(self) -> Metric:
+        with importing("prometheus_client"):
+            from prometheus_client.core import CounterMetricFamily  # noqa: PLC0415
+
+        meaning = "Deletions and retention changes that object lock denied, or that bypassed governance mode."
+        family = CounterMetricFamily("objstore_object_lock_events", meaning, labels=("event",))
+        for event in _LOCK_EVENTS:
+            family.add_metric((event,), self.lock_events[event])
+        return family
 
     def _collect_histograms(self) -> Iterator[Metric]:
         with importing("prometheus_client"):

@@ -162,6 +162,10 @@ _BAD_REQUESTS: Final[dict[type[ObjstoreError], tuple[str, str]]] = {
             "published schema."
         ),
     ),
+    model.InvalidRetentionPeriod: (
+        "InvalidRetentionPeriod",
+        "Default retention period must be a positive integer value.",
+    ),
     model.MalformedXml: (
         "MalformedXML",
         "The XML you provided was not well-formed or did not validate against our published schema",
@@ -214,6 +218,9 @@ ERROR_CODES: Final[dict[type[ObjstoreError], S3ErrorCode]] = {
     # --- who may
     model.Denied: S3ErrorCode("AccessDenied", 403, "Access Denied"),
     model.AccessDenied: S3ErrorCode("AccessDenied", 403, "Access Denied"),
+    model.ObjectLocked: S3ErrorCode(
+        "AccessDenied", 403, "Access Denied because object protected by object lock."
+    ),
     model.QuotaExceeded: S3ErrorCode(
         "QuotaExceeded", 403, "The request would exceed the bucket's quota."
     ),
@@ -255,6 +262,11 @@ ERROR_CODES: Final[dict[type[ObjstoreError], S3ErrorCode]] = {
     ),
     model.NoSuchLifecycleConfiguration: S3ErrorCode(
         "NoSuchLifecycleConfiguration", 404, "The lifecycle configuration does not exist"
+    ),
+    model.NoSuchObjectLock: S3ErrorCode(
+        "NoSuchObjectLockConfiguration",
+        404,
+        "The specified object does not have a ObjectLock configuration",
     ),
     model.NoSuchObjectLockConfiguration: S3ErrorCode(
         "ObjectLockConfigurationNotFoundError",
@@ -317,6 +329,11 @@ ERROR_CODES: Final[dict[type[ObjstoreError], S3ErrorCode]] = {
     ),
     model.DeleteMarkerNotAllowed: S3ErrorCode(
         "MethodNotAllowed", 405, "The specified method is not allowed against this resource."
+    ),
+    model.InvalidBucketState: S3ErrorCode(
+        "InvalidBucketState",
+        409,
+        "An Object Lock configuration is present on this bucket, so the versioning state cannot be changed.",
     ),
     model.InvalidObjectState: S3ErrorCode(
         "InvalidObjectState",

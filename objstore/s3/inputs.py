@@ -12,6 +12,7 @@ import msgspec
 
 from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
 from objstore.model.names import BucketName, ObjectKey, UploadId, VersionId
+from objstore.model.object_lock import ObjectLock
 from objstore.model.objects import (
     Conditions,
     ObjectAttributes,
@@ -52,6 +53,7 @@ __all__ = [
     "PutBucketTaggingInput",
     "PutBucketVersioningInput",
     "PutObjectInput",
+    "PutObjectLockInput",
     "PutObjectTaggingInput",
     "RangeSpec",
     "ReadConditions",
@@ -201,6 +203,15 @@ class GetObjectAttributesInput(msgspec.Struct, frozen=True, gc=False):
     part_number_marker: int
 
 
+class PutObjectLockInput(msgspec.Struct, frozen=True, gc=False):
+    """PutObjectRetention and PutObjectLegalHold, which each read their own part of `lock` (s3 rule 4.16.5)."""
+
+    key: ObjectKey
+    version_id: VersionId | None
+    lock: ObjectLock
+    bypass_governance: bool = False
+
+
 class DeleteObjectInput(msgspec.Struct, frozen=True, gc=False):
     """s3 rules 4.14.1 to 4.14.2."""
 
@@ -208,6 +219,8 @@ class DeleteObjectInput(msgspec.Struct, frozen=True, gc=False):
     key: ObjectKey
     version_id: VersionId | None = None
     conditions: Conditions = _NO_CONDITIONS
+    bypass_governance: bool | None = None
+    """None without the header."""
 
 
 class DeleteEntry(msgspec.Struct, frozen=True, gc=False):
@@ -224,6 +237,7 @@ class DeleteObjectsInput(msgspec.Struct, frozen=True, gc=False):
     bucket: BucketName
     entries: tuple[DeleteEntry, ...]
     is_quiet: bool
+    bypass_governance: bool = False
 
 
 class CopySource(msgspec.Struct, frozen=True, gc=False):

@@ -213,7 +213,7 @@ OBJECT_OPERATIONS: Final[tuple[Operation, ...]] = (
         "s3:GetObjectLegalHold",
         READ,
         parameters="versionId",
-        handler="refuse_without_object_lock",
+        handler="get_object_legal_hold",
     ),
     row(
         "PutObjectLegalHold",
@@ -223,7 +223,7 @@ OBJECT_OPERATIONS: Final[tuple[Operation, ...]] = (
         parameters="versionId",
         body=XML,
         needs_checksum=True,
-        handler="refuse_without_object_lock",
+        handler="put_object_legal_hold",
     ),
     row(
         "RenameObject",
@@ -247,7 +247,7 @@ OBJECT_OPERATIONS: Final[tuple[Operation, ...]] = (
         "s3:GetObjectRetention",
         READ,
         parameters="versionId",
-        handler="refuse_without_object_lock",
+        handler="get_object_retention",
     ),
     row(
         "PutObjectRetention",
@@ -258,7 +258,7 @@ OBJECT_OPERATIONS: Final[tuple[Operation, ...]] = (
         parameters="versionId",
         body=XML,
         needs_checksum=True,
-        handler="refuse_without_object_lock",
+        handler="put_object_retention",
     ),
     row("SelectObjectContent", "POST /B/K?select&select-type=2", "s3:GetObject", READ, body=XML),
     row(

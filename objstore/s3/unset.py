@@ -18,7 +18,6 @@ from objstore.model.errors import (
     NoSuchConfiguration,
     NoSuchEncryptionConfiguration,
     NoSuchLifecycleConfiguration,
-    NoSuchObjectLockConfiguration,
     NoSuchReplicationConfiguration,
     NoSuchWebsiteConfiguration,
     NotFound,
@@ -93,7 +92,6 @@ UNSET_SETTINGS: Final[tuple[UnsetSetting, ...]] = (
         root="NotificationConfiguration",
         put="PutBucketNotificationConfiguration",
     ),
-    UnsetSetting("GetObjectLockConfiguration", missing=NoSuchObjectLockConfiguration),
     UnsetSetting(
         "GetBucketReplication", "DeleteBucketReplication", missing=NoSuchReplicationConfiguration
     ),

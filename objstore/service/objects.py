@@ -36,6 +36,7 @@ from objstore.model.objects import (
     new_version,
 )
 from objstore.s3 import conditional, ranges
+from objstore.s3.configurations.object_lock import has_object_lock
 from objstore.s3.errors import error_code
 from objstore.s3.inputs import (
     DeleteEntry,
@@ -58,6 +59,7 @@ from objstore.s3.outputs import (
 )
 from objstore.service.attributes import resolve_attributes
 from objstore.service.ingest import Ingest
+from objstore.service.object_lock import with_readable_lock
 from objstore.service.ports import BodySource, Buffer, Call, Ids
 from objstore.service.quota import judge_room
 from objstore.service.reading import ObjectReader, part_span
@@ -192,12 +194,19 @@ class ObjectService:
         if request.version_id is None:
             deleted = await self._delete_key(call, request.key, request.conditions)
         else:
-            deleted = await self._delete_version(call, request.key, request.version_id, None)
+            deleted = await self._delete_version(
+                call,
+                request.key,
+                request.version_id,
+                None,
+                bypasses=bool(request.bypass_governance),
+            )
         return DeleteObjectOutput(deleted.is_delete_marker, deleted.version_id)
 
     async def delete_objects(self, call: Call, request: DeleteObjectsInput) -> DeleteObjectsOutput:
         """Delete many keys; each has its own outcome, in the order of the request (s3 rule 4.14.4)."""
         entries = request.entries
+        bypasses = request.bypass_governance and has_object_lock(call.bucket)
         results: list[DeleteResult | None] = [None] * len(entries)
         left = iter(_in_order(entries))
         # Each partition commits its own batch, so a spread bucket needs more deletes in flight to fill them.
@@ -206,7 +215,9 @@ class ObjectService:
         async def delete() -> None:
             for indexes in left:
                 for index in indexes:
-                    results[index] = await self._delete_entry(call, entries[index])
+                    results[index] = await self._delete_entry(
+                        call, entries[index], bypasses=bypasses
+                    )
 
         async with anyio.create_task_group() as group:
             for _ in range(min(at_once, len(entries))):
@@ -251,6 +262,10 @@ class ObjectService:
         version = visible(state, request.key, request.version_id, method=method, now=call.now)
         if version.tags and not call.permission.may_read_tags(version):
             version = msgspec.structs.replace(version, tags=())
+        if version.lock is not None:
+            version = with_readable_lock(
+                version, call.permission, is_named=request.version_id is not None
+            )
         is_not_modified = False
         try:
             conditional.evaluate_read(
@@ -329,7 +344,7 @@ class ObjectService:
         return _deleted(await self._catalog.submit(call.bucket, key, command))
 
     async def _delete_version(
-        self, call: Call, key: ObjectKey, version_id: VersionId, etag: str | None
+        self, call: Call, key: ObjectKey, version_id: VersionId, etag: str | None, *, bypasses: bool
     ) -> Deleted:
         command = DeleteVersion(
             op_id=self._ids.op(),
@@ -338,15 +353,20 @@ class ObjectService:
             key=key,
             version_id=version_id,
             etag=etag,
+            bypass_governance=bypasses,
         )
         return _deleted(await self._catalog.submit(call.bucket, key, command))
 
-    async def _delete_entry(self, call: Call, entry: DeleteEntry) -> DeleteResult:
+    async def _delete_entry(
+        self, call: Call, entry: DeleteEntry, *, bypasses: bool
+    ) -> DeleteResult:
         try:
             await call.permission.to_touch(entry.key, entry.version_id, entry.etag)
             if entry.version_id is None:
                 return await self._delete_entry_key(call, entry)
-            return await self._delete_entry_version(call, entry, entry.version_id)
+            return await self._delete_entry_version(
+                call, entry, entry.version_id, bypasses=bypasses
+            )
         except ObjstoreError as error:
             row = error_code(error)
             message = row.message if row.is_internal else error.message or row.message
@@ -363,13 +383,15 @@ class ObjectService:
         )
 
     async def _delete_entry_version(
-        self, call: Call, entry: DeleteEntry, text: str
+        self, call: Call, entry: DeleteEntry, text: str, *, bypasses: bool
     ) -> DeleteResult:
         if not is_version_id(text):
             # Here alone S3 does not tell an id that cannot be one from an unknown one.
             raise NoSuchVersion
         version_id = VersionId(text)
-        deleted = await self._delete_version(call, entry.key, version_id, entry.etag)
+        deleted = await self._delete_version(
+            call, entry.key, version_id, entry.etag, bypasses=bypasses
+        )
         if not deleted.found and version_id != NULL_VERSION:
             raise NoSuchVersion
         marker = version_id if deleted.is_delete_marker else None

@@ -52,7 +52,10 @@ class Permits:
         """Judge what only the document says."""
         tags: Tags = getattr(typed, "tags", ())
         location = getattr(typed, "location_constraint", None) or ""
-        asked = self._asked = self._asked._replace(request_tags=tags, location=location)
+        lock = getattr(typed, "lock", None)
+        asked = self._asked = self._asked._replace(
+            request_tags=tags, location=location, request_lock=lock
+        )
         if self._waits_for_document:
             await self._ask(judge, asked)
         for further in asked.operation.further:

@@ -241,3 +241,5 @@ class Call(msgspec.Struct, frozen=True):
     permission: Permission = None  # type: ignore[assignment]  # set for every request
     bucket_url: str = ""
     """Address of the bucket as the client reaches it, for `Location`."""
+    has_content_md5: bool = False
+    is_from_console: bool = False

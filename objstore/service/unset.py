@@ -1,4 +1,4 @@
-"""Handlers for S3 features that this store does not implement: unset bucket configurations, restores and Object Lock.
+"""Handlers for S3 features that this store does not implement: unset bucket configurations and restores.
 
 Get and Delete respond as S3 does for a bucket that was never configured (s3 rule 6.1). A Put that reaches this module requests
 the state already in force, so it succeeds and stores nothing.
@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from objstore.metadata.catalog import Catalog
 from objstore.model.errors import (
-    BadRequestError,
     InvalidObjectState,
 )
 from objstore.s3.inputs import BucketInput, ObjectInput, UnsetSettingInput
@@ -57,9 +56,3 @@ class UnsetService:
                 storage_class=version.storage_class,
             )
         return EmptyOutput(shown_id(state.versioning, version.version_id))
-
-    # --- locks --------------------------------------------------------------------------------------
-
-    async def refuse_without_object_lock(self, _: Call, __: ObjectInput) -> EmptyOutput:
-        """Refuse what only objects of a bucket with object lock have (s3 rule 4.16.5)."""
-        raise BadRequestError("Bucket is missing Object Lock Configuration")

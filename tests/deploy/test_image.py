@@ -66,7 +66,7 @@ def use_the_stand_in(container: str) -> None:
         MC_HOST_other=http://admin:admin-secret@localhost:9100 mc mb -p --region eu-north-1 other/open other/closed
         fails InvalidBucketName mc mb s3/A_B
         fails stand-in mc admin info s3
-        fails stand-in mc mb --with-lock s3/locked
+        mc mb --with-lock s3/locked
         test "$(status {URL}/closed)" = 403
         mc anonymous set download s3/closed
         test "$(status {URL}/closed)" = 200

@@ -10,6 +10,7 @@ import re
 import tempfile
 from collections import Counter
 from contextlib import suppress
+from datetime import timedelta
 from pathlib import Path
 from urllib.request import Request
 
@@ -42,6 +43,7 @@ NODE_JOBS = {
     "repairer",
     "garbage-collector",
     "trash-purger",
+    "clock-guard",
     "drive-gauges",
     "repair-gauges",
     "drive-capacity",
@@ -51,6 +53,8 @@ NODE_JOBS = {
 
 FAULTS = """
 import asyncio, copy, os, signal
+from objstore.jobs.clock_guard import ClockGuard
+from objstore.model.trusted_time import ClockState
 from objstore.jobs import bucket_recovery, gc
 from objstore.model.errors import DriveUnavailable
 from objstore.service.iam import directory
@@ -95,12 +99,21 @@ class SlowWatch:
             await asyncio.sleep(0.2)
             yield change
 
+read_clocks = ClockGuard._from_wall_clock
+
+def jumped(self):
+    state = read_clocks(self)
+    wall = state.wall + 172_800_000 * os.path.exists(os.environ["PYTHONPATH"] + "/jump")
+    return ClockState(state.uptime, wall, wall)
+
+ClockGuard._from_wall_clock = jumped
 view = directory.ControlView
 directory.ControlView = lambda store, *args, **more: view(SlowWatch(store), *args, **more)
 BucketRegistry._finish_removal, gc.TrashPurger.work = crash, fail
 """
-"""Runs in every server process. DeleteBucket kills its process after it marks the bucket, one job fails on request, and
-watches deliver IAM changes late. The bucket `spread` has 32 partitions in every backend, as after a cluster restore."""
+"""Runs in every server process. DeleteBucket kills its process after it marks the bucket, one job fails on request, the
+clock guard sees a jump of two days on request, and watches deliver IAM changes late.
+The bucket `spread` has 32 partitions in every backend, as after a cluster restore."""
 
 
 @pytest.fixture(params=system_rows(BACKENDS, "cluster"))
@@ -137,6 +150,7 @@ def test_backend(backend, workers, code):
         check_failing_job(store, code / "fail")
         check_bucket_recovery(store, code, options)
         check_spread_bucket(store)
+        check_object_lock(store, code / "jump")
         if backend != "single":
             check_offline_drive(store)
         if backend == "cluster":
@@ -320,6 +334,54 @@ def check_spread_bucket(store):
     assert [one["Key"] for one in s3.list_objects_v2(**target)["Contents"]] == keys
     folders = s3.list_objects_v2(**target, Delimiter="/")["CommonPrefixes"]
     assert [one["Prefix"] for one in folders] == ["0/", "1/", "2/"]
+
+
+def check_object_lock(store, jump):
+    """Every process applies the default retention, and only an accepted clock jump ends it."""
+    clients = [scatter(store.client(node, attempts=8)) for node in store.nodes]
+    s3, bucket = clients[0], {"Bucket": "locked"}
+    s3.create_bucket(**bucket, ObjectLockEnabledForBucket=True)
+    rule = {"DefaultRetention": {"Mode": "GOVERNANCE", "Days": 1}}
+    s3.put_object_lock_configuration(
+        **bucket, ObjectLockConfiguration={"ObjectLockEnabled": "Enabled", "Rule": rule}
+    )
+    for client in clients:
+        wait_until(lambda client=client: "locked" in str(client.list_buckets()), "the bucket")
+    versions = []
+    for number in range(6):
+        target = bucket | {"Key": str(number)}
+        written = clients[number % len(clients)].put_object(**target, Body=b"data")
+        versions.append(target | {"VersionId": written["VersionId"]})
+    until = s3.get_object_retention(**versions[0])["Retention"]["RetainUntilDate"]
+    assert until > s3.head_object(**versions[0])["LastModified"] + timedelta(hours=23)
+    s3.delete_object(**versions.pop(), BypassGovernanceRetention=True)
+
+    jump.touch()
+    for number, version in enumerate(versions):
+        with pytest.raises(ClientError, match="object lock"):
+            clients[number % len(clients)].delete_object(**version)
+    assert all("clock" in store.admin(node, "cluster")["problems"] for node in store.nodes)
+    found = totals(store)
+    assert found["objstore_object_lock_events_total", "denied_deletion"] == len(versions)
+    assert found["objstore_object_lock_events_total", "bypassed_deletion"] == 1
+    accept_clock(store)
+    for number, version in enumerate(versions):
+        clients[number % len(clients)].delete_object(**version)
+    jump.unlink()
+    accept_clock(store)
+
+
+def accept_clock(store):
+    request = AWSRequest("POST", f"{store.url(0)}/_/api/v1/clock/accept", data=b"{}")
+    S3SigV4Auth(Credentials(*ROOT_KEYS), "s3", "us-east-1").add_auth(request)
+
+    def is_accepted():
+        response = http_get(
+            Request(request.url, request.data, dict(request.headers), method="POST")
+        )
+        return not json.loads(response)["silent"]
+
+    wait_until(is_accepted, "every node to accept its clock")
 
 
 def check_offline_drive(store):

@@ -554,22 +554,6 @@ def test_rule_24_a_lock_that_nobody_holds_is_refused(place, label):
     assert place.ask("HEAD k").status == 404
 
 
-def test_rule_24_a_bucket_with_object_lock_is_not_made_without_it(place):
-    """Rule 24: `x-amz-bucket-object-lock-enabled: true` must not end in a bucket whose objects anyone can delete: it is 501
-    and there is no bucket. `false` asks for nothing.
-    """
-    name = f"/{place.bucket}-lock"
-    on, off = (
-        place.client.signed(
-            RawCall("PUT", name, (), (("x-amz-bucket-object-lock-enabled", value),))
-        )
-        for value in ("true", "false")
-    )
-    check_refusal(place.client.send(on), 501, "NotImplemented")
-    assert place.client.send(place.client.signed(RawCall("HEAD", name))).status == 404
-    assert place.client.send(off).status == 200
-
-
 def test_rule_25_requests_of_other_origins_are_served(place):
     """Rule 25: an Origin that no rule matches is no reason to refuse a real request: it is served, without CORS headers, so
     that a browser does not hand it to the page (6.5.5).

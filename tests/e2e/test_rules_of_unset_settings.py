@@ -100,7 +100,6 @@ WRITES = {
     "logging": b"<BucketLoggingStatus><LoggingEnabled/></BucketLoggingStatus>",
     "metrics&id=x": b"<MetricsConfiguration/>",
     "notification": b"<NotificationConfiguration><QueueConfiguration/></NotificationConfiguration>",
-    "object-lock": b"<ObjectLockConfiguration/>",
     "replication": b"<ReplicationConfiguration/>",
     "requestPayment": b"<RequestPaymentConfiguration><Payer>Requester</Payer></RequestPaymentConfiguration>",
     "website": b"<WebsiteConfiguration/>",
@@ -208,7 +207,11 @@ def test_rule_22_the_list_of_an_object_needs_the_object(place):
 def test_rule_22_locks_of_objects_need_a_bucket_with_locks(place, name):
     """Rule 22: 400 InvalidRequest for reads and writes, never a lock that does not hold (4.16.5)."""
     place.ask("PUT k", b"x")
-    for line, body in ((f"GET k?{name}", b""), (f"PUT k?{name}", b"<a/>")):
+    document = {
+        "retention": b"<Retention/>",
+        "legal-hold": b"<LegalHold><Status>ON</Status></LegalHold>",
+    }[name]
+    for line, body in ((f"GET k?{name}", b""), (f"PUT k?{name}", document)):
         answer = place.ask(line, body)
         check_refusal(answer, 400, "InvalidRequest")
         assert b"Bucket is missing Object Lock Configuration" in answer.body

@@ -55,9 +55,9 @@ DOCUMENTS = {
     "PUT ?lifecycle": (b"<LifecycleConfiguration/>", 501, "NotImplemented"),
     "PUT ?policy": (b"{}", 400, "MalformedPolicy"),
     "PUT ?cors": (CORS, 200, ""),
-    "PUT ?object-lock": (b"<ObjectLockConfiguration/>", 501, "NotImplemented"),
+    "PUT ?object-lock": (b"<ObjectLockConfiguration/>", 400, "MalformedXML"),
     "PUT k?retention": (b"<Retention/>", 400, "InvalidRequest"),
-    "PUT k?legal-hold": (b"<LegalHold/>", 400, "InvalidRequest"),
+    "PUT k?legal-hold": (b"<LegalHold><Status>ON</Status></LegalHold>", 400, "InvalidRequest"),
 }
 
 

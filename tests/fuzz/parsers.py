@@ -36,6 +36,7 @@ from objstore.s3 import (
     copy_source,
     dates,
     metadata,
+    object_lock,
     ranges,
     tagging,
     tokens,
@@ -44,6 +45,7 @@ from objstore.s3 import (
 from objstore.s3.bodies.aws_chunked import AwsChunkedDecoder
 from objstore.s3.bodies.form import FormDecoder
 from objstore.s3.checksums import expected_checksums
+from objstore.s3.configurations.object_lock import OBJECT_LOCK
 from objstore.s3.errors import error_reply
 from objstore.s3.form_fields import lowered, meant_by_form, with_file_name
 from objstore.s3.form_policy import parse_policy
@@ -430,6 +432,25 @@ def fuzz_forwarded(data: bytes) -> None:
     scope = {"headers": [*sent, (names[0], b"192.0.2.7, 10.0.0.1"), (names[1], b"http")]}
     proxies.apply(scope)
     assert (scope["client"][0], scope["scheme"]) == ("192.0.2.7", "http")
+
+
+def fuzz_object_lock(data: bytes) -> None:
+    """The documents and dates of object lock: whatever is accepted is written back with the same meaning (s3 rule 4.16)."""
+    if (instant := object_lock.parse_date(_text(data))) is not None:
+        assert object_lock.parse_date(object_lock.date_text(instant)) == instant
+    with _refusals_are_answers():
+        root = xml.decode(data, bytes_max=len(data))
+        if root.name == "LegalHold":
+            object_lock.parse_legal_hold(root)
+        elif root.name == OBJECT_LOCK.root:
+            value = OBJECT_LOCK.parse(root)
+            assert value is not None
+            written = xml.document(root.name, OBJECT_LOCK.render(value))
+            assert OBJECT_LOCK.parse(xml.decode(written, bytes_max=len(written))) == value
+            default = value.default_retention(_NOW)
+            assert default is None or default.until > _NOW
+        elif retention := object_lock.parse_retention(root):
+            assert object_lock.parse_date(object_lock.date_text(retention.until)) == retention.until
 
 
 def fuzz_minio_body(data: bytes) -> None:

@@ -156,8 +156,11 @@ def make_buckets(options: argparse.Namespace) -> None:
     versioning = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
     for target in options.targets:
         alias, bucket = find_bucket(target)
+        create = put(bucket, "", b"" if options.region == "us-east-1" else body)
+        if options.with_lock:
+            create = create.with_headers(("x-amz-bucket-object-lock-enabled", "true"))
         alias.request(
-            put(bucket, "", b"" if options.region == "us-east-1" else body),
+            create,
             tolerated="BucketAlreadyOwnedByYou" if options.ignore_existing else None,
         )
         if options.with_versioning:
@@ -228,6 +231,7 @@ def make_parser() -> Parser:
     parser.add_argument("targets", nargs="+")
     parser.add_argument("--ignore-existing", "-p", action="store_true")
     parser.add_argument("--region", default="us-east-1")
+    parser.add_argument("--with-lock", "-l", action="store_true")
     parser.add_argument("--with-versioning", action="store_true")
     parser.set_defaults(run=make_buckets)
     parser = command("anonymous", "set")

@@ -18,10 +18,12 @@ from objstore.metadata.state_machine.commands import (
     SetVersioning,
     UnfenceShard,
 )
+from objstore.metadata.state_machine.object_lock import has_object_lock
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
 from objstore.model.errors import (
     BucketNotEmpty,
     IllegalVersioningConfiguration,
+    InvalidBucketState,
     NoSuchBucket,
     OperationAborted,
 )
@@ -90,6 +92,8 @@ def set_versioning(state: CatalogState, shard: BucketPartition, command: SetVers
     """Change the versioning state; there is no way back to unset (s3 rule 4.15.1)."""
     if command.versioning is Versioning.UNSET and shard.versioning is not Versioning.UNSET:
         raise IllegalVersioningConfiguration
+    if command.versioning is not Versioning.ENABLED and has_object_lock(shard):
+        raise InvalidBucketState
     shard.versioning = command.versioning
     state.save_shard(shard)
     return DONE
@@ -136,9 +140,13 @@ def versioning_rank(generation: int, versioning: Versioning) -> tuple[int, bool]
 def advance_versioning(
     state: CatalogState, shard: BucketPartition, command: AdvanceVersioning
 ) -> Done:
-    """Keep the later of two versioning states, so that all partitions converge whatever the order of arrival."""
-    wanted = versioning_rank(command.generation, command.versioning)
+    """Keep the later of two versioning states, so that all partitions converge whatever the order of arrival.
+
+    Under object lock, versioning stays enabled. That state then outranks the suspension in the other partitions.
+    """
+    versioning = Versioning.ENABLED if has_object_lock(shard) else command.versioning
+    wanted = versioning_rank(command.generation, versioning)
     if wanted > versioning_rank(shard.generation, shard.versioning):
-        shard.generation, shard.versioning = command.generation, command.versioning
+        shard.generation, shard.versioning = command.generation, versioning
         state.save_shard(shard)
     return DONE

@@ -18,6 +18,7 @@ from objstore.model.bucket_settings import BucketSettings
 from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
 from objstore.model.instant import Instant
 from objstore.model.names import BucketId, DataId, ObjectKey, OpId, UploadId, VersionId
+from objstore.model.object_lock import Retention
 from objstore.model.objects import (
     Conditions,
     Extent,
@@ -60,6 +61,8 @@ __all__ = [
     "PutVersion",
     "RaiseFence",
     "ReopenShard",
+    "SetLegalHold",
+    "SetRetention",
     "SetTags",
     "SetVersioning",
     "UnfenceShard",
@@ -154,6 +157,8 @@ class PutVersion(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     version: ObjectVersion
     conditions: Conditions = Conditions()
     quota: Quota | None = None
+    trusted_at: Instant | None = None
+    """The latest trusted time, at which a default retention period starts. Only set for a bucket with object lock."""
 
 
 class DeleteKey(Command, frozen=True, array_like=True, tag=True, kw_only=True):
@@ -172,6 +177,9 @@ class DeleteVersion(Command, frozen=True, array_like=True, tag=True, kw_only=Tru
     version_id: VersionId
     etag: str | None = None
     """Condition of DeleteObjects on the version's ETag."""
+    trusted_at: Instant | None = None
+    """The earliest trusted time. Without it, no retention period has ended."""
+    bypass_governance: bool = False
 
 
 class SetTags(Command, frozen=True, array_like=True, tag=True, kw_only=True):
@@ -197,6 +205,25 @@ class UpdateAttributes(Command, frozen=True, array_like=True, tag=True, kw_only=
     version_id: VersionId | None
     tags: Tags | None = None
     acl: str | None = None
+
+
+class SetRetention(Command, frozen=True, array_like=True, tag=True, kw_only=True):
+    """Replace or remove the retention of a version. -> `Written` | `ObjectLocked`."""
+
+    key: ObjectKey
+    version_id: VersionId
+    retention: Retention | None
+    trusted_at: Instant | None = None
+    """As in `DeleteVersion`."""
+    bypass_governance: bool = False
+
+
+class SetLegalHold(Command, frozen=True, array_like=True, tag=True, kw_only=True):
+    """Place or remove the legal hold of a version. -> `Written`."""
+
+    key: ObjectKey
+    version_id: VersionId
+    is_on: bool
 
 
 class CreateUpload(Command, frozen=True, array_like=True, tag=True, kw_only=True):
@@ -237,6 +264,8 @@ class CompleteUpload(Command, frozen=True, array_like=True, tag=True, kw_only=Tr
     checksum_type: ChecksumType | None = None
     object_size: int | None = None
     quota: Quota | None = None
+    trusted_at: Instant | None = None
+    """As in `PutVersion`."""
 
 
 class AbortUpload(Command, frozen=True, array_like=True, tag=True, kw_only=True):
@@ -364,6 +393,8 @@ AnyCommand: TypeAlias = (
     | RaiseFence
     | ReplaceExtent
     | UpdateAttributes
+    | SetRetention
+    | SetLegalHold
     | FenceShard
     | UnfenceShard
     | DropFencedShard

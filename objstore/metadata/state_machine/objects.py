@@ -23,9 +23,16 @@ from objstore.metadata.state_machine.commands import (
     DeleteKey,
     DeleteVersion,
     PutVersion,
+    SetLegalHold,
+    SetRetention,
     SetTags,
     UpdateAttributes,
     Written,
+)
+from objstore.metadata.state_machine.object_lock import (
+    changed_lock,
+    check_removable,
+    with_default_retention,
 )
 from objstore.metadata.state_machine.records import (
     EMPTY_INLINE,
@@ -69,6 +76,7 @@ __all__ = [
     "judge_quota_of_upload",
     "key_text",
     "put_version",
+    "set_lock",
     "set_tags",
     "update_attributes",
 ]
@@ -92,7 +100,9 @@ def put_version(state: CatalogState, shard: BucketPartition, command: PutVersion
     if command.quota is not None:
         replaced = _replaced_null(state, shard, version.key, current)
         judge_quota(command.quota, shard, version.size, replaced)
-    return install(state, shard, version, current=current, at=command.at)
+    return install(
+        state, shard, version, current=current, at=command.at, trusted_at=command.trusted_at
+    )
 
 
 def is_same_write(record: bytes, body: Body) -> bool:
@@ -145,13 +155,16 @@ def install(
     *,
     current: VersionRow | None,
     at: Instant,
+    trusted_at: Instant | None,
 ) -> Written:
     """Make a version the current one; the versioning state says what happens to the one before."""
+    if shard.settings is not None or version.lock is not None:
+        version = with_default_retention(shard, version, max(at, trusted_at or at))
     key = version.key
     version_id = version.version_id if shard.versioning is Versioning.ENABLED else NULL_VERSION
     latest = current or _newest_hidden(state, shard, key)
     replaced = _replaced_null(state, shard, key, current)
-    body_lost = None if replaced is None else _body_of(replaced)
+    body_lost = None if replaced is None else _released_body(shard, replaced)
     # Writes begin here.
     sequence = state.next_sequence()
     last_modified = _after(latest, at)
@@ -196,7 +209,7 @@ def delete_key(state: CatalogState, shard: BucketPartition, command: DeleteKey) 
         return _leave_marker(state, shard, command, current)
     if current is None:
         return NOTHING_DELETED
-    body = _body_of(current)
+    body = _released_body(shard, current)
     state.remove_current(shard, key)
     shard.usage.objects -= 1
     _forget(state, shard, current, body, command.at)
@@ -212,7 +225,7 @@ def _leave_marker(
     version_id = command.marker.version_id if is_enabled else NULL_VERSION
     latest = current or _newest_hidden(state, shard, key)
     replaced = _replaced_null(state, shard, key, current)
-    body_lost = None if replaced is None else _body_of(replaced)
+    body_lost = None if replaced is None else _released_body(shard, replaced)
     # Writes begin here.
     marker = replace(
         command.marker,
@@ -246,7 +259,9 @@ def delete_version(state: CatalogState, shard: BucketPartition, command: DeleteV
         return NOTHING_DELETED
     if command.etag is not None and command.etag != row.etag:
         raise PreconditionFailed(condition="If-Match")
-    body = _body_of(row)
+    body = _released_body(
+        shard, row, command.trusted_at, bypass_governance=command.bypass_governance
+    )
     # Writes begin here.
     if is_current:
         state.remove_current(shard, key)
@@ -279,10 +294,19 @@ def update_attributes(
     return _update(state, shard, command, changes)
 
 
+def set_lock(
+    state: CatalogState, shard: BucketPartition, command: SetRetention | SetLegalHold
+) -> Written:
+    """Change the retention or the legal hold of a version."""
+    row, _ = _find(state, shard, command.key, command.version_id)
+    lock = changed_lock(shard, version_of(row).lock, command)
+    return _update(state, shard, command, {"lock": lock})
+
+
 def _update(
     state: CatalogState,
     shard: BucketPartition,
-    command: SetTags | UpdateAttributes,
+    command: SetTags | UpdateAttributes | SetRetention | SetLegalHold,
     changes: Mapping[str, object],
 ) -> Written:
     """Change fields of a version. Its ETag and modification time stay the same (s3 rule 3.6.3)."""
@@ -360,8 +384,16 @@ def _after(latest: VersionRow | None, at: Instant) -> Instant:
     return at if latest is None or latest.last_modified < at else Instant(latest.last_modified + 1)
 
 
-def _body_of(row: VersionRow) -> Body | None:
-    """Return what a version's removal makes garbage, None if its row says so; raises for a damaged record."""
+def _released_body(
+    shard: BucketPartition,
+    row: VersionRow,
+    now: Instant | None = None,
+    *,
+    bypass_governance: bool = False,
+) -> Body | None:
+    """Return the data that a version's removal frees, for `_forget`. Raises for a protected version or a damaged record."""
+    if shard.settings is not None:
+        check_removable(shard, row, now, bypass_governance=bypass_governance)
     if row.inline_id is not None or row.is_delete_marker:
         return None
     return version_of(row).body

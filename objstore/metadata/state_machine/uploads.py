@@ -23,6 +23,7 @@ from objstore.metadata.state_machine.commands import (
     PutPart,
 )
 from objstore.metadata.state_machine.completion import judge_completion
+from objstore.metadata.state_machine.object_lock import check_lockable
 from objstore.metadata.state_machine.objects import (
     check_fence,
     has_lost_shards,
@@ -47,6 +48,8 @@ DONE = Done()
 def create_upload(state: CatalogState, shard: BucketPartition, command: CreateUpload) -> Done:
     """Open an upload; its id is fresh, so one that is known is the same command again."""
     upload = command.upload
+    if upload.lock is not None:
+        check_lockable(shard)
     if state.upload(shard, upload.key, upload.upload_id) is None:
         state.add_upload(shard, upload)
         shard.usage.uploads += 1
@@ -137,7 +140,9 @@ def complete_upload(
         body=completion.body,
         checksum=completion.checksum,
     )
-    written = install(state, shard, version, current=current, at=command.at)
+    written = install(
+        state, shard, version, current=current, at=command.at, trusted_at=command.trusted_at
+    )
     result = CompletedUpload(
         etag=completion.etag,
         size=completion.size,

@@ -17,6 +17,7 @@ from objstore.s3.decode import (
     cors,
     listing,
     multipart,
+    object_lock,
     objects,
     quota,
     settings,
@@ -51,6 +52,7 @@ OperationInput: TypeAlias = (
     | inputs.PutBucketTaggingInput
     | inputs.PutBucketVersioningInput
     | inputs.PutObjectInput
+    | inputs.PutObjectLockInput
     | inputs.PutObjectTaggingInput
     | inputs.UnsetSettingInput
     | inputs.UntagResourceInput
@@ -103,8 +105,8 @@ DECODERS: Final[Mapping[str, Decoder]] = {
     "PutBucketVersioning": buckets.put_bucket_versioning,
     "PutObject": objects.put_object,
     "PutObjectAcl": settings.put_acl,
-    "PutObjectLegalHold": objects.object_input,
-    "PutObjectRetention": objects.object_input,
+    "PutObjectLegalHold": object_lock.put_object_legal_hold,
+    "PutObjectRetention": object_lock.put_object_retention,
     "PutObjectTagging": tags.put_object_tagging,
     "RestoreObject": objects.restore_object,
     "TagResource": tags.tag_resource,

@@ -6,6 +6,7 @@ from objstore.model.objects import SystemMetadata, Tags, UserMetadata
 from objstore.s3.acl import FOR_OWNER_OF_BUCKET, acl_of
 from objstore.s3.inputs import NewObject
 from objstore.s3.metadata import redirect_location, system_metadata, user_metadata
+from objstore.s3.object_lock import lock_of
 from objstore.s3.request import Headers
 from objstore.s3.storage_class import storage_class_of
 from objstore.s3.tagging import parse_tagging_header
@@ -42,5 +43,6 @@ def new_object(
         tags=tags,
         storage_class=storage_class_of(headers),
         acl=acl_of(headers),
+        lock=lock_of(headers),
         for_owner=FOR_OWNER_OF_BUCKET.get(headers.get("x-amz-acl", ""), ""),
     )

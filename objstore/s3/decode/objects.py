@@ -40,6 +40,7 @@ from objstore.s3.inputs import (
     PostObjectInput,
     PutObjectInput,
 )
+from objstore.s3.object_lock import bypass_of
 from objstore.s3.ranges import parse
 from objstore.s3.request import Headers, Query, S3Request
 from objstore.s3.tagging import object_tags
@@ -234,24 +235,27 @@ def _replaces(headers: Headers, what: str) -> bool:
 def delete_object(request: S3Request, _document: Element | None) -> DeleteObjectInput:
     """Read DeleteObject; `x-amz-mfa` means nothing without MFA delete (s3 rules 4.14.2 and 4.14.8)."""
     headers = request.headers
-    refusals.refuse(headers, refusals.BYPASS_HEADERS)
     version_id = version_of(request)
     return DeleteObjectInput(
-        bucket_of(request), key_of(request), version_id, delete_conditions(headers, version_id)
+        bucket_of(request),
+        key_of(request),
+        version_id,
+        delete_conditions(headers, version_id),
+        bypass_of(headers),
     )
 
 
 def delete_objects(request: S3Request, document: Element | None) -> DeleteObjectsInput:
     """Read DeleteObjects (s3 rule 4.14.3); it is the one call where a digest is never optional (3.1.2)."""
     require_digest(request.headers)
-    # `x-amz-bypass-governance-retention` is let pass here, unlike on a single delete (s3 rule 4.14.7): clean-up tools send it
-    # blindly with every batch, and where nothing is locked there is nothing to bypass.
     root = document_of(document, "Delete")
     listed = root.children_named("Object")
     if not 1 <= len(listed) <= DELETE_KEYS_MAX:
         raise MalformedXml
     entries = tuple(_delete_entry(element) for element in listed)
-    return DeleteObjectsInput(bucket_of(request), entries, _is_quiet(root))
+    return DeleteObjectsInput(
+        bucket_of(request), entries, _is_quiet(root), bool(bypass_of(request.headers))
+    )
 
 
 def _is_quiet(root: Element) -> bool:

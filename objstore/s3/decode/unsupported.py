@@ -22,7 +22,6 @@ from objstore.s3.request import Headers
 
 __all__ = [
     "ACCESS_HEADERS",
-    "BYPASS_HEADERS",
     "COPY_SOURCE_HEADERS",
     "PART_HEADERS",
     "READ_HEADERS",
@@ -118,44 +117,6 @@ def _not_encrypted(_name: str, _headers: Headers) -> None:
     raise BadRequestError("The encryption parameters are not applicable to this object.")
 
 
-# --- object lock (s3 rules 4.14.7, 4.16.4, 4.16.10) -------------------------------------------------------------
-
-
-def _lock_pair(name: str, headers: Headers) -> None:
-    for half in (f"{_LOCK}-mode", f"{_LOCK}-retain-until-date"):
-        if half not in headers:
-            raise invalid_argument(
-                "x-amz-object-lock-retain-until-date and x-amz-object-lock-mode must both be "
-                "supplied",
-                name=half,
-                value="",
-            )
-    mode = headers[f"{_LOCK}-mode"]
-    if mode not in {"GOVERNANCE", "COMPLIANCE"}:
-        raise invalid_argument("Unknown wormMode directive.", name=f"{_LOCK}-mode", value=mode)
-    _no_lock(name, headers)
-
-
-def _legal_hold(name: str, headers: Headers) -> None:
-    if headers[name] not in {"ON", "OFF"}:
-        raise invalid_argument(
-            "Legal Hold must be either of 'ON' or 'OFF'", name=name, value=headers[name]
-        )
-    _no_lock(name, headers)
-
-
-def _no_lock(_name: str, _headers: Headers) -> None:
-    raise BadRequestError("Bucket is missing ObjectLockConfiguration")
-
-
-def _bypass(name: str, headers: Headers) -> None:
-    raise invalid_argument(
-        "x-amz-bypass-governance-retention is only applicable to Object Lock enabled buckets.",
-        name=name,
-        value=headers[name],
-    )
-
-
 # --- access control lists (s3 rules 4.18.1 to 4.18.3) -----------------------------------------------------------
 
 _NOT_KEPT: Final = "log-delivery-write"
@@ -193,9 +154,6 @@ WRITE_HEADERS: Final[Mapping[str, Rule]] = {
     f"{_SSE}-context": _never,
     f"{_SSE}-bucket-key-enabled": _unless_false,
     **_CUSTOMER_KEY_HEADERS,
-    f"{_LOCK}-mode": _lock_pair,
-    f"{_LOCK}-retain-until-date": _lock_pair,
-    f"{_LOCK}-legal-hold": _legal_hold,
     f"{_LOCK}-event-hold": _never,
     f"{_LOCK}-event-hold-duration-days": _never,
     f"{_LOCK}-event-hold-duration-years": _never,
@@ -216,6 +174,3 @@ READ_HEADERS: Final[Mapping[str, Rule]] = {
     **{f"{_SSE}-{part}": _not_encrypted for part in _CUSTOMER_PARTS},
 }
 """For reads of objects and their attributes."""
-
-BYPASS_HEADERS: Final[Mapping[str, Rule]] = {"x-amz-bypass-governance-retention": _bypass}
-"""For deletes."""

@@ -13,6 +13,7 @@ from objstore.s3.checksums import checksum_headers
 from objstore.s3.dates import http_date, iso_date
 from objstore.s3.encode.documents import checksum_elements, version_header, xml_reply
 from objstore.s3.metadata import DEFAULT_CONTENT_TYPE, encode_words
+from objstore.s3.object_lock import lock_headers
 from objstore.s3.outputs import (
     CopyObjectOutput,
     DeleteObjectOutput,
@@ -71,6 +72,8 @@ def object_head(output: ObjectHead, _request: S3Request) -> Reply:
             headers.append((b"x-amz-restore", RESTORED))
     if version.tags:
         headers.append((b"x-amz-tagging-count", b"%d" % len(version.tags)))
+    if version.lock is not None:
+        headers += lock_headers(version.lock)
     if output.parts_count is not None:
         headers.append((b"x-amz-mp-parts-count", b"%d" % output.parts_count))
     if not output.is_partial:

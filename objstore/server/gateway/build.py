@@ -53,6 +53,7 @@ from objstore.service.iam.sealing import Sealer
 from objstore.service.iam.sessions import Sessions
 from objstore.service.iam.share_counters import ShareCounters
 from objstore.service.identities import ROOT, Identities, UserEntry
+from objstore.service.locking_catalog import with_object_lock
 from objstore.service.ports import DataStore, Ids
 from objstore.service.registry import BucketRegistry
 from objstore.service.spread_writes import with_spread_writes
@@ -147,6 +148,7 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
     quotas = AccountQuotas(directory.quota_of, registry, parts.catalog, parts.clock)
     catalog = with_spread_writes(catalog, parts.ids, lambda: quotas.under_way)
     keys = KeyService(parts.control, settings.kms, clock=parts.clock, region=settings.s3.region)
+    catalog = with_object_lock(catalog, parts.ids, parts.trusted_time, parts.metrics.lock_events)
     services = Services(
         settings,
         registry=registry,

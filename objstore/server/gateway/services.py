@@ -28,6 +28,7 @@ from objstore.service.iam.principals import PrincipalIds
 from objstore.service.ingest import Ingest
 from objstore.service.listing import ListingService
 from objstore.service.multipart import MultipartService
+from objstore.service.object_lock import ObjectLockService
 from objstore.service.objects import ObjectService
 from objstore.service.ports import DataStore, Ids
 from objstore.service.quota import QuotaService
@@ -65,17 +66,19 @@ class Services:
         )
         reader = ObjectReader(catalog, data)
         sources = CopySources(registry, catalog, reader, hash_pool)
+        self.configurations = ConfigurationService(registry, control, ids)
+        self._locks = ObjectLockService(registry, catalog, self.configurations, ids)
         self.buckets = BucketService(
             registry,
             catalog,
             ids,
+            self.configurations,
             regions=RegionPolicy(settings.s3.region, settings.s3.region_strict),
             spread=CLUSTER_SPREAD if settings.cluster.join else 1,
             ownership="BucketOwnerPreferred" if settings.s3.takes_acls else "",
         )
         updater = AttributeUpdater(catalog, ids, FeatureGate(control))
         self.lists = AclService(registry, catalog, updater)
-        self.configurations = ConfigurationService(registry, control, ids)
         self._all: tuple[object, ...] = (
             self.buckets,
             BucketAccessService(registry, principals),
@@ -85,6 +88,7 @@ class Services:
             ListingService(catalog),
             TaggingService(catalog, updater),
             self.lists,
+            self._locks,
             self.configurations,
             CorsService(registry, default_configuration(settings.s3.default_cors_origins)),
             QuotaService(registry, catalog),
@@ -103,4 +107,4 @@ class Services:
                 f"{row.name} names handler {row.handler}, which {len(methods)} services have",
             )
             found[row.handler] = methods[0]
-        return found
+        return self._locks.with_checks(found)

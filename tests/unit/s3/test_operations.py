@@ -31,7 +31,7 @@ UNSET = [
     *("GetBucketLifecycleConfiguration", "GetBucketLogging", "GetBucketMetricsConfiguration"),
     "GetBucketNotificationConfiguration",
     *("GetBucketReplication", "GetBucketRequestPayment"),
-    *("GetBucketWebsite", "GetObjectLockConfiguration"),
+    "GetBucketWebsite",
     *("ListBucketAnalyticsConfigurations", "ListBucketIntelligentTieringConfigurations"),
     *("ListBucketInventoryConfigurations", "ListBucketMetricsConfigurations"),
 ]
@@ -40,13 +40,10 @@ SHARED = {
     "PutBucketLogging": "put_unset_setting",
     "PutBucketNotificationConfiguration": "put_unset_setting",
     "PutBucketRequestPayment": "put_unset_setting",
-    "GetObjectLegalHold": "refuse_without_object_lock",
-    "GetObjectRetention": "refuse_without_object_lock",
-    "PutObjectLegalHold": "refuse_without_object_lock",
-    "PutObjectRetention": "refuse_without_object_lock",
 }
 CONFIGURATIONS = [
     *("DeleteBucketCors", "GetBucketCors", "PutBucketCors"),
+    *("GetObjectLockConfiguration", "PutObjectLockConfiguration"),
     *("DeleteBucketOwnershipControls", "GetBucketOwnershipControls", "PutBucketOwnershipControls"),
     *("DeletePublicAccessBlock", "GetPublicAccessBlock", "PutPublicAccessBlock"),
 ]
@@ -54,6 +51,7 @@ CONFIGURATIONS = [
 BUILT = [
     *("DeleteBucketPolicy", "GetBucketPolicy", "GetBucketPolicyStatus", "PutBucketPolicy"),
     *("GetBucketQuota", "PutBucketQuota"),
+    *("GetObjectLegalHold", "GetObjectRetention", "PutObjectLegalHold", "PutObjectRetention"),
     *("ListTagsForResource", "TagResource", "UntagResource"),
     "AbortMultipartUpload",
     "CompleteMultipartUpload",

@@ -33,6 +33,7 @@ from objstore.s3.inputs import (
 from objstore.s3.signature.outcome import RegionPolicy
 from objstore.service.attribute_updates import AttributeUpdater
 from objstore.service.buckets import BucketService
+from objstore.service.configurations import ConfigurationService
 from objstore.service.copying import CopyService, CopySources
 from objstore.service.ingest import Ingest
 from objstore.service.listing import ListingService
@@ -144,9 +145,7 @@ class World:
         self.ingest = Ingest(self.store, inline_bytes_max=INLINE_BYTES_MAX)
         self.reader = ObjectReader(self.catalog, self.store)
         self.sources = CopySources(self.registry, self.catalog, self.reader, pool)
-        self.buckets = BucketService(
-            self.registry, self.catalog, self.ids, regions=RegionPolicy(), spread=1
-        )
+        self.buckets = BucketService(*self.bucket_parts(), regions=RegionPolicy(), spread=1)
         self.objects = ObjectService(self.catalog, self.ingest, self.reader, self.ids)
         self.copies = CopyService(self.catalog, self.ingest, self.sources, self.ids)
         self.uploads = MultipartService(self.catalog, self.ingest, self.sources, self.ids)
@@ -155,6 +154,10 @@ class World:
         self.tagging = TaggingService(self.catalog, self.updater)
         self.asked = []
         """What callers wanted beyond their target: (bucket, key, version), or (key, version)."""
+
+    def bucket_parts(self):
+        configurations = ConfigurationService(self.registry, self.control, self.ids)
+        return self.registry, self.catalog, self.ids, configurations
 
     async def to_copy(self, bucket, key, version_id):
         self.asked.append((bucket.name, key, version_id))
@@ -175,9 +178,7 @@ class World:
         """Forget what the process knew, as a restart does, and have power again."""
         self.power.steps_left = None
         self.registry = BucketRegistry(self.control, self.catalog, self.ids)
-        self.buckets = BucketService(
-            self.registry, self.catalog, self.ids, regions=RegionPolicy(), spread=1
-        )
+        self.buckets = BucketService(*self.bucket_parts(), regions=RegionPolicy(), spread=1)
         return self.registry
 
     def call(self, bucket=None, body=None, *, who=ANN):

@@ -117,7 +117,7 @@ def test_a_bucket_is_where_its_owner_wanted_it(run, people, constraint, is_stric
     """Scripts make a bucket in their region and ask where it is; clients then sign for what they hear (s3 rule 1.3.7)."""
 
     async def story(world):
-        parts = (world.registry, world.catalog, world.ids)
+        parts = world.bucket_parts()
         buckets = BucketService(*parts, regions=RegionPolicy(strict=is_strict), spread=1)
         await buckets.create_bucket(
             world.call(), CreateBucketInput("box", location_constraint=constraint)
@@ -247,7 +247,7 @@ def test_new_buckets_take_lists_of_access_where_the_server_says_so(run):
     """Programs that make a bucket and store public objects in it know nothing of ownership."""
 
     async def story(world):
-        parts = (world.registry, world.catalog, world.ids)
+        parts = world.bucket_parts()
         call = world.call()
         public = CreateBucketInput("public-box", acl="public-read")
         plain = BucketService(*parts, regions=RegionPolicy(), spread=1)

@@ -5,12 +5,10 @@ from __future__ import annotations
 import pytest
 
 from objstore.model.errors import (
-    BadRequestError,
     NoSuchConfiguration,
     NoSuchLifecycleConfiguration,
 )
-from objstore.model.names import ObjectKey
-from objstore.s3.inputs import ObjectInput, UnsetSettingInput
+from objstore.s3.inputs import UnsetSettingInput
 from objstore.service.unset import UnsetService
 
 
@@ -32,19 +30,5 @@ def test_reads_and_removals_of_nothing(run):
         assert output.operation == "GetBucketLogging"
         with pytest.raises(NoSuchConfiguration):
             await service.delete_unset_setting(call, asked("DeleteBucketMetricsConfiguration"))
-
-    run(story)
-
-
-def test_locks_are_refused(run):
-    """No lock that would not hold (s3 rule 4.16.5)."""
-
-    async def story(world):
-        bucket = await world.bucket()
-        service, call = UnsetService(world.catalog), world.call(bucket)
-        with pytest.raises(BadRequestError, match="missing Object Lock"):
-            await service.refuse_without_object_lock(
-                call, ObjectInput(bucket.name, ObjectKey(b"k"))
-            )
 
     run(story)

@@ -45,9 +45,8 @@ def test_bad_names_are_refused_on_create(decode, name):
 
 
 def test_buckets_with_what_this_store_lacks_are_refused(decode):
-    """A bucket believed to be locked, or of another kind, must not come about silently (s3 rule 1.3.8)."""
+    """A bucket of another kind must not come about silently (s3 rule 1.3.8)."""
     refused = [
-        ("x-amz-bucket-object-lock-enabled", "true"),
         ("x-amz-bucket-namespace", "account-regional"),
     ]
     for name, value in refused:

@@ -347,14 +347,6 @@ def test_deletes_take_an_etag_or_a_star(decode):
         assert caught.value.detail["header"] == header
 
 
-def test_bypassing_a_retention_that_cannot_exist_is_an_argument_error(decode):
-    """Even `false` is refused where no bucket has a lock (s3 rule 4.14.7)."""
-    headers = {"x-amz-bypass-governance-retention": "false"}
-    with pytest.raises(InvalidArgument) as caught:
-        decode("DeleteObject", headers=headers)
-    assert caught.value.detail["argument_name"] == "x-amz-bypass-governance-retention"
-
-
 def test_bulk_deletes_may_carry_the_bypass_header(decode):
     """Clean-up tools send it blindly; where nothing is locked it changes nothing (s3 rule 4.14.7)."""
     headers = _DIGEST | {"x-amz-bypass-governance-retention": "true"}

@@ -64,28 +64,6 @@ def test_reads_refuse_keys_for_what_is_not_encrypted(decode):
         decode("CopyObject", headers={"x-amz-copy-source": "source/k", name: "k"})
 
 
-@pytest.mark.parametrize(
-    ("headers", "error", "text"),
-    [
-        ({"mode": "GOVERNANCE"}, InvalidArgument, "must both be supplied"),
-        ({"retain-until-date": "2030-01-01T00:00:00Z"}, InvalidArgument, "must both be supplied"),
-        ({"mode": "x", "retain-until-date": "2030-01-01T00:00:00Z"}, InvalidArgument, "wormMode"),
-        (
-            {"mode": "GOVERNANCE", "retain-until-date": "2030-01-01T00:00:00Z"},
-            BadRequestError,
-            "Bucket is missing ObjectLockConfiguration",
-        ),
-        ({"legal-hold": "on"}, InvalidArgument, "Legal Hold must be either"),
-        ({"legal-hold": "ON"}, BadRequestError, "Bucket is missing ObjectLockConfiguration"),
-    ],
-)
-def test_locks_are_refused_where_there_is_no_lock(decode, headers, error, text):
-    """An object that its owner believes to be locked must be locked (s3 rule 4.16.4)."""
-    headers = {f"x-amz-object-lock-{name}": value for name, value in headers.items()}
-    with pytest.raises(error, match=text):
-        decode("PutObject", headers=headers)
-
-
 @pytest.mark.parametrize("operation", [*WRITES, "CreateBucket"])
 def test_acls_that_are_not_kept_are_refused(decode, operation):
     """Whether a bucket takes a canned list is judged with the bucket at hand; the rest here (s3 rules 4.18.1, 4.18.3)."""
