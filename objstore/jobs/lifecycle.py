@@ -1,0 +1,253 @@
+"""The lifecycle job: submits a command for each entry of the due index whose time has come.
+
+The job decides nothing and keeps no position. An entry stays in the index until its command has been applied, so restarts, leader
+changes and overlapping runners are harmless. An idle job costs one index lookup per poll, whatever the number of objects.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final, NamedTuple, Protocol
+
+import structlog
+
+from objstore.jobs.job import COUNTED_MAX, Job, JobState, JobStatus, Pause, Scope
+from objstore.metadata.state_machine.commands import (
+    ApplyLifecycle,
+    Command,
+    CommandResult,
+    LifecycleApplied,
+    PostponeDue,
+    WalkBucket,
+)
+from objstore.metadata.state_machine.due import METADATA_LANE, WALK
+from objstore.metadata.state_machine.records import DueEntry
+from objstore.model.errors import ObjstoreError, Unavailable
+from objstore.model.instant import MS_PER_SECOND, Clock, Instant
+from objstore.model.lifecycle_actions import Action
+from objstore.model.names import BucketId, PartitionId
+from objstore.observability.metrics import Gauge
+from objstore.service.ports import Ids
+
+__all__ = ["DueCatalog", "DueItem", "LifecycleContext", "LifecycleJob", "lifecycle_gauges"]
+
+_ACTIVE_POLL_S: Final = 1.0
+_ACTIVE_FOR_S: Final = 60.0
+"""The job polls more often for this long after it found work."""
+
+_log = structlog.get_logger("objstore.worker")
+
+
+class DueItem(NamedTuple):
+    """An entry of the due index, with its location."""
+
+    partition: PartitionId
+    bucket_id: BucketId
+    entry: DueEntry
+
+
+class DueCatalog(Protocol):
+    """The catalog operations that the lifecycle jobs use. See `Catalog`."""
+
+    async def due(
+        self, *, lane: int, until: Instant, limit: int
+    ) -> Sequence[tuple[PartitionId, BucketId, DueEntry]]: ...
+
+    async def submit_to(self, partition: PartitionId, command: Command) -> CommandResult: ...
+
+
+@dataclass
+class LifecycleContext:
+    """The dependencies and the counters that the lifecycle jobs of a node share."""
+
+    ids: Ids
+    clock: Clock
+    trusted_now: Callable[[], Instant]
+    """A time that does not follow a forward jump of the clock."""
+    actions: Counter[str] = field(default_factory=Counter)
+
+    def header(self, bucket_id: BucketId) -> dict[str, Any]:
+        """Return the fields that every command has."""
+        return {"op_id": self.ids.op(), "at": self.clock.now(), "bucket_id": bucket_id}
+
+    def count(self, result: CommandResult) -> bool:
+        """Count the action that a command carried out, and return whether there was one."""
+        if not isinstance(result, LifecycleApplied) or not result.action:
+            return False
+        self.actions[result.action] += 1
+        return True
+
+
+class LifecycleJob(Job):
+    """Expires versions, aborts uploads, changes storage classes that need no copy, and walks buckets whose rules changed."""
+
+    name = "lifecycle"
+    scope = Scope.PARTITION_LEADER
+    lane = METADATA_LANE
+    page_size = COUNTED_MAX
+    """Entries of one unit of work. The bucket partitions with due entries share them equally."""
+    batch_size = 64
+    """Entries in flight. Their commands share a commit."""
+    retry_s = 3600
+    """How long an entry waits after it failed."""
+
+    def __init__(
+        self, catalog: DueCatalog, context: LifecycleContext, pause: Pause | None = None
+    ) -> None:
+        super().__init__(pause)
+        self._catalog = catalog
+        self._context = context
+        self._monotonic_s = context.clock.monotonic_s
+        self._working = asyncio.Lock()
+        self._idle_at_s = self._monotonic_s()
+        self._active_until_s = 0.0
+        self._failure = ""
+        self._failure_until_s = 0.0
+        self.done = 0
+        self.postponed = 0
+        self.backlog = 0
+        self.lag_s = 0.0
+
+    async def work(self) -> JobState:
+        """Process one page of due entries. `IDLE` means that nothing is due in the partitions that this node leads."""
+        async with self._working:
+            now = self._context.trusted_now()
+            items = await self._due(now)
+            self._measure(items, now)
+            if not items:
+                return JobState.IDLE
+            if len(items) > self.page_size:
+                items = await self._due(now, self.page_size)
+            await self._process_all(items)
+            self._active_until_s = self._monotonic_s() + _ACTIVE_FOR_S
+            return JobState.BUSY
+
+    async def wait_for_work(self) -> None:
+        is_active = self._monotonic_s() < self._active_until_s
+        await self.pause(min(_ACTIVE_POLL_S, self.interval_s) if is_active else self.interval_s)
+
+    async def status(self) -> JobStatus:
+        left = len(await self._due(self._context.trusted_now()))
+        error = self._failure if self._monotonic_s() < self._failure_until_s else ""
+        return JobStatus(is_running=left > 0, left=left, done=self.done, error=error)
+
+    async def process(self, item: DueItem) -> CommandResult:
+        """Submit the command for one entry."""
+        context, entry = self._context, item.entry
+        fields = {**context.header(item.bucket_id), "now": context.trusted_now()}
+        if entry.kind == WALK:
+            return await self._catalog.submit_to(item.partition, WalkBucket(**fields))
+        command = ApplyLifecycle(
+            **fields,
+            key=entry.key,
+            entry_kind=entry.kind,
+            entry_id=entry.id,
+            marker_id=context.ids.version(),
+        )
+        return await self._catalog.submit_to(item.partition, command)
+
+    def is_failure_of_entry(self, error: Exception) -> bool:
+        """Return whether an error postpones its entry. An unavailable partition does not: the entry is retried at once."""
+        return not isinstance(error, Unavailable)
+
+    async def _due(self, now: Instant, limit: int = COUNTED_MAX) -> list[DueItem]:
+        found = await self._catalog.due(lane=self.lane, until=now, limit=limit)
+        return [DueItem(*item) for item in found]
+
+    def _measure(self, items: Sequence[DueItem], now: Instant) -> None:
+        now_s = self._monotonic_s()
+        if not items:
+            self._idle_at_s = now_s
+        # An entry can be overdue from the start, for example under a date in the past.
+        oldest = min((item.entry.at for item in items), default=now)
+        self.lag_s = min((now - oldest) / MS_PER_SECOND, now_s - self._idle_at_s)
+        self.backlog = len(items)
+
+    async def _process_all(self, items: Sequence[DueItem]) -> None:
+        """Skip a partition after its first failure, and raise that failure only if no other entry made progress."""
+        failures: dict[PartitionId, BaseException] = {}
+        has_progress = False
+        for batch in self._batches(items):
+            started_s = self._monotonic_s()
+            wanted = [item for item in batch if item.partition not in failures]
+            outcomes = await asyncio.gather(*map(self._attempt, wanted), return_exceptions=True)
+            for item, error in zip(wanted, outcomes, strict=True):
+                if error is None:
+                    has_progress = True
+                else:
+                    failures[item.partition] = error
+            await self.throttle(self._monotonic_s() - started_s)
+        if failures and not has_progress:
+            raise next(iter(failures.values()))
+
+    def _batches(self, items: Sequence[DueItem]) -> Iterator[Sequence[DueItem]]:
+        """Yield the steps of walks last and one at a time, because each visits hundreds of rows."""
+        rows = [item for item in items if item.entry.kind != WALK]
+        for start in range(0, len(rows), self.batch_size):
+            yield rows[start : start + self.batch_size]
+        yield from ([item] for item in items if item.entry.kind == WALK)
+
+    async def _attempt(self, item: DueItem) -> None:
+        try:
+            result = await self.process(item)
+        except Exception as error:
+            if not self.is_failure_of_entry(error):
+                raise
+            await self._postpone(item, error)
+        else:
+            self.done += self._context.count(result)
+
+    async def _postpone(self, item: DueItem, error: Exception) -> None:
+        context, entry = self._context, item.entry
+        command = PostponeDue(
+            **context.header(item.bucket_id),
+            key=entry.key,
+            entry_kind=entry.kind,
+            entry_id=entry.id,
+            sequence=entry.sequence,
+            until=Instant(context.trusted_now() + self.retry_s * MS_PER_SECOND),
+        )
+        await self._catalog.submit_to(item.partition, command)
+        is_expected = isinstance(error, ObjstoreError)
+        cause = str(error) if is_expected else repr(error)
+        self.postponed += 1
+        self._failure = f"An object failed and is retried in {self.retry_s // 60} minutes: {cause}. The log names it."
+        self._failure_until_s = self._monotonic_s() + self.retry_s + self.interval_s
+        _log.warning(
+            "lifecycle_postponed",
+            bucket_id=item.bucket_id.hex(),
+            key=entry.key.decode("utf-8", "replace"),
+            id=entry.id,
+            cause=cause,
+            exc_info=None if is_expected else error,
+        )
+
+
+def lifecycle_gauges(context: LifecycleContext, jobs: Sequence[LifecycleJob]) -> Iterator[Gauge]:
+    yield Gauge(
+        "objstore_lifecycle_actions",
+        "Lifecycle actions that this node carried out since the start.",
+        lambda: {action.value: context.actions[action.value] for action in Action},
+        label="action",
+    )
+    yield Gauge(
+        "objstore_lifecycle_backlog",
+        "Versions and uploads that were due at the job's last poll, counted up to 1,000.",
+        lambda: {job.name: job.backlog for job in jobs},
+        label="name",
+    )
+    yield Gauge(
+        "objstore_lifecycle_lag_seconds",
+        "How long the oldest due version or upload had waited at the job's last poll.",
+        lambda: {job.name: job.lag_s for job in jobs},
+        label="name",
+    )
+    yield Gauge(
+        "objstore_lifecycle_postponed",
+        "Lifecycle actions that failed and were postponed since the start.",
+        lambda: {job.name: job.postponed for job in jobs},
+        label="name",
+    )

@@ -1,0 +1,194 @@
+"""The due index: when lifecycle must next evaluate each version and upload of a bucket that has rules. Pure.
+
+An entry is only a hint, and nothing else in the state depends on it. It is never later than the first action that the rules ask
+for, but it may be earlier or name something that is gone. `objstore.metadata.state_machine.lifecycle` therefore decides from the
+rules and the rows when an entry comes due.
+
+A change to one key can bring an action forward only for a few of its versions: the changed one, the current one, the newest
+noncurrent one, and those that just passed a `NewerNoncurrentVersions` count. The cost of a write does not grow with the number of
+versions.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from objstore.metadata.state_machine.commands import (
+    AbortUpload,
+    CommandResult,
+    CompletedUpload,
+    CompleteUpload,
+    CreateUpload,
+    Deleted,
+    PutVersion,
+    Written,
+)
+from objstore.metadata.state_machine.records import DueEntry, VersionRow, version_of
+from objstore.metadata.state_machine.state import BucketPartition, CatalogState
+from objstore.model.bucket_settings import BucketSettings
+from objstore.model.errors import Corrupt
+from objstore.model.instant import Instant
+from objstore.model.lifecycle import Lifecycle
+from objstore.model.lifecycle_actions import Action, Due, KeyRules, rules_for
+from objstore.model.names import NULL_VERSION, ObjectKey, UploadId, VersionId
+from objstore.model.objects import Versioning
+
+__all__ = [
+    "METADATA_LANE",
+    "REDUCED",
+    "REWRITE_LANE",
+    "UPLOAD",
+    "VERSION",
+    "WALK",
+    "WALK_START",
+    "KeySchedule",
+    "needs_rewrite",
+    "update_due_index",
+]
+
+# The stored values of `DueEntry.kind` and `DueEntry.lane`.
+VERSION: Final = 0
+UPLOAD: Final = 1
+WALK: Final = 2
+METADATA_LANE: Final = 0
+REWRITE_LANE: Final = 1
+"""Transitions that copy data. They have a job of their own, so that they never delay expiration."""
+
+REDUCED: Final = "REDUCED_REDUNDANCY"
+_NO_TIME: Final = Instant(0)
+WALK_START: Final = DueEntry(ObjectKey(b""), WALK, "", METADATA_LANE, _NO_TIME, sequence=2**62)
+"""The entry of a walk. Its sequence puts each step behind the entries that the previous step found due."""
+
+
+def update_due_index(
+    state: CatalogState,
+    shard: BucketPartition,
+    before: BucketSettings | None,
+    command: Any,
+    result: CommandResult,
+) -> None:
+    """Update the index after a successful command. `before` are the settings that the command started with."""
+    lifecycle = _lifecycle(shard.settings)
+    if shard.settings is not before:
+        if lifecycle != _lifecycle(before):
+            state.put_due(shard, WALK_START)
+        return
+    if lifecycle is None:
+        return
+    kind = type(command)
+    if kind is CreateUpload:
+        KeySchedule(state, shard, command.upload.key).schedule_upload(command.upload.upload_id)
+    elif kind is AbortUpload or kind is CompleteUpload:
+        state.remove_due(shard, command.key, UPLOAD, command.upload_id)
+    if isinstance(result, Written | Deleted | CompletedUpload):
+        key = command.version.key if kind is PutVersion else command.key
+        schedule = KeySchedule(state, shard, key)
+        if schedule.rules is not None:
+            schedule.schedule_changed(result.version_id or NULL_VERSION)
+
+
+def _lifecycle(settings: BucketSettings | None) -> Lifecycle | None:
+    return None if settings is None else settings.lifecycle
+
+
+def needs_rewrite(row: VersionRow, storage_class: str) -> bool:
+    """Return whether a transition changes the redundancy of data on the drives. Inline data has that of the catalog."""
+    has_extents = row.inline_id is None and row.size > 0
+    return has_extents and (row.storage_class == REDUCED) != (storage_class == REDUCED)
+
+
+class KeySchedule:
+    """Evaluates the partition's rules for one key, and keeps the key's entries in the index."""
+
+    __slots__ = ("_key", "_now", "_shard", "_state", "rules")
+
+    def __init__(
+        self, state: CatalogState, shard: BucketPartition, key: ObjectKey, now: Instant = _NO_TIME
+    ) -> None:
+        """`now` is trusted time. A client's command has none, and schedules the earliest action."""
+        self._state = state
+        self._shard = shard
+        self._key = key
+        self._now = now
+        lifecycle = _lifecycle(shard.settings)
+        self.rules: KeyRules | None = None if lifecycle is None else rules_for(lifecycle, key)
+
+    def find(self, version_id: VersionId) -> VersionRow | None:
+        current = self._state.current(self._shard, self._key)
+        if current is not None and current.version_id == version_id:
+            return current
+        if self._shard.versioning is Versioning.UNSET:
+            return None
+        return self._state.noncurrent(self._shard, self._key, version_id)
+
+    def next_action(self, row: VersionRow) -> Due | None:
+        """Return the next action for a version of the key. Raises `Corrupt` for a damaged record."""
+        state, shard, rules = self._state, self._shard, self.rules
+        if rules is None:
+            return None
+        current = state.current(shard, self._key)
+        if current is not None and current.sequence == row.sequence:
+            return rules.current(version_of(row), shard.versioning, self._now)
+        if not rules.has_noncurrent_actions and not row.is_delete_marker:
+            return None
+        counted = max(rules.retained_counts, default=0)
+        newer = state.newer_times(shard, self._key, row.sequence, counted + 1)
+        if current is not None:
+            newer = [*newer, current.last_modified]
+        if newer:
+            return rules.noncurrent(version_of(row), Instant(newer[0]), len(newer) - 1, self._now)
+        is_lone = len(state.newest_noncurrents(shard, self._key, 2)) == 1
+        return rules.lone_marker(version_of(row)) if is_lone else None
+
+    def next_upload_action(self, upload_id: UploadId) -> Due | None:
+        """Return the abort of an open upload. Raises `Corrupt` for a damaged record."""
+        if self.rules is None:
+            return None
+        row = self._state.upload(self._shard, self._key, upload_id)
+        return None if row is None else self.rules.upload(row.upload)
+
+    def schedule_changed(self, version_id: VersionId) -> None:
+        """Update the entries after a version was added, changed or removed."""
+        state, shard = self._state, self._shard
+        current = state.current(shard, self._key)
+        rows = [current, self.find(version_id)]
+        if rows[-1] is None:
+            state.remove_due(shard, self._key, VERSION, version_id)
+        if self.rules is not None and shard.versioning is not Versioning.UNSET:
+            first = int(
+                current is None
+            )  # Without a current object, the newest row is the current marker.
+            positions = [0, first, *(first + count for count in self.rules.retained_counts)]
+            newest = state.newest_noncurrents(shard, self._key, positions[-1] + 1)
+            rows += [newest[position] for position in positions if position < len(newest)]
+        for row in {row.sequence: row for row in rows if row is not None}.values():
+            self.schedule_version(row)
+
+    def schedule_version(self, row: VersionRow) -> None:
+        entry = DueEntry(self._key, VERSION, row.version_id, METADATA_LANE, self._now, row.sequence)
+        try:
+            due = self.next_action(row)
+        except (
+            Corrupt
+        ):  # A damaged record must not fail a write or a walk. Its own command reports it.
+            self._state.put_due(self._shard, entry)
+            return
+        if due and due.action is Action.TRANSITION and needs_rewrite(row, due.storage_class):
+            entry = entry._replace(lane=REWRITE_LANE)
+        self._store(entry, due)
+
+    def schedule_upload(self, upload_id: UploadId) -> None:
+        entry = DueEntry(self._key, UPLOAD, upload_id, METADATA_LANE, self._now)
+        try:
+            due = self.next_upload_action(upload_id)
+        except Corrupt:  # See `schedule_version`.
+            self._state.put_due(self._shard, entry)
+            return
+        self._store(entry, due)
+
+    def _store(self, entry: DueEntry, due: Due | None) -> None:
+        if due is None:
+            self._state.remove_due(self._shard, entry.key, entry.kind, entry.id)
+        else:
+            # Overdue versions share one time, so the oldest goes first. Removing its successor first would postpone it.
+            self._state.put_due(self._shard, entry._replace(at=max(due.at, self._now)))

@@ -1,0 +1,211 @@
+"""Commands that carry out lifecycle rules. Pure.
+
+A command only names a version or an upload, and a trusted time. The action is decided here, from the partition's present rules
+and rows. A repeated or late command therefore does nothing that the rules do not ask for now, whatever happened since the job
+read the due index.
+
+These commands also accept a closed or missing bucket partition, so that a deleted bucket cannot stall the job.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from objstore.metadata.state_machine.commands import (
+    AbortIdleUpload,
+    AbortUpload,
+    ApplyLifecycle,
+    Command,
+    DeleteKey,
+    DeleteVersion,
+    Done,
+    LifecycleApplied,
+    PostponeDue,
+    ReplaceExtent,
+    TransitionVersion,
+    UpdateAttributes,
+)
+from objstore.metadata.state_machine.due import UPLOAD, VERSION, KeySchedule, needs_rewrite
+from objstore.metadata.state_machine.maintenance import replace_extent
+from objstore.metadata.state_machine.objects import (
+    check_fence,
+    delete_key,
+    delete_version,
+    update_attributes,
+)
+from objstore.metadata.state_machine.records import PART_CODEC, VersionRow, version_of
+from objstore.metadata.state_machine.state import BucketPartition, CatalogState
+from objstore.metadata.state_machine.uploads import abort_upload
+from objstore.model.instant import Instant
+from objstore.model.lifecycle_actions import Action
+from objstore.model.names import ObjectKey, UploadId, VersionId
+from objstore.model.objects import Extent, ExtentBody, ObjectVersion, PartsBody
+
+__all__ = ["abort_idle_upload", "apply_lifecycle", "postpone_due", "transition_version"]
+
+_NOTHING: Final = LifecycleApplied()
+_ABORTED: Final = LifecycleApplied(Action.ABORT_UPLOAD.value)
+_TRANSITIONED: Final = LifecycleApplied(Action.TRANSITION.value)
+
+
+def apply_lifecycle(state: CatalogState, command: ApplyLifecycle) -> LifecycleApplied:
+    """Carry out the action that is due for a version or an upload, if any, and schedule the next one."""
+    shard = state.shard(command.bucket_id)
+    if shard is None:
+        return _NOTHING
+    schedule = KeySchedule(state, shard, command.key, command.now)
+    if command.entry_kind == UPLOAD:
+        upload_id = UploadId(command.entry_id)
+        due = schedule.next_upload_action(upload_id)
+        if due is not None and due.at <= command.now:
+            return _abort(state, shard, command, upload_id)
+        schedule.schedule_upload(upload_id)
+        return _NOTHING
+    row = schedule.find(VersionId(command.entry_id))
+    if row is None:
+        state.remove_due(shard, command.key, VERSION, command.entry_id)
+        return _NOTHING
+    due = schedule.next_action(row)
+    if due is None or due.at > command.now:
+        schedule.schedule_version(row)
+        return _NOTHING
+    if due.action is not Action.TRANSITION:
+        _remove(state, shard, command, row, due.action)
+    elif needs_rewrite(row, due.storage_class):
+        extents = _extents(state, shard, version_of(row))
+        schedule.schedule_version(row)
+        return LifecycleApplied(rewrite_class=due.storage_class, extents=extents)
+    else:
+        _set_class(state, shard, command, row, due.storage_class)
+    schedule.schedule_changed(VersionId(command.entry_id))
+    return LifecycleApplied(due.action.value)
+
+
+def transition_version(state: CatalogState, command: TransitionVersion) -> LifecycleApplied:
+    """Switch a version to its rewritten data and its new class in one step, if that transition is still due.
+
+    The new extents never enter the GC queue here, so a repeated command cannot lose them. The job discards them if the result has
+    no action.
+    """
+    shard = state.shard(command.bucket_id)
+    if shard is None:
+        return _NOTHING
+    schedule = KeySchedule(state, shard, command.key, command.now)
+    row = schedule.find(command.version_id)
+    if row is None or row.sequence != command.sequence:
+        return _NOTHING
+    version = version_of(row)
+    present = {(extent.data_id, extent.part) for extent in _extents(state, shard, version)}
+    if any((new.data_id, new.part) in present for _, new in command.replacements):
+        return _TRANSITIONED
+    due = schedule.next_action(row)
+    if (
+        due is None
+        or due.at > command.now
+        or due.storage_class != command.storage_class
+        or any((old, new.part) not in present for old, new in command.replacements)
+    ):
+        return _NOTHING
+    for _, new in command.replacements:
+        check_fence(state, new)
+    # Writes begin here.
+    _set_class(state, shard, command, row, command.storage_class)
+    upload_id = version.body.upload_id if type(version.body) is PartsBody else None
+    for old, new in command.replacements:
+        replacement = ReplaceExtent(
+            **_header(command),
+            key=command.key,
+            version_id=None if upload_id else command.version_id,
+            upload_id=upload_id,
+            data_id=old,
+            part=new.part,
+            extent=new,
+        )
+        replace_extent(state, shard, replacement)
+    schedule.schedule_changed(command.version_id)
+    return _TRANSITIONED
+
+
+def abort_idle_upload(
+    state: CatalogState, shard: BucketPartition, command: AbortIdleUpload
+) -> LifecycleApplied:
+    """Abort an upload, unless it was created or received a part after `idle_since`."""
+    row = state.upload(shard, command.key, command.upload_id)
+    if row is None or row.upload.initiated > command.idle_since:
+        return _NOTHING
+    for part in state.part_rows(shard, command.upload_id):
+        if PART_CODEC.decode(part.record).last_modified > command.idle_since:
+            return _NOTHING
+    return _abort(state, shard, command, command.upload_id)
+
+
+def postpone_due(state: CatalogState, command: PostponeDue) -> Done:
+    """Move an entry of the due index to a later time, without reading the record that it names."""
+    shard = state.shard(command.bucket_id)
+    entry = (
+        None
+        if shard is None
+        else state.due(shard, command.key, command.entry_kind, command.entry_id)
+    )
+    if shard is not None and entry is not None and entry.sequence == command.sequence:
+        state.put_due(shard, entry._replace(at=Instant(max(entry.at, command.until))))
+    return Done()
+
+
+def _remove(
+    state: CatalogState,
+    shard: BucketPartition,
+    command: ApplyLifecycle,
+    row: VersionRow,
+    action: Action,
+) -> None:
+    """Delete as a client would, so that the same lock check applies."""
+    target = {**_header(command), "key": command.key}
+    if action is not Action.EXPIRE:
+        version_id = VersionId(row.version_id)
+        deletion = DeleteVersion(**target, version_id=version_id)
+        delete_version(state, shard, deletion)
+    elif state.noncurrent(shard, command.key, command.marker_id) is None:
+        owner = version_of(row).owner
+        marker = ObjectVersion(
+            command.key, command.marker_id, command.at, owner, is_delete_marker=True
+        )
+        delete_key(state, shard, DeleteKey(**target, marker=marker))
+
+
+def _abort(
+    state: CatalogState,
+    shard: BucketPartition,
+    command: ApplyLifecycle | AbortIdleUpload,
+    upload_id: UploadId,
+) -> LifecycleApplied:
+    abort_upload(
+        state, shard, AbortUpload(**_header(command), key=command.key, upload_id=upload_id)
+    )
+    if shard.settings is not None:
+        state.remove_due(shard, command.key, UPLOAD, upload_id)
+    return _ABORTED
+
+
+def _set_class(
+    state: CatalogState, shard: BucketPartition, command: Command, row: VersionRow, name: str
+) -> None:
+    key, version_id = ObjectKey(row.key), VersionId(row.version_id)
+    update = UpdateAttributes(
+        **_header(command), key=key, version_id=version_id, storage_class=name
+    )
+    update_attributes(state, shard, update)
+
+
+def _extents(
+    state: CatalogState, shard: BucketPartition, version: ObjectVersion
+) -> tuple[Extent, ...]:
+    bodies = [version.body]
+    if type(version.body) is PartsBody:
+        rows = state.part_rows(shard, version.body.upload_id)
+        bodies = [PART_CODEC.decode(row.record).body for row in rows]
+    return tuple(body.extent for body in bodies if type(body) is ExtentBody)
+
+
+def _header(command: Command) -> dict[str, Any]:
+    return {"op_id": command.op_id, "at": command.at, "bucket_id": command.bucket_id}

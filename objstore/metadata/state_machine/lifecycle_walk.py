@@ -1,0 +1,94 @@
+"""The walk that rebuilds the due index of a bucket partition after its lifecycle rules changed. Pure.
+
+The walk is itself an entry of the index, and holds its position there. It therefore continues after a restart or a leader change,
+and a further rule change restarts it. Writes during the walk schedule themselves under the new rules.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+import msgspec
+
+from objstore.metadata.state_machine.commands import Done, WalkBucket
+from objstore.metadata.state_machine.due import WALK_START, KeySchedule
+from objstore.metadata.state_machine.state import BucketPartition, CatalogState
+from objstore.model.instant import Instant
+from objstore.model.names import ObjectKey
+
+__all__ = ["WALK_ROWS", "walk_bucket"]
+
+WALK_ROWS: Final = 200
+"""The rows of one table that a command visits at most."""
+
+
+class _Position(msgspec.Struct, frozen=True, array_like=True):
+    """The last row that the walk has visited. An empty key is the start of a table."""
+
+    table: int = 0
+    key: bytes = b""
+    sequence: int = 0
+    upload_id: str = ""
+
+
+_Step = Callable[[CatalogState, BucketPartition, _Position, Instant], _Position | None]
+"""Visits one slice of a table, and returns the new position, or None at the end of the table."""
+
+
+def walk_bucket(state: CatalogState, command: WalkBucket) -> Done:
+    """Continue the walk by one step, if there is one."""
+    shard = state.shard(command.bucket_id)
+    entry = None if shard is None else state.due(shard, *WALK_START[:3])
+    if shard is None or entry is None:
+        return Done()
+    position = _decoded(entry.position)
+    for table in range(position.table, len(_STEPS)):
+        reached = _STEPS[table](state, shard, position, command.now)
+        if reached is not None:
+            encoded = msgspec.msgpack.encode(reached)
+            state.put_due(shard, entry._replace(at=command.now, position=encoded))
+            return Done()
+        position = _Position(table + 1)
+    state.remove_due(shard, *WALK_START[:3])
+    return Done()
+
+
+def _decoded(position: bytes) -> _Position:
+    try:
+        found = msgspec.msgpack.decode(position, type=_Position)
+    except ValueError:  # Empty at the start. A damaged position restarts the walk.
+        return _Position()
+    return found if 0 <= found.table < len(_STEPS) else _Position()
+
+
+def _noncurrent(
+    state: CatalogState, shard: BucketPartition, at: _Position, now: Instant
+) -> _Position | None:
+    rows = state.scan_noncurrent(shard, (at.key, at.sequence) if at.key else None, WALK_ROWS)
+    for row in rows:
+        KeySchedule(state, shard, ObjectKey(row.key), now).schedule_version(row)
+    return _Position(at.table, rows[-1].key, rows[-1].sequence) if len(rows) == WALK_ROWS else None
+
+
+def _current(
+    state: CatalogState, shard: BucketPartition, at: _Position, now: Instant
+) -> _Position | None:
+    rows = state.scan_current(shard, at.key, WALK_ROWS)
+    for row in rows:
+        KeySchedule(state, shard, ObjectKey(row.key), now).schedule_version(row)
+    return _Position(at.table, rows[-1].key) if len(rows) == WALK_ROWS else None
+
+
+def _uploads(
+    state: CatalogState, shard: BucketPartition, at: _Position, now: Instant
+) -> _Position | None:
+    rows = state.scan_uploads(shard, (at.key, at.upload_id), WALK_ROWS)
+    for key, upload_id in rows:
+        KeySchedule(state, shard, key, now).schedule_upload(upload_id)
+    if len(rows) < WALK_ROWS:
+        return None
+    return _Position(at.table, rows[-1][0], upload_id=rows[-1][1])
+
+
+_STEPS: Final[tuple[_Step, ...]] = (_noncurrent, _current, _uploads)
