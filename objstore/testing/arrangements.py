@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from datetime import datetime
-from typing import Any, NamedTuple
+from datetime import UTC, datetime, timedelta
+from typing import Any, Final, NamedTuple
 
 __all__ = ["Arrangements", "SeenRequest"]
+
+_MILLISECOND: Final = timedelta(milliseconds=1)
+_ADVANCE_MAX: Final = timedelta(days=365_000)
 
 
 class SeenRequest(NamedTuple):
@@ -20,6 +23,9 @@ class SeenRequest(NamedTuple):
 
 class Arrangements(ABC):
     """Test controls of `S3Server`: snapshots, fault injection and time. They are not available with `--workers`."""
+
+    _advanced = timedelta(0)
+    """The sum of all calls of `advance_time`. It is kept here so that it survives a restart of the server."""
 
     @abstractmethod
     def ask(self, what: str, **arguments: Any) -> Any:
@@ -87,6 +93,28 @@ class Arrangements(ABC):
     def calm(self) -> None:
         """Remove all injected faults, clear the request list, and return to real time."""
         self.ask("calm")
+        self._advanced = timedelta(0)
+
+    def advance_time(
+        self, *, days: float = 0, hours: float = 0, minutes: float = 0, seconds: float = 0
+    ) -> None:
+        """Move the server's clock forward until `calm`, and return when every lifecycle action that is due has been carried out.
+
+        Retention periods end by the new time, and new objects are dated by it. Clients keep signing with the real time.
+        Without arguments, this only waits for the actions that are due already.
+        """
+        step = timedelta(days=days, hours=hours, minutes=minutes, seconds=seconds)
+        total = self._advanced + step
+        if step < timedelta(0) or total > _ADVANCE_MAX:
+            raise ValueError("time can only advance, by at most 1,000 years; calm() resets it")
+        self.ask("advance", total_ms=total // _MILLISECOND)
+        self._advanced = total
+        self.ask("lifecycle")
+
+    def now(self) -> datetime:
+        """Return the server's time in UTC. Use it to compute retention dates after `advance_time`."""
+        milliseconds: int = self.ask("now")
+        return datetime.fromtimestamp(0, UTC) + milliseconds * _MILLISECOND
 
     def set_time(self, now: datetime | None) -> None:
         """Freeze the server's clock, or return to real time with None. Request signatures must be within 15 minutes of it."""

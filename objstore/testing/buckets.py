@@ -8,6 +8,7 @@ import re
 import uuid
 from collections.abc import Iterator
 from contextlib import contextmanager
+from datetime import datetime, timedelta
 from html import escape
 from http.client import OK
 from urllib.parse import quote, unquote_plus
@@ -24,6 +25,16 @@ _VERSION = re.compile(
 _UPLOAD = re.compile(r"<Upload>.*?<Key>(.*?)</Key>.*?<UploadId>(.*?)</UploadId>", re.DOTALL)
 _BUCKET = re.compile(r"<Bucket>.*?<Name>(.*?)</Name>", re.DOTALL)
 _GONE = ("NoSuchBucket",)
+_NOT_LOCKED = (
+    "InvalidRequest",
+    "MethodNotAllowed",
+    "NoSuchObjectLockConfiguration",
+    "NoSuchKey",
+    "NoSuchVersion",
+    *_GONE,
+)
+_NO_HOLD = b"<LegalHold><Status>OFF</Status></LegalHold>"
+_UNTIL = re.compile(r"<RetainUntilDate>(.*?)</RetainUntilDate>")
 _IN_THE_WAY = ("BucketNotEmpty", "AccessDenied")
 
 
@@ -59,11 +70,20 @@ def remove_bucket(client: OwnClient, name: str) -> None:
         return
     # It may keep even its owner from what follows, but not from this.
     client.ask(RawCall("DELETE", f"/{name}", (("policy", ""),)), refusals=_GONE)
+    tried: set[tuple[str, str]] = set()
     while client.ask(remove, refusals=("BucketNotEmpty", *_GONE)).code == "BucketNotEmpty":
         for key, upload in _listed(client, name, "uploads", _UPLOAD):
-            path = f"/{name}/{quote(key, safe='/-._~', errors='surrogateescape')}"
-            client.ask(RawCall("DELETE", path, (("uploadId", upload),)), refusals=("NoSuchUpload",))
-        _delete(client, name, _listed(client, name, "versions", _VERSION))
+            abort = RawCall("DELETE", _path(name, key), (("uploadId", upload),))
+            client.ask(abort, refusals=("NoSuchUpload",))
+        versions = _listed(client, name, "versions", _VERSION)
+        for key, version in tried.intersection(versions):
+            _delete_locked(client, _path(name, key), version)
+        _delete(client, name, versions)
+        tried = set(versions)
+
+
+def _path(name: str, key: str) -> str:
+    return f"/{name}/{quote(key, safe='/-._~', errors='surrogateescape')}"
 
 
 def _listed(
@@ -84,10 +104,32 @@ def _delete(client: OwnClient, name: str, versions: list[tuple[str, str]]) -> No
         if key.isprintable():
             wanted += f"<Object><Key>{escape(key, quote=False)}</Key><VersionId>{version}</VersionId></Object>"
         else:
-            path = f"/{name}/{quote(key, safe='/-._~', errors='surrogateescape')}"
-            client.ask(RawCall("DELETE", path, (("versionId", version),)), refusals=_GONE)
+            delete = RawCall("DELETE", _path(name, key), (("versionId", version),))
+            client.ask(delete, refusals=("AccessDenied", *_GONE))
     if wanted:
         body = f"<Delete><Quiet>true</Quiet>{wanted}</Delete>".encode()
-        digest = base64.b64encode(hashlib.md5(body, usedforsecurity=False).digest()).decode()
-        headers = (("content-md5", digest),)
-        client.ask(RawCall("POST", f"/{name}", (("delete", ""),), headers, body), refusals=_GONE)
+        call = RawCall("POST", f"/{name}", (("delete", ""),), (_md5_header(body),), body)
+        client.ask(call, refusals=_GONE)
+
+
+def _delete_locked(client: OwnClient, path: str, version: str) -> None:
+    """Remove the legal hold of a version, and delete it. Under compliance retention, date the request at the end of that period.
+
+    Only a test server takes its time from a request of this client.
+    """
+    target = ("versionId", version)
+    hold = RawCall("PUT", path, (("legal-hold", ""), target), (_md5_header(_NO_HOLD),), _NO_HOLD)
+    if client.ask(hold, refusals=_NOT_LOCKED).status != OK:
+        return  # The version is not locked: another client has written it again.
+    retention = client.ask(RawCall("GET", path, (("retention", ""), target)), refusals=_NOT_LOCKED)
+    at = None
+    if b"COMPLIANCE" in retention.body and (found := _UNTIL.search(retention.body.decode())):
+        at = datetime.fromisoformat(found[1])
+        at += timedelta(microseconds=-at.microsecond % 1_000_000)
+    bypass = (("x-amz-bypass-governance-retention", "true"),)
+    client.ask(RawCall("DELETE", path, (target,), bypass), refusals=_GONE, at=at)
+
+
+def _md5_header(body: bytes) -> tuple[str, str]:
+    digest = hashlib.md5(body, usedforsecurity=False).digest()
+    return "content-md5", base64.b64encode(digest).decode()

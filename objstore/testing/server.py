@@ -190,6 +190,8 @@ class S3Server(Arrangements):
         try:
             read_ahead()
             self._wait_ready(link, self._process)
+            if self._advanced:
+                self.advance_time()
             self._sow()
         except BaseException:
             self.kill()
@@ -239,7 +241,8 @@ class S3Server(Arrangements):
         self, bucket: str, key: str, body: bytes = b"", *, last_modified: datetime | None = None
     ) -> None:
         """Store an object, optionally with a chosen modification time. Requires no SDK."""
-        put_object(self, bucket, key, body, last_modified=last_modified)
+        signed_at = last_modified and last_modified - self._advanced
+        put_object(self, bucket, key, body, last_modified=signed_at)
 
     def ask(self, what: str, **arguments: Any) -> Any:
         """See `Arrangements`."""

@@ -9,6 +9,7 @@ from typing import Any
 from objstore.model.instant import Instant
 from objstore.testing.rehearsal.interventions import Intervention
 from objstore.testing.rehearsal.owner import Owner
+from objstore.testing.rehearsal.signature_time import ignore_advances_in_signatures
 from objstore.testing.rehearsal.stage import Stage
 from objstore.testing.rehearsal.stage_clock import StageClock
 
@@ -31,6 +32,9 @@ class Door:
             "calm": self._calm,
             "requests": self._requests,
             "time": self._time,
+            "advance": self._advance,
+            "lifecycle": stage.run_lifecycle,
+            "now": self._now,
         }
 
     def open(self) -> None:
@@ -63,6 +67,7 @@ class Door:
         self._stage.app.interventions.clear()
         self._stage.app.seen.clear()
         self._clock.stand_still(None)
+        self._clock.advanced_ms = 0
 
     async def _requests(self) -> list[tuple[str, str | None, str | None, int]]:
         return [(*seen.request, seen.status) for seen in self._stage.app.seen]
@@ -72,3 +77,12 @@ class Door:
             self._clock.follow()
         else:
             self._clock.stand_still(None if at is None else Instant(at))
+
+    async def _advance(self, *, total_ms: int) -> None:
+        if total_ms and self._stage.workers is not None:
+            raise ValueError("time cannot be advanced with --workers")
+        ignore_advances_in_signatures(self._clock)
+        self._clock.advanced_ms = total_ms
+
+    async def _now(self) -> Instant:
+        return self._clock.now()

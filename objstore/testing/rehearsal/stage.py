@@ -17,6 +17,9 @@ from typing import TYPE_CHECKING
 from objstore.api.fast_path import FastPath
 from objstore.config.root_keys import RootKeys
 from objstore.config.settings import Settings
+from objstore.jobs.idle_uploads import IdleUploadJob
+from objstore.jobs.job import JobState
+from objstore.jobs.lifecycle import LifecycleJob
 from objstore.observability.health import Readiness
 from objstore.observability.metrics import Metrics
 from objstore.server.node import Node, open_node
@@ -153,6 +156,21 @@ class Stage:
             raise ValueError(f"there is no snapshot {number}")
         await self._reopen(lambda: self._copy_in(kept))
         self.app.has_people = True  # as far as is known
+
+    async def run_lifecycle(self) -> None:
+        """Return when no lifecycle action is due. Raises `ValueError` if one failed."""
+        async with self._changing:
+            jobs = (await self.opened()).jobs
+            queues = [job for job in jobs if isinstance(job, LifecycleJob)]
+            postponed = sum(job.postponed for job in queues)
+            # Each job can make work for the other.
+            while JobState.BUSY in [await job.work() for job in queues]:
+                continue
+            for job in jobs:
+                if isinstance(job, IdleUploadJob):
+                    await job.work()
+            if sum(job.postponed for job in queues) > postponed:
+                raise ValueError("a lifecycle action failed: see lifecycle_postponed in the log")
 
     def _empty(self) -> None:
         for directory in self._settings.storage.dirs:

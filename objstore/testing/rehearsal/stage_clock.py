@@ -1,4 +1,4 @@
-"""The clock of a test server: real, frozen, or following the signature dates of requests."""
+"""The clock of a test server: real, frozen, or following the signature dates of requests, and advanced by any amount."""
 
 from __future__ import annotations
 
@@ -18,17 +18,19 @@ class StageClock:
         self._of_request: ContextVar[Instant | None] = ContextVar("of_request", default=None)
         self.is_following = False
         """Whether the date that a client signed is the time of its request, and stays until the next one."""
+        self.advanced_ms = 0
+        """Added to the time. Signature checks subtract it again (`signature_time`)."""
 
     @property
     def is_real(self) -> bool:
         """Whether time is what the machine says."""
-        return self._still is None and not self.is_following
+        return self._still is None and not self.is_following and not self.advanced_ms
 
     def now(self) -> Instant:
         """See `Clock`."""
         told = self._of_request.get()
         told = self._still if told is None else told
-        return self._real.now() if told is None else told
+        return Instant((self._real.now() if told is None else told) + self.advanced_ms)
 
     def monotonic_s(self) -> float:
         """See `Clock`."""
