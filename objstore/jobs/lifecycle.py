@@ -34,9 +34,10 @@ from objstore.service.ports import Ids
 
 __all__ = ["DueCatalog", "DueItem", "LifecycleContext", "LifecycleJob", "lifecycle_gauges"]
 
+_IDLE_POLL_S: Final = 5.0
 _ACTIVE_POLL_S: Final = 1.0
 _ACTIVE_FOR_S: Final = 60.0
-"""The job polls more often for this long after it found work."""
+"""The jobs poll more often for this long after one of them found work."""
 
 _log = structlog.get_logger("objstore.worker")
 
@@ -68,6 +69,11 @@ class LifecycleContext:
     trusted_now: Callable[[], Instant]
     """A time that does not follow a forward jump of the clock."""
     actions: Counter[str] = field(default_factory=Counter)
+    active_until_s: float = 0.0
+
+    @property
+    def is_active(self) -> bool:
+        return self.clock.monotonic_s() < self.active_until_s
 
     def header(self, bucket_id: BucketId) -> dict[str, Any]:
         """Return the fields that every command has."""
@@ -86,6 +92,7 @@ class LifecycleJob(Job):
 
     name = "lifecycle"
     scope = Scope.PARTITION_LEADER
+    interval_s = _IDLE_POLL_S
     lane = METADATA_LANE
     page_size = COUNTED_MAX
     """Entries of one unit of work. The bucket partitions with due entries share them equally."""
@@ -103,7 +110,6 @@ class LifecycleJob(Job):
         self._monotonic_s = context.clock.monotonic_s
         self._working = asyncio.Lock()
         self._idle_at_s = self._monotonic_s()
-        self._active_until_s = 0.0
         self._failure = ""
         self._failure_until_s = 0.0
         self.done = 0
@@ -122,12 +128,16 @@ class LifecycleJob(Job):
             if len(items) > self.page_size:
                 items = await self._due(now, self.page_size)
             await self._process_all(items)
-            self._active_until_s = self._monotonic_s() + _ACTIVE_FOR_S
+            self._context.active_until_s = self._monotonic_s() + _ACTIVE_FOR_S
             return JobState.BUSY
 
     async def wait_for_work(self) -> None:
-        is_active = self._monotonic_s() < self._active_until_s
-        await self.pause(min(_ACTIVE_POLL_S, self.interval_s) if is_active else self.interval_s)
+        was_active = self._context.is_active
+        step_s = min(self.interval_s, _ACTIVE_POLL_S if was_active else _IDLE_POLL_S)
+        for _ in range(round(self.interval_s / step_s)):
+            await self.pause(step_s)
+            if was_active or self._context.is_active:
+                return
 
     async def status(self) -> JobStatus:
         left = len(await self._due(self._context.trusted_now()))

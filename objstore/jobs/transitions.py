@@ -25,7 +25,7 @@ from objstore.model.objects import Extent
 __all__ = ["TransitionJob"]
 
 _Replacements = list[tuple[DataId, Extent]]
-_POLL_S: Final = 15.0
+_POLL_S: Final = 30.0
 
 
 class TransitionStore(RewritableStore, Protocol):
