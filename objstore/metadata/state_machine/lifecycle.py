@@ -163,7 +163,7 @@ def _remove(
     target = {**_header(command), "key": command.key}
     if action is not Action.EXPIRE:
         version_id = VersionId(row.version_id)
-        deletion = DeleteVersion(**target, version_id=version_id)
+        deletion = DeleteVersion(**target, version_id=version_id, trusted_at=command.now)
         delete_version(state, shard, deletion)
     elif state.noncurrent(shard, command.key, command.marker_id) is None:
         owner = version_of(row).owner
