@@ -371,6 +371,14 @@ class StorageSettings:
         default=float(_DAY_S),
         danger="0 frees space immediately, which rules out recovering the files after an operator error.",
     )
+    abort_idle_uploads_s: float = _setting(
+        Kind.SECONDS,
+        "Abort a multipart upload in any bucket when it has received no part for this long. With 0, only a client or a "
+        "lifecycle rule aborts an upload. In a cluster, give all nodes the same value.",
+        default=0.0,
+        danger="A client cannot resume an aborted upload. The time counts from the start of the last complete part, so it must "
+        "exceed the time that two parts can take.",
+    )
     sweep_age_s: float = _setting(
         Kind.SECONDS,
         "Minimum age of orphaned shard files that the sweep removes, counted from the start of their write. A standalone "

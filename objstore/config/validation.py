@@ -133,8 +133,11 @@ def _limits(settings: Settings) -> Iterator[str]:
     for name in ("idle_timeout_s", "head_timeout_s", "stall_timeout_s", "drain_deadline_s"):
         if getattr(listen, name) <= 0:
             yield f"{_documented(name)}: must be greater than 0"
-    if listen.drain_delay_s < 0:
-        yield "drain_delay_s: must not be negative"
+    delays = {
+        "drain_delay_s": listen.drain_delay_s,
+        "abort_idle_uploads_s": storage.abort_idle_uploads_s,
+    }
+    yield from (f"{name}: must not be negative" for name, value in delays.items() if value < 0)
     for name in ("sweep_age_s", "sweep_every_s"):
         if getattr(storage, name) <= 0:
             yield f"{_documented(name)}: must be greater than 0"

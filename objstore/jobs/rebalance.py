@@ -14,8 +14,7 @@ can still be committed.
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Callable, Iterator, Mapping, Sequence
-from contextlib import aclosing
+from collections.abc import Callable, Iterator, Sequence
 from enum import IntEnum
 from time import monotonic
 from typing import Final, Protocol
@@ -25,6 +24,7 @@ import structlog
 
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.rings import BALANCED_RING, is_balanced
+from objstore.jobs.extent_copy import RewritableStore, copy_extent
 from objstore.jobs.job import NO_BUCKET, Job, JobState, JobStatus, Pause, Scope
 from objstore.jobs.rebalance_progress import (
     THROTTLE_DEFAULT,
@@ -44,13 +44,11 @@ from objstore.metadata.state_machine.commands import (
 )
 from objstore.model.errors import DriveUnavailable, ObjstoreError, StorageFull
 from objstore.model.instant import Clock
-from objstore.model.names import DataId, DriveId, NodeId, PartitionId
+from objstore.model.names import NodeId, PartitionId
 from objstore.model.objects import Extent, Scheme
 from objstore.observability.metrics import Gauge
 from objstore.replication.migration import ExtentPlacement
-from objstore.replication.store import BodyReader
 from objstore.service.ports import Ids
-from objstore.storage import Buffer
 
 __all__ = ["MovableCatalog", "Rebalancer"]
 
@@ -89,46 +87,16 @@ class MovableCatalog(Protocol):
         ...
 
 
-class MovableStore(Protocol):
-    """The data store operations that the rebalancer uses to read, rewrite and migrate extents."""
+class MovableStore(RewritableStore, Protocol):
+    """The operations of `DataStore` that the rebalancer uses to rewrite and migrate extents."""
 
-    def scheme_of(self, size: int, *, is_reduced: bool = False) -> Scheme:
-        """Return how a new body of a size would be kept."""
-        ...
+    def is_reduced(self, extent: Extent) -> bool: ...
 
-    def is_reduced(self, extent: Extent) -> bool:
-        """See `DataStore`."""
-        ...
+    async def standing(self, extent: Extent) -> ExtentPlacement: ...
 
-    def read(self, extent: Extent, start: int, length: int) -> AsyncGenerator[Buffer, None]:
-        """See `DataStore`."""
-        ...
+    async def rehome(self, extent: Extent) -> Extent: ...
 
-    async def write(
-        self, data_id: DataId, part: int, source: BodyReader, *, is_reduced: bool = False
-    ) -> Extent:
-        """See `DataStore`."""
-        ...
-
-    async def standing(self, extent: Extent) -> ExtentPlacement:
-        """See `DataStore`."""
-        ...
-
-    async def rehome(self, extent: Extent) -> Extent:
-        """See `DataStore`."""
-        ...
-
-    async def leave(self, before: Extent, after: Extent) -> None:
-        """See `DataStore`."""
-        ...
-
-    def lives(self) -> Mapping[DriveId, DriveId]:
-        """See `DataStore`."""
-        ...
-
-    def report_replaced(self, extent: Extent, before: Mapping[DriveId, DriveId]) -> None:
-        """See `DataStore`."""
-        ...
+    async def leave(self, before: Extent, after: Extent) -> None: ...
 
 
 class Rebalancer(Job):
@@ -355,13 +323,7 @@ class Rebalancer(Job):
         """Write an extent again, and let its record refer to that."""
         old, lives = reference.extent, self._data.lives()
         data_id = self._ids.data(self._clock.now())
-        async with aclosing(self._data.read(old, 0, old.size)) as pieces:
-            extent = await self._data.write(
-                data_id,
-                old.part,
-                _Copy(old.size, pieces),
-                is_reduced=self._data.is_reduced(old),
-            )
+        extent = await copy_extent(self._data, old, data_id, is_reduced=self._data.is_reduced(old))
         command = ReplaceExtent(
             op_id=self._ids.op(),
             at=self._clock.now(),
@@ -398,27 +360,3 @@ class Rebalancer(Job):
         self._data.report_replaced(extent, lives)
         await self._data.leave(old, extent)
         return not extent.misplaced
-
-
-class _Copy:
-    """`BodyReader` of what is read elsewhere."""
-
-    def __init__(self, size: int, pieces: AsyncGenerator[Buffer, None]) -> None:
-        self.size = size
-        self._pieces = pieces
-        self._left = memoryview(b"")
-
-    async def read_into(self, buffer: memoryview) -> int:
-        """Fill a buffer and return how many bytes came."""
-        filled = 0
-        while filled < len(buffer):
-            if not self._left:
-                piece = await anext(self._pieces, None)
-                if piece is None:
-                    break
-                self._left = memoryview(piece).cast("B")
-            count = min(len(buffer) - filled, len(self._left))
-            buffer[filled : filled + count] = self._left[:count]
-            self._left = self._left[count:]
-            filled += count
-        return filled

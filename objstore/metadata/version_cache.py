@@ -21,7 +21,9 @@ from typing import Final, NamedTuple
 
 from objstore.metadata.catalog import VersionState
 from objstore.metadata.state_machine.commands import (
+    AbortIdleUpload,
     AbortUpload,
+    ApplyLifecycle,
     Command,
     CompleteUpload,
     CreateUpload,
@@ -29,6 +31,7 @@ from objstore.metadata.state_machine.commands import (
     DeleteVersion,
     ForgetGarbage,
     MoveShards,
+    PostponeDue,
     PutPart,
     PutVersion,
     RaiseFence,
@@ -36,7 +39,9 @@ from objstore.metadata.state_machine.commands import (
     SetLegalHold,
     SetRetention,
     SetTags,
+    TransitionVersion,
     UpdateAttributes,
+    WalkBucket,
 )
 from objstore.model.limits import MIB
 from objstore.model.names import BucketId, ObjectKey, PartitionId
@@ -50,6 +55,8 @@ ENTRY_BYTES: Final = 1024
 """What a version weighs without its inline bytes."""
 
 _WITH_KEY: Final = (
+    ApplyLifecycle,
+    TransitionVersion,
     DeleteKey,
     DeleteVersion,
     SetTags,
@@ -60,7 +67,16 @@ _WITH_KEY: Final = (
     ReplaceExtent,
     UpdateAttributes,
 )
-_WITHOUT_VERSION: Final = (CreateUpload, PutPart, AbortUpload, ForgetGarbage, RaiseFence)
+_WITHOUT_VERSION: Final = (
+    CreateUpload,
+    PutPart,
+    AbortUpload,
+    ForgetGarbage,
+    RaiseFence,
+    WalkBucket,
+    PostponeDue,
+    AbortIdleUpload,
+)
 
 Where = tuple[BucketId, ObjectKey]
 Touched = frozenset[Where | PartitionId]

@@ -62,7 +62,17 @@ OBJECT_LOCK: Final = Feature(
     ),
 )
 
-LIFECYCLE: Final = Feature("lifecycle rules", 2, ())
+LIFECYCLE: Final = Feature(
+    "lifecycle rules",
+    2,
+    (
+        "ApplyLifecycle",
+        "TransitionVersion",
+        "WalkBucket",
+        "PostponeDue",
+        "AbortIdleUpload",
+    ),
+)
 
 ENCRYPTION: Final = Feature(
     "server-side encryption", 2, ("ObjectVersion.encryption", "Upload.encryption", "Part.salt")

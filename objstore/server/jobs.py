@@ -2,20 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from objstore.drives.capacity import CapacityJob
 from objstore.jobs.bucket_recovery import BucketRecovery
 from objstore.jobs.data_ring import DataRingJob
 from objstore.jobs.drive_gauges import DriveGauges
 from objstore.jobs.gc import GarbageCollector, TrashPurger
+from objstore.jobs.idle_uploads import IdleUploadJob
 from objstore.jobs.job import Job
+from objstore.jobs.lifecycle import LifecycleContext, LifecycleJob, lifecycle_gauges
 from objstore.jobs.rebalance import Rebalancer
 from objstore.jobs.rebuild import Rebuilder
 from objstore.jobs.repair import Repairer
 from objstore.jobs.repair_gauges import RepairGauges
 from objstore.jobs.share_counters import ShareCounterJob
 from objstore.jobs.sweep import Places, Sweeper, SweepSettings
+from objstore.jobs.transitions import TransitionJob
 from objstore.jobs.usage_history import UsageSampler
 from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.model.instant import Instant
@@ -27,7 +30,12 @@ __all__ = ["node_jobs"]
 
 
 def node_jobs(
-    backend: Backend, path: RequestPath, repairer: Repairer, *, started_at: Instant
+    backend: Backend,
+    path: RequestPath,
+    repairer: Repairer,
+    *,
+    started_at: Instant,
+    trusted_now: Callable[[], Instant],
 ) -> list[Job]:
     """Return the jobs in the order in which the admin API lists them."""
     control, catalog, rings, local = (
@@ -74,6 +82,7 @@ def node_jobs(
         ),
         GarbageCollector(catalog, data, ids, clock),
         TrashPurger(local.drives.values(), clock, retention_s=storage.trash_retention_s),
+        *_lifecycle_jobs(backend, path, LifecycleContext(ids, clock, trusted_now)),
         BucketRecovery(control, registry, clock),
         UsageSampler(control, registry, catalog, clock),
         ShareCounterJob(path.gateway.fetches),
@@ -83,6 +92,17 @@ def node_jobs(
         DataRingJob(control),
         *backend.jobs,
     ]
+
+
+def _lifecycle_jobs(
+    backend: Backend, path: RequestPath, context: LifecycleContext
+) -> Iterator[Job]:
+    catalog = backend.job_catalog
+    queues = (LifecycleJob(catalog, context), TransitionJob(catalog, path.data, context))
+    path.parts.metrics.add(*lifecycle_gauges(context, queues))
+    yield from queues
+    if idle_s := backend.settings.storage.abort_idle_uploads_s:
+        yield IdleUploadJob(path.gateway.registry, catalog, context, idle_s)
 
 
 def _backend_gauges(backend: Backend) -> Iterator[Gauge]:

@@ -20,6 +20,7 @@ from objstore.config.settings import Settings
 from objstore.drives.ephemeral import ephemeral_directories
 from objstore.jobs.activity import JobActivity
 from objstore.jobs.clock_guard import TRUSTED_TIME, ClockGuard
+from objstore.jobs.job import Job
 from objstore.jobs.metrics_history import History
 from objstore.jobs.repair import Repairer
 from objstore.jobs.runner import JobRunner
@@ -60,6 +61,7 @@ class Node(Struct, frozen=True):
     workers: WorkerGroup | None
     offline_count: int
     """Directories that were offline at the start."""
+    jobs: tuple[Job, ...]
 
 
 @asynccontextmanager
@@ -103,7 +105,7 @@ async def open_node(
         history = History(
             metrics, clock, backend.control, backend.directories.node_id, gather=gather
         )
-        jobs = node_jobs(backend, path, repairer, started_at=started_at)
+        jobs = node_jobs(backend, path, repairer, started_at=started_at, trusted_now=guard.earliest)
         runner = JobRunner(
             [*jobs, guard, history, *([folders] if folders else [])],
             None if backend.peers is None else backend.is_coordinator,
@@ -130,6 +132,7 @@ async def open_node(
             console,
             workers,
             len(backend.directories.away),
+            runner.jobs,
         )
 
 

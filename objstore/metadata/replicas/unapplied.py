@@ -32,6 +32,7 @@ from objstore.metadata.state_machine.commands import (
     PutVersion,
     ReplaceExtent,
     SetVersioning,
+    TransitionVersion,
 )
 from objstore.model.errors import Corrupt
 from objstore.model.names import NULL_VERSION, BucketId, DataId, OpId, PartitionId
@@ -79,14 +80,20 @@ class UnappliedWrites:
                     owner = Owner(bucket, command.key, version_id)
                     self._owners |= dict.fromkeys(uploads.get(command.upload_id, ()), owner)
                 case ReplaceExtent():
-                    self._added.append(command.extent)
-                    self._replaces[command.extent.data_id] = command.data_id
+                    self._replace([(command.data_id, command.extent)])
+                case TransitionVersion():
+                    self._replace(command.replacements)
                 case MoveShards():
                     self._moves.setdefault((command.data_id, command.part), []).append(command)
 
     def _write(self, extent: Extent, owner: Owner) -> None:
         self._added.append(extent)
         self._owners[extent.data_id] = owner
+
+    def _replace(self, replacements: Iterable[tuple[DataId, Extent]]) -> None:
+        for old, extent in replacements:
+            self._added.append(extent)
+            self._replaces[extent.data_id] = old
 
     def with_applied(self, applied: Iterable[Extent]) -> Iterator[Extent]:
         """Yield the added and the applied extents, each followed by the placements that unapplied moves give it."""

@@ -24,8 +24,10 @@ from objstore.metadata.state_machine.bucket_partitions import (
     unfence_shard,
 )
 from objstore.metadata.state_machine.commands import (
+    AbortIdleUpload,
     AbortUpload,
     AdvanceVersioning,
+    ApplyLifecycle,
     ApplySettings,
     CloseShard,
     Command,
@@ -40,6 +42,7 @@ from objstore.metadata.state_machine.commands import (
     ForgetGarbage,
     MoveShards,
     OpenShard,
+    PostponeDue,
     PutPart,
     PutVersion,
     RaiseFence,
@@ -49,9 +52,19 @@ from objstore.metadata.state_machine.commands import (
     SetRetention,
     SetTags,
     SetVersioning,
+    TransitionVersion,
     UnfenceShard,
     UpdateAttributes,
+    WalkBucket,
 )
+from objstore.metadata.state_machine.due import update_due_index
+from objstore.metadata.state_machine.lifecycle import (
+    abort_idle_upload,
+    apply_lifecycle,
+    postpone_due,
+    transition_version,
+)
+from objstore.metadata.state_machine.lifecycle_walk import walk_bucket
 from objstore.metadata.state_machine.maintenance import (
     forget_garbage,
     move_shards,
@@ -89,6 +102,10 @@ _ON_STATE: Final[dict[type[Command], Callable[[CatalogState, Any], CommandResult
     DropFencedShard: drop_fenced_shard,
     ForgetGarbage: forget_garbage,
     RaiseFence: raise_fence,
+    ApplyLifecycle: apply_lifecycle,
+    TransitionVersion: transition_version,
+    WalkBucket: walk_bucket,
+    PostponeDue: postpone_due,
 }
 _ON_SHARD: Final[
     dict[type[Command], Callable[[CatalogState, BucketPartition, Any], CommandResult]]
@@ -109,6 +126,7 @@ _ON_SHARD: Final[
     PutPart: put_part,
     CompleteUpload: complete_upload,
     AbortUpload: abort_upload,
+    AbortIdleUpload: abort_idle_upload,
     MoveShards: move_shards,
     ReplaceExtent: replace_extent,
 }
@@ -129,7 +147,11 @@ def apply(
         return earlier
     if shard.deletion and _adds_content(shard, command):
         raise OperationAborted(deletion=shard.deletion)
-    return on_shard(state, shard, command)
+    settings = shard.settings
+    result = on_shard(state, shard, command)
+    if shard.settings is not None:
+        update_due_index(state, shard, settings, command, result)
+    return result
 
 
 def _adds_content(shard: BucketPartition, command: Command) -> bool:

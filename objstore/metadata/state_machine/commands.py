@@ -35,9 +35,11 @@ from objstore.model.objects import (
 __all__ = [
     "FREEING",
     "GROWING",
+    "AbortIdleUpload",
     "AbortUpload",
     "AdvanceVersioning",
     "AnyCommand",
+    "ApplyLifecycle",
     "ApplySettings",
     "CloseShard",
     "Command",
@@ -55,8 +57,10 @@ __all__ = [
     "FenceShard",
     "ForgetGarbage",
     "Garbage",
+    "LifecycleApplied",
     "MoveShards",
     "OpenShard",
+    "PostponeDue",
     "PutPart",
     "PutVersion",
     "RaiseFence",
@@ -65,8 +69,10 @@ __all__ = [
     "SetRetention",
     "SetTags",
     "SetVersioning",
+    "TransitionVersion",
     "UnfenceShard",
     "UpdateAttributes",
+    "WalkBucket",
     "Written",
     "weight_of",
 ]
@@ -205,6 +211,7 @@ class UpdateAttributes(Command, frozen=True, array_like=True, tag=True, kw_only=
     version_id: VersionId | None
     tags: Tags | None = None
     acl: str | None = None
+    storage_class: str | None = None
 
 
 class SetRetention(Command, frozen=True, array_like=True, tag=True, kw_only=True):
@@ -319,6 +326,54 @@ class RaiseFence(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     stamp: Instant
 
 
+class ApplyLifecycle(Command, frozen=True, array_like=True, tag=True, kw_only=True):
+    """Carry out the action that the rules now ask for on the version or upload of a `DueEntry`. -> `LifecycleApplied`."""
+
+    key: ObjectKey
+    entry_kind: int
+    entry_id: str
+    now: Instant
+    """Trusted time, which does not follow a forward jump of the clock."""
+    marker_id: VersionId
+    """A fresh ID, in case the action adds a delete marker."""
+
+
+class TransitionVersion(Command, frozen=True, array_like=True, tag=True, kw_only=True):
+    """Switch a version to rewritten data and a new storage class, if that transition is still due. -> `LifecycleApplied`."""
+
+    key: ObjectKey
+    version_id: VersionId
+    sequence: int
+    now: Instant
+    storage_class: str
+    replacements: tuple[tuple[DataId, Extent], ...]
+    """The ID of each old extent, with its copy."""
+
+
+class WalkBucket(Command, frozen=True, array_like=True, tag=True, kw_only=True):
+    """Schedule the next rows of a bucket partition whose lifecycle rules changed. -> `Done`."""
+
+    now: Instant
+
+
+class PostponeDue(Command, frozen=True, array_like=True, tag=True, kw_only=True):
+    """Move a `DueEntry` that failed to a later time, so that it does not hold up the others. -> `Done`."""
+
+    key: ObjectKey
+    entry_kind: int
+    entry_id: str
+    sequence: int
+    until: Instant
+
+
+class AbortIdleUpload(Command, frozen=True, array_like=True, tag=True, kw_only=True):
+    """Abort an upload, unless it was created or received a part after `idle_since`. -> `LifecycleApplied`."""
+
+    key: ObjectKey
+    upload_id: UploadId
+    idle_since: Instant
+
+
 class Done(msgspec.Struct, frozen=True, array_like=True, tag=True):
     """It holds now."""
 
@@ -351,7 +406,17 @@ class CompletedUpload(msgspec.Struct, frozen=True, array_like=True, tag=True):
     versioning: Versioning
 
 
-CommandResult: TypeAlias = Done | Written | Deleted | CompletedUpload
+class LifecycleApplied(msgspec.Struct, frozen=True, array_like=True, tag=True):
+    """The result of a lifecycle command."""
+
+    action: str = ""
+    """The value of the `Action` that was carried out; empty for none."""
+    rewrite_class: str = ""
+    """The target of a due transition that needs copies of `extents` first."""
+    extents: tuple[Extent, ...] = ()
+
+
+CommandResult: TypeAlias = Done | Written | Deleted | CompletedUpload | LifecycleApplied
 
 
 class Garbage(msgspec.Struct, frozen=True, array_like=True):
@@ -372,6 +437,9 @@ FREEING: Final = (
     FenceShard,
     UnfenceShard,
     DropFencedShard,
+    ApplyLifecycle,
+    PostponeDue,
+    AbortIdleUpload,
 )
 """Commands that make room, and so must get through where a drive is full."""
 AnyCommand: TypeAlias = (
@@ -392,6 +460,11 @@ AnyCommand: TypeAlias = (
     | MoveShards
     | RaiseFence
     | ReplaceExtent
+    | ApplyLifecycle
+    | TransitionVersion
+    | WalkBucket
+    | PostponeDue
+    | AbortIdleUpload
     | UpdateAttributes
     | SetRetention
     | SetLegalHold
