@@ -171,7 +171,8 @@ class KeyForecast:
     ) -> Iterator[Event]:
         """Yield the events of a noncurrent version. Only the expiration of the current version can bring them forward."""
         while now <= end:
-            since = next(created for created, gone in reversed(newer.successors) if gone >= now)
+            surviving = (created for created, gone in reversed(newer.successors) if gone >= now)
+            since = next(surviving, now)
             count = len(newer.removals) - bisect_left(newer.removals, now)
             expired, removed, _ = newer.expired or (_NEVER, _NEVER, "")
             due = self.rules.noncurrent(version, since, count + (expired < now <= removed), now)

@@ -1,0 +1,137 @@
+"""The command `lifecycle preview`: a dry run of lifecycle rules."""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any, BinaryIO, Final
+
+import click
+
+from objstore.cli.admin.commands import admin_command
+from objstore.cli.output import echo, echo_json, format_size
+from objstore.model.plural import counted
+
+if TYPE_CHECKING:
+    from objstore.cli.admin.client import AdminClient
+
+__all__ = ["lifecycle"]
+
+_FILE_BYTES_MAX: Final = 4 * 1024 * 1024
+_ACTIONS: Final = {
+    "delete_current": ("permanently deletes {}", "object"),
+    "add_delete_marker": ("hides {} behind a delete marker", "object"),
+    "delete_noncurrent": ("permanently deletes {}", "noncurrent version"),
+    "remove_delete_marker": ("removes {}", "expired delete marker"),
+    "transition": ("transitions {} to {}", "version"),
+    "abort_upload": ("aborts {}", "incomplete upload"),
+    "locked": ("cannot delete {} because of object lock", "version"),
+}
+
+
+@click.group(short_help="Preview what lifecycle rules would delete.")
+def lifecycle() -> None:
+    """Preview what lifecycle rules would delete. Save the rules with any S3 client or in the console.
+
+    \b
+    Examples:
+      objstore-node lifecycle preview logs --rules rules.json
+    """  # noqa: D301 - what click reads
+
+
+@admin_command(
+    lifecycle,
+    "preview",
+    "Show what lifecycle rules would delete or transition, without changing anything.",
+    "  objstore-node lifecycle preview logs --rules rules.json\n"
+    "  objstore-node lifecycle preview logs --at 2030-01-31 --json",
+)
+@click.argument("bucket")
+@click.option(
+    "--rules",
+    "file",
+    type=click.File("rb"),
+    metavar="FILE",
+    help="Rules as XML, AWS CLI JSON or `mc ilm rule export` JSON; `-` for standard input.  [default: the saved rules]",
+)
+@click.option(
+    "--at", metavar="DATE", help="Include actions until this date or time (UTC).  [default: now]"
+)
+@click.option("--prefix", default="", metavar="PREFIX", help="Examine only keys with this prefix.")
+@click.option(
+    "--samples",
+    type=click.IntRange(0, 1000),
+    default=5,
+    show_default=True,
+    metavar="COUNT",
+    help="Number of keys to show for each rule and action.",
+)
+@click.option("--json", "is_json", is_flag=True, help="Output JSON.")
+async def preview(
+    client: AdminClient, /, *, file: BinaryIO | None, is_json: bool, **request: Any
+) -> None:
+    if file is not None:
+        request |= _read(file)
+    report = await _scan(client, request)
+    if is_json:
+        echo_json(json.dumps(report, indent=2, ensure_ascii=False))
+        return
+    for line in _lines(report):
+        echo(line)
+
+
+def _read(file: BinaryIO) -> dict[str, Any]:
+    from objstore.cli.admin.client import RequestError  # noqa: PLC0415 - `--help` does not need it
+    from objstore.cli.admin.lifecycle_file import read_rule_file  # noqa: PLC0415
+
+    name = getattr(file, "name", "<stdin>")
+    data = file.read(_FILE_BYTES_MAX + 1)
+    if len(data) > _FILE_BYTES_MAX:
+        raise RequestError("InvalidRuleFile", f"{name}: the file is larger than 4 MiB")
+    try:
+        return read_rule_file(data)._asdict()
+    except ValueError as error:
+        raise RequestError("InvalidRuleFile", f"{name}: {error}") from error
+
+
+async def _scan(client: AdminClient, request: dict[str, Any]) -> dict[str, Any]:
+    """Fetch all pages and add them up. Progress goes to standard error: on one line in a terminal, otherwise now and then."""
+    totals: dict[tuple[str, str, str], dict[str, Any]] = {}
+    scanned, pages = 0, 0
+    after: str | None = ""
+    is_terminal = sys.stderr.isatty()
+    while after is not None:
+        page = await client.api("POST", "lifecycle-preview", request | {"after": after})
+        scanned, pages, after = scanned + page["scanned"], pages + 1, page["next"]
+        for result in page["results"]:
+            group = (result["rule_id"], result["action"], result["storage_class"])
+            total = totals.setdefault(group, result | {"count": 0, "bytes": 0, "samples": []})
+            for name in ("count", "bytes", "samples"):
+                total[name] += result[name]
+            del total["samples"][request["samples"] :]
+        progress = f"Examined {scanned:,} versions and uploads so far"
+        if is_terminal:
+            click.echo(f"\r\x1b[K{progress if after else ''}", nl=False, err=True)
+        elif after and pages % 20 == 1:
+            click.echo(progress, err=True)
+    results = [totals[group] for group in sorted(totals)]
+    return {"bucket": request["bucket"], "at": page["at"], "scanned": scanned, "results": results}
+
+
+def _lines(report: dict[str, Any]) -> Iterator[str]:
+    at = report["at"].replace(".000Z", "Z")
+    for result in report["results"]:
+        phrase, noun = _ACTIONS[result["action"]]
+        action = phrase.format(counted(result["count"], noun), result["storage_class"])
+        yield f"Rule {result['rule_id']} {action} ({format_size(result['bytes'])})"
+        for sample in result["samples"]:
+            version = sample["version_id"]
+            suffix = "" if version in {None, "null"} else f"  (version {version})"
+            yield f"  {sample['due'][:10]}  {format_size(sample['size']):>10}  {sample['key']}{suffix}"
+        if result["samples"] and (more := result["count"] - len(result["samples"])):
+            yield f"  ... and {more:,} more"
+    if not report["results"]:
+        yield f"No action is due by {at}."
+    examined = counted(report["scanned"], "version or upload", "versions and uploads")
+    yield f"Dry run until {at}: examined {examined}, changed nothing."

@@ -1,0 +1,96 @@
+"""Lifecycle rule files: S3's XML, the JSON of the AWS CLI and that of `mc ilm rule export`, in any common encoding.
+
+JSON is translated to XML name by name, and the server validates the result.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from typing import Any, Final, NamedTuple
+from xml.parsers import expat
+
+from objstore.config.text import decode, name_odd_character, plain
+from objstore.s3.xml import escape_text
+
+__all__ = ["RuleFile", "read_rule_file"]
+
+_DECLARATION: Final = re.compile(r"^<\?xml[^>]*\?>")
+_NAME: Final = re.compile(r"[A-Za-z]{1,64}")
+_LISTS: Final = frozenset({"Rules", "Tags", "Transitions", "NoncurrentVersionTransitions"})
+_WRAPPERS: Final = ("LifecycleConfiguration", "config")
+"""The input of `aws --cli-input-json`, and the output of `mc --json`."""
+_MINIMUM_SIZE: Final = "TransitionDefaultMinimumObjectSize"
+
+
+class RuleFile(NamedTuple):
+    """The parameters of a dry run that a file provides."""
+
+    rules: str
+    minimum_size: str | None = None
+
+
+def read_rule_file(data: bytes) -> RuleFile:
+    """Return the rules as XML. Raises `ValueError` with the cause and, for a syntax error, the line."""
+    text = decode(data).replace("\r", "\n")
+    document = plain(text)
+    if not document:
+        raise ValueError("the file is empty")
+    skipped = text[: text.index(document)].count("\n")
+    try:
+        if document.startswith("<"):
+            return RuleFile(_checked_xml(document))
+        return _from_json(json.loads(document, object_pairs_hook=_unique_members))
+    except RecursionError:
+        raise ValueError("the JSON is nested too deeply") from None
+    except json.JSONDecodeError as error:
+        line, cause = error.lineno + skipped, f"invalid JSON: {error.msg}"
+    except expat.ExpatError as error:
+        line, cause = error.lineno + skipped, f"invalid XML: {expat.ErrorString(error.code)}"
+    raise ValueError(f"line {line}: {cause}{name_odd_character(text, line)}")
+
+
+def _checked_xml(document: str) -> str:
+    """Drop the declaration, because the text is already decoded."""
+    declaration = _DECLARATION.match(document)
+    if declaration is not None:
+        document = "\n" * declaration[0].count("\n") + document[declaration.end() :]
+    expat.ParserCreate().Parse(document, True)
+    return document
+
+
+def _unique_members(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    members: dict[str, Any] = {}
+    for name, value in pairs:
+        if name in members:
+            raise ValueError(f'"{name}" appears twice in one JSON object')
+        members[name] = value
+    return members
+
+
+def _from_json(document: Any) -> RuleFile:
+    top = document if isinstance(document, dict) else {}
+    inner = next((top[name] for name in _WRAPPERS if name in top), top)
+    if not isinstance(inner, dict) or not isinstance(inner.get("Rules"), list):
+        raise ValueError('the JSON must be an object with a list "Rules"')  # noqa: TRY004 - a file's content
+    for rule in inner["Rules"]:
+        if isinstance(rule, dict) and rule.get("Filter") is None and rule.get("Prefix") is None:
+            rule["Filter"] = {}  # mc omits an empty filter
+    minimum_size = top.pop(_MINIMUM_SIZE, None)
+    return RuleFile(_element("LifecycleConfiguration", inner), minimum_size)
+
+
+def _element(name: str, value: Any) -> str:
+    if _NAME.fullmatch(name) is None:
+        raise ValueError(f'"{name}" is not part of a lifecycle configuration')
+    if value is None:
+        raise ValueError(f'"{name}" is null: give it a value or remove it')
+    if isinstance(value, list) != (name in _LISTS):
+        raise ValueError(f'"{name}" must {"" if name in _LISTS else "not "}be a list')
+    if isinstance(value, list):
+        return "".join([_element(name.removesuffix("s"), item) for item in value])
+    if isinstance(value, dict):
+        inner = "".join([_element(*member) for member in value.items()])
+    else:
+        inner = escape_text(value if isinstance(value, str) else json.dumps(value))
+    return f"<{name}>{inner}</{name}>"
