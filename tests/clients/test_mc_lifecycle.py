@@ -20,6 +20,8 @@ def test_mc_manages_rules(tmp_path):
     with S3Server(buckets=("box", "copy"), arguments=("--workers", "2"), syncs=False) as server:
         mc = Mc(tmp_path, server.endpoint_url, server.access_key, server.secret_key)
         s3 = server.client("s3")
+        legacy = {"ID": "old", "Prefix": "tmp/", "Status": "Enabled", "Expiration": {"Days": 9}}
+        s3.put_bucket_lifecycle(Bucket="box", LifecycleConfiguration={"Rules": [legacy]})
         for options in (
             "--expire-days 1",
             "--prefix logs/ --tags 'a=1&b=2' --size-gt 1KiB --expire-days 30 --transition-days 0 --transition-tier GLACIER",
@@ -29,7 +31,9 @@ def test_mc_manages_rules(tmp_path):
         ):
             mc(f"ilm rule add {options} s/box")
         assert "logs/" in mc("ilm rule ls s/box")
-        rule_id = s3.get_bucket_lifecycle_configuration(Bucket="box")["Rules"][0]["ID"]
+        rules = s3.get_bucket_lifecycle_configuration(Bucket="box")["Rules"]
+        assert rules[0] == s3.get_bucket_lifecycle(Bucket="box")["Rules"][0] == legacy
+        rule_id = rules[1]["ID"]
         mc(f"ilm rule edit --id {rule_id} --expire-days 2 s/box")
         assert rule_id in s3.put_object(Bucket="box", Key="k")["Expiration"]
         assert "Expiration" in mc("stat s/box/k")
@@ -40,14 +44,14 @@ def test_mc_manages_rules(tmp_path):
         assert "Remote tiers are not supported" in mc(tier, fails=True)
 
         exported = mc("ilm rule export s/box")
-        assert json.loads(exported)["Rules"][0]["Expiration"] == {"Days": 2}
+        assert json.loads(exported)["Rules"][1]["Expiration"] == {"Days": 2}
         mc("ilm rule import s/copy", stdin=exported)
         assert json.loads(mc("ilm rule export s/copy"))["Rules"] == json.loads(exported)["Rules"]
         for text in (exported, mc("--json ilm rule export s/box")):
             document = read_rule_file(text.encode()).rules.encode()
-            assert len(parse_lifecycle(xml.decode(document, bytes_max=len(document))).rules) == 5
+            assert len(parse_lifecycle(xml.decode(document, bytes_max=len(document))).rules) == 6
 
         mc(f"ilm rule rm --id {rule_id} s/box")
-        assert len(s3.get_bucket_lifecycle_configuration(Bucket="box")["Rules"]) == 4
+        assert len(s3.get_bucket_lifecycle_configuration(Bucket="box")["Rules"]) == 5
         mc("ilm rule rm --all --force s/box")
         mc("ilm rule ls s/box", fails=True)

@@ -54,7 +54,7 @@ INVALID = {
         "".join(rule(rule_id=n) for n in range(1001)),
         rule(status="enabled"),
         rule(selector=""),
-        rule(selector="<Prefix>a</Prefix><Filter/>"),
+        rule(selector="<Prefix>a</Prefix><Filter><Prefix>b</Prefix></Filter>"),
         rule(condition="logs/"),
         rule(condition="<prefix>a</prefix>"),
         rule(condition="<Prefix><Value>a</Value></Prefix>"),
@@ -72,7 +72,7 @@ INVALID = {
             for date in ("2031-02-29T00:00:00Z", "20310101", "0001-01-01T00:00:00Z", "soon")
         ),
         *(rule(move(target, Days=1)) for target in ("STANDARD", "WARM-TIER", "")),
-        rule(move("GLACIER")),
+        rule(move("GLACIER", Days=1, Date="2031-01-01")),
         rule("<NoncurrentVersionExpiration/>"),
         rule("<AbortIncompleteMultipartUpload/>"),
     ],

@@ -177,13 +177,21 @@ def _with_unique_ids(rules: Sequence[Rule]) -> Iterator[Rule]:
 
 
 def _filter(rule: Element) -> Filter:
-    element, prefix = rule.child("Filter"), rule.text_of("Prefix")
-    if (element is None) == (prefix is None):
-        raise MalformedXml(
-            "A rule must have either Filter or Prefix. An empty Filter selects all objects."
-        )
+    """Read the conditions of a rule. `mc` adds an empty `Filter` to each rule that has the deprecated `Prefix`."""
+    element, prefix = rule.child("Filter"), _prefix(rule)
+    if element is None and prefix is None:
+        raise MalformedXml("A rule must have a Filter. An empty Filter selects all objects.")
     if element is None:
-        return Filter(FilterForm.RULE, _prefix(rule))
+        return Filter(FilterForm.RULE, prefix)
+    wanted = _conditions(element)
+    if prefix is None:
+        return wanted
+    if wanted not in {Filter(), Filter(prefix="")}:
+        raise MalformedXml("A rule cannot have both Filter and Prefix.")
+    return Filter(FilterForm.RULE, prefix)
+
+
+def _conditions(element: Element) -> Filter:
     if len(element.children) > 1:
         raise MalformedXml("Filter can contain only one condition. Combine several in And.")
     combined = element.child("And")
@@ -238,10 +246,11 @@ def _expiration(element: Element) -> Expiration:
 
 
 def _transition(element: Element) -> Transition:
+    """Read a transition. Missing days count as 0, because MinIO's clients omit that value."""
     days, date = _integer(element, "Days", least=0), _date(element)
-    if (days is None) == (date is None):
-        raise MalformedXml("Transition must have either Days or Date.")
-    return Transition(_target(element), days, date)
+    if days is not None and date is not None:
+        raise MalformedXml("Transition cannot have both Days and Date.")
+    return Transition(_target(element), days or 0 if date is None else None, date)
 
 
 def _noncurrent(element: Element) -> NoncurrentAction:
@@ -250,7 +259,9 @@ def _noncurrent(element: Element) -> NoncurrentAction:
     days = _integer(element, "NoncurrentDays", least=0 if is_transition else 1)
     retained = _integer(element, "NewerNoncurrentVersions", least=1)
     if days is None and retained is None:
-        raise MalformedXml(f"{element.name} must have NoncurrentDays.")
+        if not is_transition:
+            raise MalformedXml(f"{element.name} must have NoncurrentDays.")
+        days = 0
     if retained is not None and retained > _RETAINED_MAX:
         raise InvalidArgument(
             f"'NewerNoncurrentVersions' for {element.name} action must be at most {_RETAINED_MAX}",
