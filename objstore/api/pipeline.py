@@ -84,6 +84,8 @@ from objstore.service.ports import Call
 __all__ = ["CALLER", "RECORD", "REPEATABLE", "Handler", "Pipeline"]
 
 Handler = Callable[[Call, Any], Awaitable[Any]]
+ExtraHeaders = Callable[[str, Call, Any, Any], Awaitable[HeaderPairs]]
+"""Takes the name, call, input and output of a successful operation."""
 
 _WITHOUT_BUCKET_LOOKUP = frozenset({"CreateBucket", "PreflightRequest"})
 _TAKES_NO_DOCUMENT = frozenset(
@@ -137,6 +139,8 @@ class Pipeline:
         self.is_draining = False
         self.require_current: Callable[[], None] = lambda: None
         """Raises `Unavailable` while this node's copy of keys and policies is known to be outdated."""
+        self.extra_headers: ExtraHeaders = _no_headers
+        """Returns response headers that depend on the bucket's configurations."""
 
     async def __call__(self, scope: MutableMapping[str, Any], receive: Receive, send: Send) -> None:
         exchange = _Exchange(self, scope, receive, send)
@@ -309,7 +313,8 @@ class _Exchange:
         )
         output = await _served(handler, call, typed, permits)
         scope[REPEATABLE] = True
-        await self._deliver(request, operation, output)
+        extra = await app.extra_headers(operation.name, call, typed, output)
+        await self._deliver(request, operation, output, extra)
 
     def _permits(self, context: AuthorizationContext) -> Permits:
         if RECORD not in self._scope:
@@ -442,11 +447,13 @@ class _Exchange:
             if message.get("body"):
                 raise UnexpectedContent("This request does not support content")
 
-    async def _deliver(self, request: S3Request, operation: Operation, output: Any) -> None:
+    async def _deliver(
+        self, request: S3Request, operation: Operation, output: Any, extra: HeaderPairs
+    ) -> None:
         encode = operation.encode
         if encode is None:
             raise InvariantError("an operation with a handler has no encoder")
-        envelope = self._envelope()
+        envelope = self._envelope() + extra
         if not isinstance(output, ObjectStream):
             if request.method == "GET":
                 names = self._app._identities.display_name
@@ -504,6 +511,10 @@ class _Exchange:
         if self._region is not None:
             headers.append((b"x-amz-bucket-region", self._region.encode("ascii")))
         return headers
+
+
+async def _no_headers(*_: object) -> HeaderPairs:
+    return []
 
 
 async def _served(handler: Handler, call: Call, typed: Any, permits: Permits) -> Any:

@@ -119,6 +119,7 @@ _ELSEWHERE = {
     "bench": "objstore.cli.bench.command",
     "clock": "objstore.cli.clock",
     "cluster": "objstore.cli.cluster.commands",
+    "lifecycle": "objstore.cli.admin.lifecycle",
     "server": "objstore.cli.server",
 }
 """Commands that stand in modules of their own, and in which: `serve` starts without loading them."""

@@ -324,6 +324,18 @@ class S3Settings:
         choices=("STANDARD", "REDUCED_REDUNDANCY"),
         danger="With `REDUCED_REDUNDANCY`, a second failure before the rebuild has finished loses data.",
     )
+    lifecycle_day_s: float = _setting(
+        Kind.SECONDS,
+        "For tests: the length of a day in lifecycle rules. The value is stored with each configuration that this node saves.",
+        default=86_400.0,
+        danger="Rules saved with a shorter day delete data early, also after a restart without this setting.",
+    )
+    lifecycle_transition_bytes_min: int = _setting(
+        Kind.BYTES,
+        "For tests: the size below which lifecycle rules without a size filter do not transition an object. The value is "
+        "stored with each configuration that this node saves.",
+        default=128 * 1024,
+    )
 
     @property
     def is_reduced(self) -> bool:

@@ -123,6 +123,11 @@ def _buckets(settings: Settings) -> Iterator[str]:
             yield f"buckets: {bucket!r} is not a bucket name (3 to 63 of a-z, 0-9, `.` and `-`)"
 
 
+def _lifecycle(settings: Settings) -> Iterator[str]:
+    if not 0.1 <= settings.s3.lifecycle_day_s <= 86_400:
+        yield "lifecycle_day_s must be between 0.1 and 86400"
+
+
 def _limits(settings: Settings) -> Iterator[str]:
     storage, listen = settings.storage, settings.listen
     if not 0 <= storage.inline_bytes_max <= INLINE_BYTES_MAX:
@@ -292,6 +297,7 @@ _RULES = (
     _tls,
     _names,
     _buckets,
+    _lifecycle,
     _limits,
     _choices,
     _keys,

@@ -66,6 +66,7 @@ LIFECYCLE: Final = Feature(
     "lifecycle rules",
     2,
     (
+        "?lifecycle",
         "ApplyLifecycle",
         "TransitionVersion",
         "WalkBucket",

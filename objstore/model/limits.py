@@ -29,6 +29,7 @@ __all__ = [
     "INLINE_BYTES_MAX",
     "INLINE_BYTES_REPLICATED",
     "KEY_BYTES_MAX",
+    "LIFECYCLE_RULES_MAX",
     "LIST_KEYS_MAX",
     "OBJECT_TAGS_MAX",
     "PARTS_MAX",
@@ -105,6 +106,8 @@ TAG_KEY_UNITS_MAX: Final = 128
 """Maximum length of a tag key, in UTF-16 code units; S3 rule 4.8.1."""
 TAG_VALUE_UNITS_MAX: Final = 256
 """Maximum length of a tag value, in UTF-16 code units; S3 rule 4.8.1."""
+LIFECYCLE_RULES_MAX: Final = 1_000
+"""Maximum number of rules in a lifecycle configuration; S3 rule 6.6.1."""
 CORS_RULES_MAX: Final = 100
 """Maximum CORS rules per bucket; S3 rule 6.5.1."""
 

@@ -78,10 +78,11 @@ class Mc:
             self.environment[f"MC_HOST_{name}"] = f"http://{name}:{SECRET}@{self.host}"
         (folder / "read.json").write_text(json.dumps(READ_BOX))
 
-    def __call__(self, line, *, fails=False, **more):
+    def __call__(self, line, *, fails=False, stdin=None, **more):
         done = subprocess.run(
             [needs.program("mc"), *shlex.split(line)],
             cwd=self.folder,
+            input=stdin,
             env=self.environment | more,
             capture_output=True,
             text=True,

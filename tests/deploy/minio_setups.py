@@ -149,8 +149,7 @@ SETUPS = {
             mc cors set local/default /tmp/cors.xml
             wait'""",
         buckets=("default",),
-        # The project's script tolerates this failure. Its objects then do not expire.
-        logged="no lifecycle rule\nSet the CORS rules",
+        logged="Set the CORS rules",
     ),
     "lobechat": Setup(
         source="lobehub/lobe-chat docker-compose/local/docker-compose.yml 02d3f9ca",

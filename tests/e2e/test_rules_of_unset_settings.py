@@ -96,7 +96,6 @@ WRITES = {
     "encryption": b"<ServerSideEncryptionConfiguration/>",
     "intelligent-tiering&id=x": b"<IntelligentTieringConfiguration/>",
     "inventory&id=x": b"<InventoryConfiguration/>",
-    "lifecycle": b"<LifecycleConfiguration/>",
     "logging": b"<BucketLoggingStatus><LoggingEnabled/></BucketLoggingStatus>",
     "metrics&id=x": b"<MetricsConfiguration/>",
     "notification": b"<NotificationConfiguration><QueueConfiguration/></NotificationConfiguration>",

@@ -52,7 +52,7 @@ DOCUMENTS = {
     "POST ?delete": (DELETE, 200, ""),
     "PUT ?tagging": (TAGS, 204, ""),
     "PUT k?tagging": (TAGS, 200, ""),
-    "PUT ?lifecycle": (b"<LifecycleConfiguration/>", 501, "NotImplemented"),
+    "PUT ?lifecycle": (b"<LifecycleConfiguration/>", 400, "MalformedXML"),
     "PUT ?policy": (b"{}", 400, "MalformedPolicy"),
     "PUT ?cors": (CORS, 200, ""),
     "PUT ?object-lock": (b"<ObjectLockConfiguration/>", 400, "MalformedXML"),

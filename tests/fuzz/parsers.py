@@ -18,11 +18,13 @@ from typing import Final
 from urllib.parse import quote, urlencode
 
 from objstore.api.minio import encryption
+from objstore.cli.admin.lifecycle_file import read_rule_file
 from objstore.config.kms import parse_secret_keys
 from objstore.config.text import decode
 from objstore.model.checksum import ChecksumAlgorithm
 from objstore.model.errors import InvariantError, ObjstoreError
 from objstore.model.instant import Instant
+from objstore.model.lifecycle import LIFECYCLE_CODEC
 from objstore.model.limits import (
     DELETE_XML_BYTES_MAX,
     KEY_BYTES_MAX,
@@ -45,6 +47,8 @@ from objstore.s3 import (
 from objstore.s3.bodies.aws_chunked import AwsChunkedDecoder
 from objstore.s3.bodies.form import FormDecoder
 from objstore.s3.checksums import expected_checksums
+from objstore.s3.configurations.lifecycle import LIFECYCLE
+from objstore.s3.configurations.lifecycle_parser import parse_lifecycle
 from objstore.s3.configurations.object_lock import OBJECT_LOCK
 from objstore.s3.errors import error_reply
 from objstore.s3.form_fields import lowered, meant_by_form, with_file_name
@@ -451,6 +455,23 @@ def fuzz_object_lock(data: bytes) -> None:
             assert default is None or default.until > _NOW
         elif retention := object_lock.parse_retention(root):
             assert object_lock.parse_date(object_lock.date_text(retention.until)) == retention.until
+
+
+def fuzz_lifecycle(data: bytes) -> None:
+    """Rule files and the lifecycle parser: accepted rules can be stored and evaluated, and read back as the same rules."""
+    try:
+        document = read_rule_file(data).rules.encode()
+    except ValueError:
+        document = data
+    with _refusals_are_answers():
+        lifecycle = parse_lifecycle(xml.decode(document, bytes_max=DELETE_XML_BYTES_MAX))
+        assert LIFECYCLE_CODEC.decode(LIFECYCLE_CODEC.encode(lifecycle)) == lifecycle
+        lifecycle.group_of(data[:20])
+        rendered = xml.document(LIFECYCLE.root, LIFECYCLE.render(lifecycle))
+        try:
+            assert parse_lifecycle(xml.decode(rendered, bytes_max=len(rendered))) == lifecycle
+        except ObjstoreError as error:
+            raise AssertionError("rendered rules were rejected") from error
 
 
 def fuzz_minio_body(data: bytes) -> None:

@@ -18,7 +18,7 @@ HERE = Path(__file__).resolve().parent
 CORPUS = HERE / "corpus"
 PARSERS = (
     "authorization", "aws_chunked", "checksums", "copy_source", "dates", "document", "form", "forwarded", "headers", "key_file",
-    "metadata",
+    "lifecycle", "metadata",
     "minio_body", "minio_policy", "object_lock", "presigned", "ranges", "tagging", "target", "tokens", "xml",
 )  # fmt: skip
 SEARCH_S = 1

@@ -102,6 +102,7 @@ def test_who_may_nothing_gets_nothing_and_is_told_what_is_missing(run):
                 )
                 name = path.strip("/")
                 body = asked if path == "/shares" and method == "post" else {}
+                body = {"bucket": "box"} if path == "/lifecycle-preview" else body
                 status, answer = await eve.api(method.upper(), name, body or b"", **query)
                 assert (status, answer.get("code")) == (403, "AccessDenied"), (path, answer)
 

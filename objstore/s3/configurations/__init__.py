@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from objstore.s3.configurations.cors import CORS
 from objstore.s3.configurations.kind import ConfigurationKind
+from objstore.s3.configurations.lifecycle import LIFECYCLE
 from objstore.s3.configurations.object_lock import OBJECT_LOCK
 from objstore.s3.configurations.ownership import OWNERSHIP_CONTROLS
 from objstore.s3.configurations.public_access_block import PUBLIC_ACCESS_BLOCK
@@ -14,6 +15,7 @@ from objstore.s3.configurations.public_access_block import PUBLIC_ACCESS_BLOCK
 __all__ = ["KINDS"]
 
 KINDS: Final[Mapping[str, ConfigurationKind[Any]]] = {
-    kind.subresource: kind for kind in (CORS, OBJECT_LOCK, OWNERSHIP_CONTROLS, PUBLIC_ACCESS_BLOCK)
+    kind.subresource: kind
+    for kind in (CORS, LIFECYCLE, OBJECT_LOCK, OWNERSHIP_CONTROLS, PUBLIC_ACCESS_BLOCK)
 }
 """By subresource."""

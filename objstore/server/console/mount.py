@@ -24,6 +24,7 @@ from objstore.console.admin.buckets import (
     MayAsked,
 )
 from objstore.console.admin.iam import iam_operations
+from objstore.console.admin.lifecycle import LifecyclePreviews
 from objstore.console.admin.operation import Operation
 from objstore.console.admin.policies import PolicyViews
 from objstore.console.admin.shares import (
@@ -161,6 +162,7 @@ def _operations(parts: GatewayParts, gateway: Gateway) -> Iterator[Operation]:
         gives=Found,
         is_long=True,
     )
+    yield LifecyclePreviews(registry, parts.catalog, services.lifecycle).operation()
     yield from PolicyViews(parts.control, registry, gateway.directory).operations()
     yield from _share_operations(parts, gateway)
     yield from iam_operations(gateway.actions, gateway.directory)

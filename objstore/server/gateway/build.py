@@ -233,7 +233,9 @@ def _pipeline(
     handlers = services.handlers()
     handlers |= {name: quotas.keep(name, handlers[name]) for name in GROWING}
     handlers["get_object"] = fetches.counting(handlers["get_object"])
-    return Pipeline(
+    put = "set_bucket_configuration"
+    handlers[put] = services.lifecycle.completing(handlers[put])
+    pipeline = Pipeline(
         edge,
         handlers=handlers,
         find_version=services.lists.find_version,
@@ -241,6 +243,8 @@ def _pipeline(
         host_id=parts.host_id,
         public_url=parts.settings.listen.public_url,
     )
+    pipeline.extra_headers = services.lifecycle.headers
+    return pipeline
 
 
 def _authenticator(settings: Settings, identities: Identities) -> Authenticator:

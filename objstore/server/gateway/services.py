@@ -26,6 +26,7 @@ from objstore.service.copying import CopyService, CopySources
 from objstore.service.cors import CorsService
 from objstore.service.iam.principals import PrincipalIds
 from objstore.service.ingest import Ingest
+from objstore.service.lifecycle import LifecycleService
 from objstore.service.listing import ListingService
 from objstore.service.multipart import MultipartService
 from objstore.service.object_lock import ObjectLockService
@@ -79,6 +80,12 @@ class Services:
         )
         updater = AttributeUpdater(catalog, ids, FeatureGate(control))
         self.lists = AclService(registry, catalog, updater)
+        self.lifecycle = LifecycleService(
+            self.configurations,
+            catalog,
+            day_s=settings.s3.lifecycle_day_s,
+            transition_bytes_min=settings.s3.lifecycle_transition_bytes_min,
+        )
         self._all: tuple[object, ...] = (
             self.buckets,
             BucketAccessService(registry, principals),

@@ -23,12 +23,12 @@ from objstore.s3.operations import (
 UNSET = [
     *("DeleteBucketAnalyticsConfiguration", "DeleteBucketEncryption"),
     *("DeleteBucketIntelligentTieringConfiguration", "DeleteBucketInventoryConfiguration"),
-    *("DeleteBucketLifecycle", "DeleteBucketMetricsConfiguration"),
+    "DeleteBucketMetricsConfiguration",
     *("DeleteBucketReplication", "DeleteBucketWebsite"),
     "GetBucketAccelerateConfiguration",
     *("GetBucketAnalyticsConfiguration", "GetBucketEncryption"),
     *("GetBucketIntelligentTieringConfiguration", "GetBucketInventoryConfiguration"),
-    *("GetBucketLifecycleConfiguration", "GetBucketLogging", "GetBucketMetricsConfiguration"),
+    *("GetBucketLogging", "GetBucketMetricsConfiguration"),
     "GetBucketNotificationConfiguration",
     *("GetBucketReplication", "GetBucketRequestPayment"),
     "GetBucketWebsite",
@@ -44,6 +44,11 @@ SHARED = {
 CONFIGURATIONS = [
     *("DeleteBucketCors", "GetBucketCors", "PutBucketCors"),
     *("GetObjectLockConfiguration", "PutObjectLockConfiguration"),
+    *(
+        "DeleteBucketLifecycle",
+        "GetBucketLifecycleConfiguration",
+        "PutBucketLifecycleConfiguration",
+    ),
     *("DeleteBucketOwnershipControls", "GetBucketOwnershipControls", "PutBucketOwnershipControls"),
     *("DeletePublicAccessBlock", "GetPublicAccessBlock", "PutPublicAccessBlock"),
 ]

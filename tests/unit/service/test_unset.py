@@ -6,7 +6,7 @@ import pytest
 
 from objstore.model.errors import (
     NoSuchConfiguration,
-    NoSuchLifecycleConfiguration,
+    NoSuchWebsiteConfiguration,
 )
 from objstore.s3.inputs import UnsetSettingInput
 from objstore.service.unset import UnsetService
@@ -22,10 +22,10 @@ def test_reads_and_removals_of_nothing(run):
         def asked(operation):
             return UnsetSettingInput(bucket.name, operation)
 
-        with pytest.raises(NoSuchLifecycleConfiguration) as caught:
-            await service.get_unset_setting(call, asked("GetBucketLifecycleConfiguration"))
+        with pytest.raises(NoSuchWebsiteConfiguration) as caught:
+            await service.get_unset_setting(call, asked("GetBucketWebsite"))
         assert caught.value.detail == {"bucket_name": bucket.name}
-        assert await service.delete_unset_setting(call, asked("DeleteBucketLifecycle"))
+        assert await service.delete_unset_setting(call, asked("DeleteBucketWebsite"))
         output = await service.get_unset_setting(call, asked("GetBucketLogging"))
         assert output.operation == "GetBucketLogging"
         with pytest.raises(NoSuchConfiguration):
