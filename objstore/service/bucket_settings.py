@@ -5,7 +5,8 @@ every partition, and `settings_applied` records the success. A record whose two 
 was interrupted. Any process may complete it: the Put itself, a Get before it responds, or the bucket recovery job.
 
 The control store is authoritative. After it is restored to an earlier state, a partition can hold a revision that the record has
-not reached. The record's revision then moves past it, so that the partition never enforces settings that a Get does not report.
+not reached. The record's revision then moves past it, so that the next change takes effect. The exception is object lock, which
+a partition never disables.
 """
 
 from __future__ import annotations

@@ -5,6 +5,8 @@ The control store orders the changes, and `objstore.service.bucket_settings` sen
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from objstore.metadata.state_machine.commands import ApplySettings, Done
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
 from objstore.model.errors import OperationAborted
@@ -16,6 +18,9 @@ __all__ = ["apply_settings"]
 def apply_settings(state: CatalogState, shard: BucketPartition, command: ApplySettings) -> Done:
     """Store a later revision. Repeating the stored one changes nothing, and any other is rejected."""
     old, new = shard.settings, command.settings
+    if old is not None and new.lock is None:
+        # Object lock is never disabled, not even by a control store that was restored from an older state.
+        new = replace(new, lock=old.lock)
     if old == new:
         return Done()
     if old is not None and old.revision >= new.revision:
