@@ -117,6 +117,13 @@ class _Seen:
                 self.scanned = (partition,)
                 yield self.at(partition).reader, partition
 
+    def files(self) -> Iterable[CatalogReader]:
+        """Yield the reader of each file that serves a partition."""
+        for partition in dict(self._replicas.scans()).values():
+            with suppress(DriveUnavailable):
+                self.scanned = (partition,)
+                yield self.at(partition).reader
+
 
 class ReplicatedCatalog:
     """Satisfies `Catalog`."""
@@ -311,8 +318,14 @@ class ReplicatedCatalog:
         return await self._read((), lambda: self._reads.repairs(limit=limit, after=after))
 
     async def due(self, *, lane: int, until: Instant, limit: int) -> Sequence[DueItem]:
-        """See `Catalog`."""
-        return await self._read((), lambda: self._reads.due(lane=lane, until=until, limit=limit))
+        """See `Catalog`. Most polls find nothing, so each file is checked once before all partitions are visited."""
+
+        async def read() -> Sequence[DueItem]:
+            if not any(reader.due_shards(lane, until) for reader in self._seen.files()):
+                return ()
+            return await self._reads.due(lane=lane, until=until, limit=limit)
+
+        return await self._read((), read)
 
     async def extents(
         self, partition: PartitionId, after: ReferencePosition | None, *, limit: int
