@@ -344,6 +344,12 @@ class SqlState:
         record = UPLOAD_CODEC.encode(upload)
         self._execute(sql.ADD_UPLOAD, (shard.number, upload.key, upload.upload_id, record))
 
+    def save_upload(self, shard: BucketPartition, upload: Upload) -> None:
+        """See `CatalogState`."""
+        self.change_count += 1
+        record = UPLOAD_CODEC.encode(upload)
+        self._execute(sql.SAVE_UPLOAD, (record, shard.number, upload.key, upload.upload_id))
+
     def touch_uploads(self, shard: BucketPartition, key: ObjectKey) -> None:
         """See `CatalogState`."""
         self.change_count += 1

@@ -119,6 +119,7 @@ SCAN_UPLOADS: Final = (
     "ORDER BY key, upload_id LIMIT ?"
 )
 ADD_UPLOAD: Final = "INSERT INTO uploads VALUES (?,?,?,0,?)"
+SAVE_UPLOAD: Final = "UPDATE uploads SET record=? WHERE shard=? AND key=? AND upload_id=?"
 TOUCH_UPLOADS: Final = "UPDATE uploads SET is_touched=1 WHERE shard=? AND key=? AND is_touched=0"
 REMOVE_UPLOAD: Final = "DELETE FROM uploads WHERE shard=? AND key=? AND upload_id=?"
 SELECT_SHARD_UPLOADS: Final = (

@@ -217,6 +217,10 @@ class CatalogState(Protocol):
         """Open an upload."""
         ...
 
+    def save_upload(self, shard: BucketPartition, upload: Upload) -> None:
+        """Replace the record of an open upload."""
+        ...
+
     def touch_uploads(self, shard: BucketPartition, key: ObjectKey) -> None:
         """Mark the open uploads of a key: it was written or deleted."""
         ...

@@ -215,6 +215,12 @@ class MemoryState:
         name = (shard.number, upload.key, upload.upload_id)
         self.uploads[name] = UploadRow(upload, is_touched=False)
 
+    def save_upload(self, shard: BucketPartition, upload: Upload) -> None:
+        """See `CatalogState`."""
+        self.change_count += 1
+        name = (shard.number, upload.key, upload.upload_id)
+        self.uploads[name] = self.uploads[name]._replace(upload=upload)
+
     def touch_uploads(self, shard: BucketPartition, key: ObjectKey) -> None:
         """See `CatalogState`."""
         self.change_count += 1
