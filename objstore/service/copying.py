@@ -11,6 +11,7 @@ from concurrent.futures import Executor
 from msgspec import Struct
 from msgspec.structs import replace
 
+from objstore.encryption.cipher import DataKey
 from objstore.metadata.catalog import Catalog
 from objstore.model.checksum import ChecksumAlgorithm
 from objstore.model.digests import DigestSet
@@ -28,11 +29,12 @@ from objstore.s3 import conditional
 from objstore.s3.access import check_expected_owner
 from objstore.s3.inputs import CopyDestination, CopyObjectInput, CopySource, NewObject
 from objstore.s3.outputs import CopyObjectOutput
+from objstore.service.encryption import DataKeys
 from objstore.service.hashing import RunningDigests
 from objstore.service.ingest import Ingest
 from objstore.service.objects import ObjectWriter, judge_early
 from objstore.service.ports import BodyDigests, Buffer, Call, Ids
-from objstore.service.reading import ObjectReader
+from objstore.service.reading import ObjectReader, one_piece
 from objstore.service.registry import BucketRegistry
 from objstore.service.versions import dated, key_text
 
@@ -130,7 +132,8 @@ class OpenedSource(Struct, frozen=True):
     bucket: BucketRecord
     version: ObjectVersion
     version_id: VersionId | None
-    """As the answer shows it."""
+    """As the response shows it."""
+    key: DataKey | None
 
 
 class CopySources:
@@ -142,7 +145,9 @@ class CopySources:
         catalog: Catalog,
         reader: ObjectReader,
         hash_pool: Executor,
+        keys: DataKeys,
     ) -> None:
+        self._keys = keys
         self._registry = registry
         self._catalog = catalog
         self._reader = reader
@@ -170,35 +175,40 @@ class CopySources:
                 "by version id."
             )
         version = dated(version, call.now)
+        key = await self._keys.of_version(version, source.customer_key)
         conditional.evaluate_copy_source(
             source.conditions, etag=version.etag, last_modified=version.last_modified, now=call.now
         )
         # A null version is named by no copy (s3 rule 4.9.6).
         is_null = version.version_id == NULL_VERSION
-        return OpenedSource(bucket, version, None if is_null else version.version_id)
+        return OpenedSource(bucket, version, None if is_null else version.version_id, key)
 
     async def stream(self, opened: OpenedSource, start: int, length: int) -> StoredSource:
         """Open a range of the source as a body."""
-        inline = self._reader.inline(opened.version, start, length)
-        if inline is not None:
-            return StoredSource(_once(inline), length, self._hash_pool)
-        chunks = await self._reader.open(opened.bucket, opened.version, start, length)
+        data = await self._reader.at_once(opened.version, start, length, opened.key)
+        if data is not None:
+            return StoredSource(one_piece(data), length, self._hash_pool)
+        chunks = await self._reader.open(opened.bucket, opened.version, start, length, opened.key)
         return StoredSource(chunks, length, self._hash_pool)
 
 
 class CopyService:
     """CopyObject."""
 
-    def __init__(self, catalog: Catalog, ingest: Ingest, sources: CopySources, ids: Ids) -> None:
+    def __init__(
+        self, catalog: Catalog, ingest: Ingest, sources: CopySources, ids: Ids, keys: DataKeys
+    ) -> None:
+        self._keys = keys
         self._catalog = catalog
-        self._writer = ObjectWriter(catalog, ingest, ids)
+        self._writer = ObjectWriter(catalog, ingest, ids, keys)
         self._sources = sources
 
     async def copy_object(self, call: Call, request: CopyObjectInput) -> CopyObjectOutput:
         """Write a new object with the bytes of another (s3 rule 4.9)."""
         opened = await self._sources.find(call, request.source)
         source = opened.version
-        _judge_source(request, source)
+        encryption = await self._keys.choose(call.bucket, request.destination.new.sse)
+        _judge_source(request, source, encrypts=encryption is not None)
         if source.tags and not request.destination.replaces_tags:
             await call.permission.to_copy_tags(source)
         if request.conditions != Conditions():
@@ -218,10 +228,13 @@ class CopyService:
             checksum=version.checksum,
             version_id=result.version_id if is_shown else None,
             source_version_id=opened.version_id,
+            encryption=version.encryption,
         )
 
 
-def _judge_source(request: CopyObjectInput, source: ObjectVersion) -> None:
+def _judge_source(
+    request: CopyObjectInput, source: ObjectVersion, *, encrypts: bool = False
+) -> None:
     """Refuse sources that are too large, and copies that change nothing (s3 rules 1.6.3, 4.9.5)."""
     if source.size > COPY_SOURCE_BYTES_MAX:
         raise BadRequestError(
@@ -234,6 +247,8 @@ def _judge_source(request: CopyObjectInput, source: ObjectVersion) -> None:
     wanted = request.destination
     changes = (
         wanted.replaces_metadata
+        or encrypts
+        or source.encryption is not None
         or wanted.has_redirect
         or wanted.new.storage_class not in ("", source.storage_class)
         or (
@@ -266,8 +281,3 @@ def _copied_attributes(destination: CopyDestination, source: ObjectVersion) -> N
         system = replace(source.system, website_redirect_location=redirect)
         new = replace(new, system=system, user=source.user)
     return new if destination.replaces_tags else replace(new, tags=source.tags)
-
-
-async def _once(data: Buffer) -> AsyncIterator[Buffer]:
-    if data:
-        yield data

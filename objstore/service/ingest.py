@@ -1,5 +1,7 @@
 """Ingest of request bodies: stores the data inline or on the drives and computes its digests.
 
+An encrypted body is digested as plaintext and stored as ciphertext, so nothing below this module sees plaintext.
+
 Data on the drives is durable before any command refers to it. If the body is invalid or the command is rejected, the data is
 deleted. After an *unknown* outcome it is kept, because the commit may have happened.
 """
@@ -12,6 +14,8 @@ from typing import Final
 
 import anyio
 
+from objstore.encryption.cipher import DataKey, new_salt
+from objstore.encryption.streams import EncryptingReader
 from objstore.model.errors import ObjstoreError, SlowDown, StorageFull, Unavailable
 from objstore.model.names import DataId
 from objstore.model.objects import Extent, ExtentBody, InlineBody
@@ -27,13 +31,17 @@ _DISCARD_S: Final = 5.0
 
 
 class Ingested:
-    """A body that is kept, and what is known of it."""
+    """A stored body, with the digests of its plaintext. `salt` is set only for an encrypted part."""
 
-    __slots__ = ("body", "digests")
+    __slots__ = ("body", "digests", "etag", "salt")
 
-    def __init__(self, body: InlineBody | ExtentBody, digests: BodyDigests) -> None:
+    def __init__(
+        self, body: InlineBody | ExtentBody, digests: BodyDigests, key: DataKey | None, salt: bytes
+    ) -> None:
         self.body = body
         self.digests = digests
+        self.etag = digests.md5.hex() if key is None else key.etag(digests.md5)
+        self.salt = salt
 
 
 class Ingest:
@@ -55,20 +63,26 @@ class Ingest:
         part: int = 0,
         *,
         storage_class: str = STANDARD,
+        key: DataKey | None = None,
     ) -> AsyncIterator[Ingested]:
         """Keep a body over a block that commits it.
 
         It stays for good unless the block is refused: after success, after `Unavailable`, and when the block is
         cancelled, because then nobody knows whether the commit happened.
         """
-        body: DataSource = source
-        if source.size is None or source.size <= self._inline_bytes_max:
-            head = await source.read(self._inline_bytes_max + 1)
+        stored: BodySource | EncryptingReader = source
+        salt = b""
+        if key is not None:
+            salt = new_salt() if part else b""
+            stored = EncryptingReader(source.read, source.size, key.chunks(part, salt))
+        body: DataSource = stored
+        if stored.size is None or stored.size <= self._inline_bytes_max:
+            head = await stored.read(self._inline_bytes_max + 1)
             if len(head) <= self._inline_bytes_max:
                 digests = await source.finish()
-                yield Ingested(InlineBody(bytes(head)), digests)
+                yield Ingested(InlineBody(bytes(head)), digests, key, salt)
                 return
-            body = _Continued(head, source)
+            body = _Continued(head, stored)
         is_reduced = storage_class == REDUCED
         extent = await self._data.write(data_id, part, body, is_reduced=is_reduced)
         lives = self._data.lives()
@@ -78,7 +92,7 @@ class Ingest:
             await self.discard(extent)
             raise
         try:
-            yield Ingested(ExtentBody(extent), digests)
+            yield Ingested(ExtentBody(extent), digests, key, salt)
         except _NEVER_TAKEN:
             await self.discard(extent)
             raise
@@ -101,7 +115,7 @@ class _Continued:
 
     size: Final = None
 
-    def __init__(self, head: Buffer, rest: BodySource) -> None:
+    def __init__(self, head: Buffer, rest: DataSource) -> None:
         self._head = memoryview(head)
         self._rest = rest
 

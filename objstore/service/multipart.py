@@ -2,19 +2,25 @@
 
 from __future__ import annotations
 
-from objstore.metadata.catalog import Catalog, VersionState
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from objstore.encryption.cipher import DataKey
+from objstore.metadata.catalog import Catalog
 from objstore.metadata.state_machine.commands import (
     AbortUpload,
-    CompletedUpload,
     CompletePart,
     CompleteUpload,
     CreateUpload,
     PutPart,
 )
 from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
-from objstore.model.errors import BadRequestError, InvariantError, NoSuchUpload
+from objstore.model.encryption import Encryption
+from objstore.model.errors import BadRequestError, NoSuchUpload
 from objstore.model.limits import COPY_SOURCE_BYTES_MAX
-from objstore.model.objects import Conditions, Part, Upload, new_upload
+from objstore.model.names import ObjectKey, UploadId
+from objstore.model.objects import BucketRecord, Conditions, Part, Upload, new_upload
 from objstore.s3.copy_source import check_source_range
 from objstore.s3.inputs import (
     AbortMultipartUploadInput,
@@ -36,7 +42,9 @@ from objstore.s3.outputs import (
 )
 from objstore.s3.uris import encode_key
 from objstore.service.attributes import resolve_attributes
+from objstore.service.completing import UploadCompleter
 from objstore.service.copying import CopySources
+from objstore.service.encryption import DataKeys, shown_part, stored_part
 from objstore.service.ingest import Ingest
 from objstore.service.objects import judge_early
 from objstore.service.ports import BodyDigests, BodySource, Call, Ids
@@ -49,7 +57,11 @@ __all__ = ["MultipartService"]
 class MultipartService:
     """The operations of multipart uploads."""
 
-    def __init__(self, catalog: Catalog, ingest: Ingest, sources: CopySources, ids: Ids) -> None:
+    def __init__(
+        self, catalog: Catalog, ingest: Ingest, sources: CopySources, ids: Ids, keys: DataKeys
+    ) -> None:
+        self._keys = keys
+        self._completer = UploadCompleter(catalog, keys, ids)
         self._catalog = catalog
         self._ingest = ingest
         self._sources = sources
@@ -63,11 +75,15 @@ class MultipartService:
             state = await self._catalog.find(call.bucket, request.key)
             judge_early(state, request.key, request.conditions)
         writer = call.identity.canonical_id
+        attributes = resolve_attributes(
+            request.new, call.bucket, writer, self._ingest.default_class
+        )
+        key = await self._keys.create(call.bucket, request.new.sse)
         upload = new_upload(
             request.key,
             self._ids.upload(call.now),
             call.now,
-            resolve_attributes(request.new, call.bucket, writer, self._ingest.default_class),
+            replace(attributes, encryption=key and key.encryption),
             initiator=writer,
             checksum_algorithm=request.checksum_algorithm,
             checksum_type=request.checksum_type,
@@ -82,36 +98,49 @@ class MultipartService:
             upload.upload_id,
             upload.checksum_algorithm,
             upload.checksum_type,
+            encryption=upload.encryption,
         )
 
     async def upload_part(self, call: Call, request: UploadPartInput) -> UploadPartOutput:
         """Store a part; the same number again replaces it (s3 rules 4.11.3, 3.5.2, 3.5.3)."""
         upload = await self._catalog.find_upload(call.bucket, request.key, request.upload_id)
+        key = await self._keys.of_upload(upload, request.sse)
         _judge_part_checksum(upload, call.body.claimed)
-        part = await self._store_part(call, upload, request.part_number, call.body)
+        part = await self._store_part(call, upload, request.part_number, call.body, key)
         claimed = call.body.claimed
         shown = part.checksum
         if shown is None and claimed is not None:
             digests = await call.body.finish()
             shown = digests.full_object(claimed)
-        return UploadPartOutput(part.etag, shown)
+        return UploadPartOutput(part.etag, shown, encryption=upload.encryption)
 
     async def upload_part_copy(self, call: Call, request: UploadPartCopyInput) -> CopyPartOutput:
         """Store a part with bytes of a stored object (s3 rule 4.10)."""
         upload = await self._catalog.find_upload(call.bucket, request.key, request.upload_id)
+        key = await self._keys.of_upload(upload, request.sse)
         opened = await self._sources.find(call, request.source)
         start, length = _copy_span(request, opened.version.size)
         body = await self._sources.stream(opened, start, length)
-        part = await self._store_part(call, upload, request.part_number, body)
-        return CopyPartOutput(part.etag, part.last_modified, part.checksum, opened.version_id)
+        part = await self._store_part(call, upload, request.part_number, body, key)
+        return CopyPartOutput(
+            part.etag,
+            part.last_modified,
+            part.checksum,
+            opened.version_id,
+            encryption=upload.encryption,
+        )
 
     async def complete_multipart_upload(
         self, call: Call, request: CompleteMultipartUploadInput
     ) -> CompleteMultipartUploadOutput:
         """Make the object; metadata only, and repeatable (s3 rules 4.11.4 to 4.11.9)."""
-        if request.conditions != Conditions():
+        upload = None
+        with suppress(NoSuchUpload):
+            upload = await self._catalog.find_upload(call.bucket, request.key, request.upload_id)
+        # Conditions are checked early only while the upload is open: a retry must get its first result.
+        if upload is not None and request.conditions != Conditions():
             state = await self._catalog.find(call.bucket, request.key)
-            await self._judge_complete_early(call, request, state)
+            judge_early(state, request.key, request.conditions)
         command = CompleteUpload(
             op_id=self._ids.op(),
             at=call.now,
@@ -126,9 +155,7 @@ class MultipartService:
             object_size=request.object_size,
             quota=call.bucket.quota,
         )
-        done = await self._catalog.submit(call.bucket, request.key, command)
-        if not isinstance(done, CompletedUpload):
-            raise InvariantError("a completion was answered with something else")
+        done, encryption = await self._completer.complete(call.bucket, upload, command, request.sse)
         return CompleteMultipartUploadOutput(
             bucket=request.bucket,
             key=request.key,
@@ -136,6 +163,7 @@ class MultipartService:
             checksum=done.checksum,
             version_id=written_id(done.versioning, done.version_id),
             location=f"{call.bucket_url}/{encode_key(request.key)}",
+            encryption=encryption,
         )
 
     async def abort_multipart_upload(
@@ -155,6 +183,8 @@ class MultipartService:
     async def list_parts(self, call: Call, request: ListPartsInput) -> ListPartsOutput:
         """List the parts of an open upload (s3 rule 4.12)."""
         upload = await self._catalog.find_upload(call.bucket, request.key, request.upload_id)
+        has_checksums = upload.checksum_algorithm is not None
+        key = await self._keys.of_upload(upload, request.sse, is_needed=has_checksums)
         limit = request.max_parts
         parts = await self._catalog.list_parts(
             call.bucket,
@@ -166,7 +196,7 @@ class MultipartService:
         return ListPartsOutput(
             bucket=request.bucket,
             upload=upload,
-            parts=parts[:limit],
+            parts=[shown_part(part, key) for part in parts[:limit]],
             max_parts=limit,
             part_number_marker=request.part_number_marker,
             is_truncated=0 < limit < len(parts),
@@ -187,8 +217,18 @@ class MultipartService:
             request, page.uploads, page.common_prefixes, page.is_truncated, page.last_marker
         )
 
+    async def find_encryption(
+        self, bucket: BucketRecord, key: ObjectKey, upload_id: UploadId
+    ) -> Encryption | None:
+        """Return the encryption of an upload for policy conditions. A repeated completion gets that of the object."""
+        try:
+            return (await self._catalog.find_upload(bucket, key, upload_id)).encryption
+        except NoSuchUpload:
+            version = (await self._catalog.find(bucket, key)).version
+            return None if version is None else version.encryption
+
     async def _store_part(
-        self, call: Call, upload: Upload, number: int, source: BodySource
+        self, call: Call, upload: Upload, number: int, source: BodySource, key: DataKey | None
     ) -> Part:
         await judge_room_for_part(self._catalog, call.bucket, upload, number, source.size)
         algorithm = upload.checksum_algorithm
@@ -199,16 +239,17 @@ class MultipartService:
         # A fresh name for every attempt: a replaced part can never be mixed up with its successor.
         data_id = self._ids.data(call.now)
         async with self._ingest.taken(
-            source, data_id, number, storage_class=upload.storage_class
+            source, data_id, number, storage_class=upload.storage_class, key=key
         ) as taken:
             part = Part(
                 number=number,
                 size=taken.digests.size,
-                etag=taken.digests.md5.hex(),
+                etag=taken.etag,
                 last_modified=call.now,
                 body=taken.body,
                 checksum=_part_checksum(taken.digests, algorithm),
                 crc64nvme=taken.digests.values[ChecksumAlgorithm.CRC64NVME],
+                salt=taken.salt,
             )
             command = PutPart(
                 op_id=self._ids.op(),
@@ -216,21 +257,11 @@ class MultipartService:
                 bucket_id=call.bucket.bucket_id,
                 key=upload.key,
                 upload_id=upload.upload_id,
-                part=part,
+                part=stored_part(part, key),
                 quota=call.bucket.quota,
             )
             await self._catalog.submit(call.bucket, upload.key, command)
         return part
-
-    async def _judge_complete_early(
-        self, call: Call, request: CompleteMultipartUploadInput, state: VersionState
-    ) -> None:
-        """Judge conditions early only while the upload is open: a retry must find its first result."""
-        try:
-            await self._catalog.find_upload(call.bucket, request.key, request.upload_id)
-        except NoSuchUpload:
-            return
-        judge_early(state, request.key, request.conditions)
 
 
 def _part_checksum(digests: BodyDigests, algorithm: ChecksumAlgorithm | None) -> Checksum | None:

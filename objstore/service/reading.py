@@ -1,4 +1,4 @@
-"""Object data reads: maps a byte range of a version to its parts and streams them.
+"""Object data reads: maps a byte range of a version to its parts, and streams and decrypts them.
 
 The parts of a multipart object are located by their size runs (`PartsBody`), so a range in the middle of 10,000 parts loads only
 the rows of the parts that it covers.
@@ -12,20 +12,22 @@ from contextlib import aclosing
 
 from msgspec import Struct
 
+from objstore.encryption.cipher import ChunkCipher, DataKey
+from objstore.encryption.streams import RangeDecryptor
 from objstore.metadata.catalog import Catalog
-from objstore.model.errors import UnreadableData
+from objstore.model.errors import InvariantError, UnreadableData
 from objstore.model.names import ObjectKey, UploadId
 from objstore.model.objects import (
-    Body,
     BucketRecord,
     ExtentBody,
     InlineBody,
     ObjectVersion,
+    Part,
     PartsBody,
 )
 from objstore.service.ports import Buffer, DataStore
 
-__all__ = ["ObjectReader", "PartSlice", "part_span", "slices"]
+__all__ = ["ObjectReader", "PartSlice", "one_piece", "part_span", "slices"]
 
 _PARTS_PER_LOOKUP = 64
 
@@ -72,94 +74,127 @@ def part_span(body: PartsBody, position: int) -> tuple[int, int, int]:
 
 
 class ObjectReader:
-    """Opens verified streams over stored versions."""
+    """Reads verified plaintext of stored versions. `key` is the data key of the version if it is encrypted, else None."""
 
     def __init__(self, catalog: Catalog, data: DataStore) -> None:
         self._catalog = catalog
         self._data = data
 
-    def inline(self, version: ObjectVersion, start: int, length: int) -> Buffer | None:
-        """Return the bytes when they are at hand already, else None."""
-        if length == 0:
-            return b""
-        if isinstance(version.body, InlineBody):
-            data = version.body.data
-            return data if length == len(data) else memoryview(data)[start : start + length]
-        return None
-
-    async def at_once(self, version: ObjectVersion, start: int, length: int) -> Buffer | None:
-        """Read the bytes where they are one piece on the drives, else return None."""
-        if isinstance(version.body, ExtentBody):
-            return await self._data.read_at_once(version.body.extent, start, length)
-        return None
-
-    async def open(
-        self, bucket: BucketRecord, version: ObjectVersion, start: int, length: int
-    ) -> AsyncGenerator[Buffer, None]:
-        """Return a stream of the bytes; the first piece is verified before this returns. Whoever ends early closes it.
-
-        Raises `UnreadableData` where nothing was yielded yet can still become an error answer.
-        """
-        pieces = self._pieces(bucket, version, start, length)
-        first = await anext(pieces, None)
-        if first is None:
-            raise UnreadableData("object data is shorter than its metadata states")
-        return _resumed(first, pieces)
-
-    async def _pieces(
-        self, bucket: BucketRecord, version: ObjectVersion, start: int, length: int
-    ) -> AsyncGenerator[Buffer, None]:
+    async def at_once(
+        self, version: ObjectVersion, start: int, length: int, key: DataKey | None
+    ) -> Buffer | None:
+        """Return the bytes if they are inline or one piece on the drives, else None."""
         body = version.body
         if isinstance(body, PartsBody):
-            async with aclosing(self._parts(bucket, version, start, length)) as pieces:
-                async for piece in pieces:
-                    yield piece
-        elif isinstance(body, ExtentBody):
-            async with aclosing(self._data.read(body.extent, start, length)) as pieces:
-                async for piece in pieces:
-                    yield piece
+            return None if length else b""
+        decryptor = None
+        if version.encryption is not None:
+            decryptor = RangeDecryptor(_required(key).chunks(), version.size, start, length)
+            start, length = decryptor.stored_start, decryptor.stored_length
+        stored: Buffer | None
+        if isinstance(body, InlineBody):
+            data = body.data
+            stored = data if length == len(data) else memoryview(data)[start : start + length]
         else:
-            yield memoryview(body.data)[start : start + length]
+            stored = await self._data.read_at_once(body.extent, start, length) if length else b""
+        return stored if stored is None or decryptor is None else decryptor.decrypt(stored)
+
+    async def open(
+        self,
+        bucket: BucketRecord,
+        version: ObjectVersion,
+        start: int,
+        length: int,
+        key: DataKey | None = None,
+    ) -> AsyncGenerator[Buffer, None]:
+        """Return a stream of the bytes. A caller that stops early must close it.
+
+        The first piece is verified before this returns, so that `UnreadableData` can still become an error response.
+        """
+        if version.encryption is not None:
+            key = _required(key)
+        body = version.body
+        if isinstance(body, PartsBody):
+            pieces = self._parts(bucket, version.key, body, list(slices(body, start, length)), key)
+        else:
+            pieces = self._range(
+                body, version.size, start, length, None if key is None else key.chunks()
+            )
+        first = await anext(pieces, None)
+        if first is None and length:
+            raise UnreadableData("object data is shorter than its metadata states")
+        return _resumed(first or b"", pieces)
 
     async def _parts(
-        self, bucket: BucketRecord, version: ObjectVersion, start: int, length: int
+        self,
+        bucket: BucketRecord,
+        name: ObjectKey,
+        body: PartsBody,
+        wanted: Sequence[PartSlice],
+        key: DataKey | None,
     ) -> AsyncGenerator[Buffer, None]:
-        body = version.body
-        if not isinstance(body, PartsBody):
-            return
-        wanted = list(slices(body, start, length))
-        bodies = await self._bodies_of(bucket, version.key, body.upload_id, wanted)
-        for part in wanted:
-            found = bodies[part.number]
-            if isinstance(found, InlineBody):
-                yield memoryview(found.data)[part.start : part.start + part.length]
-            elif isinstance(found, ExtentBody):
-                stream = self._data.read(found.extent, part.start, part.length)
-                async with aclosing(stream) as pieces:
-                    async for piece in pieces:
-                        yield piece
+        parts = await self._find_parts(bucket, name, body.upload_id, wanted)
+        for span in wanted:
+            part = parts[span.number]
+            cipher = None if key is None else key.chunks(span.number, part.salt)
+            stream = self._range(part.body, part.size, span.start, span.length, cipher)
+            async with aclosing(stream) as pieces:
+                async for piece in pieces:
+                    yield piece
 
-    async def _bodies_of(
+    def _range(
+        self,
+        body: InlineBody | ExtentBody,
+        size: int,
+        start: int,
+        length: int,
+        cipher: ChunkCipher | None,
+    ) -> AsyncGenerator[Buffer, None]:
+        """Return a stream of a range of one write, whose plaintext has `size` bytes."""
+        if cipher is None:
+            return self._stored(body, start, length)
+        decryptor = RangeDecryptor(cipher, size, start, length)
+        return decryptor.stream(self._stored(body, decryptor.stored_start, decryptor.stored_length))
+
+    def _stored(
+        self, body: InlineBody | ExtentBody, start: int, length: int
+    ) -> AsyncGenerator[Buffer, None]:
+        if isinstance(body, ExtentBody):
+            return self._data.read(body.extent, start, length)
+        return one_piece(memoryview(body.data)[start : start + length])
+
+    async def _find_parts(
         self,
         bucket: BucketRecord,
         key: ObjectKey,
         upload_id: UploadId,
         wanted: Sequence[PartSlice],
-    ) -> dict[int, Body]:
+    ) -> dict[int, Part]:
         """Return where all parts are, before the first byte leaves.
 
         Their records go when somebody overwrites the object; their bytes can be read for a while longer.
         """
-        found: dict[int, Body] = {}
+        found: dict[int, Part] = {}
         for first in range(0, len(wanted), _PARTS_PER_LOOKUP):
             numbers = [part.number for part in wanted[first : first + _PARTS_PER_LOOKUP]]
             rows = await self._catalog.find_parts(bucket, key, upload_id, numbers)
-            found.update((part.number, part.body) for part in rows)
+            found.update((part.number, part) for part in rows)
             for number in numbers:
                 if number not in found:
                     raise UnreadableData("a part has no record", part_number=number)
             await asyncio.sleep(0)  # looking up 10,000 takes a tenth of a second
         return found
+
+
+async def one_piece(data: Buffer) -> AsyncGenerator[Buffer, None]:
+    """Yield bytes that are already in memory."""
+    yield data
+
+
+def _required(key: DataKey | None) -> DataKey:
+    if key is None:
+        raise InvariantError("an encrypted version is read without its key")
+    return key
 
 
 async def _resumed(

@@ -23,6 +23,7 @@ from objstore.s3.decode import unsupported as refusals
 from objstore.s3.decode.address import bucket_of, document_of, key_of, required, upload_of
 from objstore.s3.decode.conditions import refuse_write_conditions, write_conditions
 from objstore.s3.decode.new_object import new_object
+from objstore.s3.encryption import encryption_request
 from objstore.s3.inputs import (
     AbortMultipartUploadInput,
     CompletedPart,
@@ -70,17 +71,15 @@ def create_multipart_upload(
 
 def upload_part(request: S3Request, _document: Element | None) -> UploadPartInput:
     """Read UploadPart; the body comes beside it (s3 rule 4.11.3)."""
-    refusals.refuse(request.headers, refusals.PART_HEADERS)
+    sse = encryption_request(request.headers)
     refuse_write_conditions(request.headers)
     number = parse_part_number(request.query.get("partNumber"))
-    return UploadPartInput(bucket_of(request), key_of(request), upload_of(request), number)
+    return UploadPartInput(bucket_of(request), key_of(request), upload_of(request), number, sse)
 
 
 def upload_part_copy(request: S3Request, _document: Element | None) -> UploadPartCopyInput:
     """Read UploadPartCopy (s3 rule 4.10)."""
     headers = request.headers
-    refusals.refuse(headers, refusals.PART_HEADERS)
-    refusals.refuse(headers, refusals.COPY_SOURCE_HEADERS)
     refuse_write_conditions(headers)
     return UploadPartCopyInput(
         bucket=bucket_of(request),
@@ -89,6 +88,7 @@ def upload_part_copy(request: S3Request, _document: Element | None) -> UploadPar
         part_number=parse_part_number(request.query.get("partNumber")),
         source=copy_source(headers),
         source_range=parse_source_range(headers.get("x-amz-copy-source-range")),
+        sse=encryption_request(headers),
     )
 
 
@@ -113,6 +113,7 @@ def list_parts(request: S3Request, _document: Element | None) -> ListPartsInput:
         part_number_marker=parse_count(
             query.get("part-number-marker"), name="part-number-marker", default=0
         ),
+        sse=encryption_request(request.headers),
     )
 
 
@@ -124,7 +125,6 @@ def complete_multipart_upload(
 ) -> CompleteMultipartUploadInput:
     """Read CompleteMultipartUpload (s3 rules 4.11.4 and 3.5.5 to 3.5.8). Without a document it lists no parts."""
     headers, upload_id = request.headers, upload_of(request)
-    refusals.refuse(headers, refusals.PART_HEADERS)
     return CompleteMultipartUploadInput(
         bucket=bucket_of(request),
         key=key_of(request),
@@ -134,6 +134,7 @@ def complete_multipart_upload(
         checksum=object_checksum(headers),
         checksum_type=checksum_type_of(headers),
         object_size=_object_size(headers),
+        sse=encryption_request(headers),
     )
 
 

@@ -10,10 +10,11 @@ from objstore.s3.dates import iso_date
 from objstore.s3.encode.documents import (
     algorithm_elements,
     checksum_elements,
-    owner_element,
+    upload_owners,
     version_header,
     xml_reply,
 )
+from objstore.s3.encryption import encryption_headers
 from objstore.s3.outputs import (
     CompleteMultipartUploadOutput,
     CopyPartOutput,
@@ -21,7 +22,7 @@ from objstore.s3.outputs import (
     ListPartsOutput,
     UploadPartOutput,
 )
-from objstore.s3.reply import HeaderPairs, Reply
+from objstore.s3.reply import Reply
 from objstore.s3.request import S3Request
 from objstore.s3.storage_class import shown_class
 from objstore.s3.xml import escape_bytes, tag
@@ -35,9 +36,9 @@ __all__ = [
 ]
 
 
-def create_multipart_upload(output: CreateMultipartUploadOutput, _request: S3Request) -> Reply:
+def create_multipart_upload(output: CreateMultipartUploadOutput, request: S3Request) -> Reply:
     """Write the upload id; algorithm and type are echoed as headers (s3 rules 4.11.1, 3.5.1)."""
-    headers: HeaderPairs = []
+    headers = encryption_headers(output.encryption, request)
     if output.checksum_algorithm is not None:
         headers.append((b"x-amz-checksum-algorithm", output.checksum_algorithm.name.encode()))
     if output.checksum_type is not None:
@@ -49,35 +50,36 @@ def create_multipart_upload(output: CreateMultipartUploadOutput, _request: S3Req
     return xml_reply("InitiateMultipartUploadResult", inner, headers)
 
 
-def upload_part(output: UploadPartOutput, _request: S3Request) -> Reply:
+def upload_part(output: UploadPartOutput, request: S3Request) -> Reply:
     """Answer UploadPart; a part's checksum has no type of its own (s3 rule 3.5.3)."""
     headers = [(b"ETag", f'"{output.etag}"'.encode()), *checksum_headers(output.checksum)[:1]]
-    return Reply(200, headers)
+    return Reply(200, headers + encryption_headers(output.encryption, request))
 
 
-def upload_part_copy(output: CopyPartOutput, _request: S3Request) -> Reply:
+def upload_part_copy(output: CopyPartOutput, request: S3Request) -> Reply:
     """Write CopyPartResult (s3 rule 4.10.2)."""
     inner = (
         f"<LastModified>{iso_date(output.last_modified)}</LastModified>"
         f"<ETag>&quot;{output.etag}&quot;</ETag>{_part_checksum(output.checksum)}"
     )
-    headers: HeaderPairs = []
+    headers = encryption_headers(output.encryption, request)
     if output.source_version_id is not None:
         headers.append((b"x-amz-copy-source-version-id", output.source_version_id.encode()))
     return xml_reply("CopyPartResult", inner, headers)
 
 
-def complete_multipart_upload(output: CompleteMultipartUploadOutput, _request: S3Request) -> Reply:
+def complete_multipart_upload(output: CompleteMultipartUploadOutput, request: S3Request) -> Reply:
     """Write CompleteMultipartUploadResult (s3 rule 4.11.6)."""
     inner = (
         f"{tag('Location', output.location)}{tag('Bucket', output.bucket)}"
         f"<Key>{escape_bytes(output.key)}</Key><ETag>&quot;{output.etag}&quot;</ETag>"
         f"{checksum_elements(output.checksum)}"
     )
-    return xml_reply("CompleteMultipartUploadResult", inner, version_header(output.version_id))
+    headers = version_header(output.version_id) + encryption_headers(output.encryption, request)
+    return xml_reply("CompleteMultipartUploadResult", inner, headers)
 
 
-def list_parts(output: ListPartsOutput, _request: S3Request) -> Reply:
+def list_parts(output: ListPartsOutput, request: S3Request) -> Reply:
     """Write a page of parts (s3 rule 4.12.1)."""
     upload = output.upload
     inner = (
@@ -87,7 +89,7 @@ def list_parts(output: ListPartsOutput, _request: S3Request) -> Reply:
         f"{tag('NextPartNumberMarker', output.parts[-1].number if output.parts else 0)}"
         f"{tag('MaxParts', output.max_parts)}{tag('IsTruncated', output.is_truncated)}"
         f"{''.join([_part(part, upload) for part in output.parts])}"
-        f"<Initiator>{tag('ID', upload.initiator)}</Initiator>{owner_element(upload.owner)}"
+        f"{upload_owners(upload, request.display_name)}"
         f"{tag('StorageClass', shown_class(upload.storage_class))}"
         f"{algorithm_elements(upload.checksum_algorithm, upload.checksum_type)}"
     )

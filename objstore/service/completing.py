@@ -1,0 +1,113 @@
+"""Submission of CompleteMultipartUpload, for plain and encrypted uploads.
+
+The state machine cannot read the checksums of encrypted parts. The gateway therefore verifies and combines them with the state
+machine's own rules, and the command carries only the encrypted result. The state machine still compares the ETags, so a part
+that is replaced in between fails the command.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+from msgspec.structs import replace
+
+from objstore.encryption.cipher import DataKey
+from objstore.metadata.catalog import Catalog
+from objstore.metadata.state_machine.commands import CompletedUpload, CompleteUpload
+from objstore.metadata.state_machine.completion import judge_completion
+from objstore.metadata.state_machine.records import PartHead
+from objstore.model.encryption import Encryption, EncryptionMode, EncryptionRequest
+from objstore.model.errors import InvariantError, NoSuchUpload
+from objstore.model.objects import BucketRecord, PartsBody, Upload
+from objstore.service.encryption import DataKeys, shown_checksum, shown_part, stored_checksum
+from objstore.service.ports import Ids
+
+__all__ = ["UploadCompleter"]
+
+_PARTS_PER_PAGE: Final = 200
+
+
+class UploadCompleter:
+    """Completes uploads without writing a plaintext checksum of encrypted data to the catalog or its log."""
+
+    def __init__(self, catalog: Catalog, keys: DataKeys, ids: Ids) -> None:
+        self._catalog = catalog
+        self._keys = keys
+        self._ids = ids
+
+    async def complete(
+        self,
+        bucket: BucketRecord,
+        upload: Upload | None,
+        command: CompleteUpload,
+        sse: EncryptionRequest | None,
+    ) -> tuple[CompletedUpload, Encryption | None]:
+        """Return the result and the object's encryption. `upload` is None if it is not open, as in a retry."""
+        if upload is None:
+            return await self._repeat(bucket, command, sse)
+        # As in S3, an SSE-C upload without a checksum algorithm completes without its key. The object then has no checksum.
+        is_needed = upload.checksum_algorithm is not None or not _is_customer(upload.encryption)
+        key = await self._keys.of_upload(upload, sse, is_needed=is_needed)
+        if upload.encryption is None:
+            return await self._submit(bucket, command), None
+        heads = await self._part_heads(bucket, upload, key)
+        checksum = judge_completion(replace(upload, encryption=None), heads, command).checksum
+        command = replace(_without_checksums(command), checksum=stored_checksum(checksum, key))
+        return replace(await self._submit(bucket, command), checksum=checksum), upload.encryption
+
+    async def _repeat(
+        self, bucket: BucketRecord, command: CompleteUpload, sse: EncryptionRequest | None
+    ) -> tuple[CompletedUpload, Encryption | None]:
+        """Get the result of the first completion. The checksums are sent only if it cannot have been an encrypted one."""
+        stripped = _without_checksums(command)
+        try:
+            done = await self._submit(bucket, stripped)
+        except NoSuchUpload:
+            if stripped.parts == command.parts:
+                raise
+            return await self._submit(bucket, replace(command, op_id=self._ids.op())), None
+        version = (await self._catalog.find(bucket, command.key, done.version_id)).version
+        if version is None or version.encryption is None:
+            return done, None
+        if not isinstance(version.body, PartsBody) or version.body.upload_id != command.upload_id:
+            return done, None
+        customer_key = None if sse is None else sse.customer_key
+        if customer_key is not None or not _is_customer(version.encryption):
+            key = await self._keys.of_version(version, customer_key)
+            done = replace(done, checksum=shown_checksum(version.checksum, key))
+        return done, version.encryption
+
+    async def _part_heads(
+        self, bucket: BucketRecord, upload: Upload, key: DataKey | None
+    ) -> list[PartHead]:
+        """Return the parts with decrypted checksums, or without checksums if there is no key."""
+        heads: list[PartHead] = []
+        while parts := await self._catalog.list_parts(
+            bucket,
+            upload.key,
+            upload.upload_id,
+            after=heads[-1].number if heads else 0,
+            limit=_PARTS_PER_PAGE,
+        ):
+            for stored in parts:
+                part = shown_part(stored, key) if key else replace(stored, crc64nvme=b"")
+                digest = None if part.checksum is None else part.checksum.digest
+                heads.append(PartHead(part.number, part.size, part.etag, digest, part.crc64nvme))
+            await asyncio.sleep(0)
+        return heads
+
+    async def _submit(self, bucket: BucketRecord, command: CompleteUpload) -> CompletedUpload:
+        done = await self._catalog.submit(bucket, command.key, command)
+        if not isinstance(done, CompletedUpload):
+            raise InvariantError("CompleteUpload returned an unexpected result")
+        return done
+
+
+def _without_checksums(command: CompleteUpload) -> CompleteUpload:
+    parts = tuple(replace(part, checksums=()) for part in command.parts)
+    return replace(command, parts=parts, checksum=None)
+
+
+def _is_customer(encryption: Encryption | None) -> bool:
+    return encryption is not None and encryption.mode is EncryptionMode.CUSTOMER
