@@ -15,7 +15,7 @@ from objstore.s3.auth_context import AuthorizationContext, FactAway, resource_of
 from objstore.s3.operation import Access as AccessKind
 from objstore.s3.operation import Operation
 from objstore.s3.request import S3Request
-from objstore.service.permits import FindVersion, Permits
+from objstore.service.permits import FindUpload, FindVersion, Permits
 
 __all__ = ["AuditedPermits", "unauthorized_access"]
 
@@ -24,9 +24,13 @@ class AuditedPermits(Permits):
     """Logs each key of DeleteObjects and the source of a copy."""
 
     def __init__(
-        self, asked: AuthorizationContext, find_version: FindVersion, record: RequestRecord
+        self,
+        asked: AuthorizationContext,
+        find_version: FindVersion,
+        find_upload: FindUpload,
+        record: RequestRecord,
     ) -> None:
-        super().__init__(asked, find_version)
+        super().__init__(asked, find_version, find_upload)
         self._record = record
         self._is_authorized = False
 

@@ -25,6 +25,7 @@ import msgspec
 from objstore.api.accessible_buckets import is_filtered_listing, list_accessible
 from objstore.api.audited_permits import AuditedPermits, unauthorized_access
 from objstore.api.body import Receive, RequestBody
+from objstore.api.customer_keys import check_customer_key_transport
 from objstore.api.edge import Edge
 from objstore.api.form import FormUpload
 from objstore.api.respond import Send, StreamAborted, send_reply, send_stream
@@ -78,7 +79,7 @@ from objstore.s3.signature import (
 from objstore.s3.target import parse_target
 from objstore.service.identities import NOBODY
 from objstore.service.objects import ObjectStream
-from objstore.service.permits import FindVersion, Permits
+from objstore.service.permits import FindUpload, FindVersion, Permits
 from objstore.service.ports import Call
 
 __all__ = ["CALLER", "RECORD", "REPEATABLE", "Handler", "Pipeline"]
@@ -107,18 +108,20 @@ RECORD: Final = "objstore.record"
 class Pipeline:
     """The S3 application, as plain ASGI."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - its collaborators
         self,
         edge: Edge,
         *,
         handlers: dict[str, Handler],
         find_version: FindVersion,
+        find_upload: FindUpload,
         hash_pool: Executor,
         host_id: bytes,
         public_url: str = "",
     ) -> None:
         self._handlers = handlers
         self._find_version = find_version
+        self._find_upload = find_upload
         self._registry = edge.registry
         self._identities = edge.identities
         self._authenticator = edge.authenticator
@@ -132,6 +135,7 @@ class Pipeline:
         self._default_cors = edge.default_cors
         self._ignores_canned_acls = edge.ignores_canned_acls
         self._lists_accessible_buckets = edge.lists_accessible_buckets
+        self._allows_sse_c_over_http = edge.allows_sse_c_over_http
         self._host_id = base64.b64encode(host_id)
         self.host_id = self._host_id.decode("ascii")
         self._request_prefix = host_id[:4].hex().upper()
@@ -317,9 +321,12 @@ class _Exchange:
         await self._deliver(request, operation, output, extra)
 
     def _permits(self, context: AuthorizationContext) -> Permits:
+        app = self._app
         if RECORD not in self._scope:
-            return Permits(context, self._app._find_version)
-        self._audited = AuditedPermits(context, self._app._find_version, self._scope[RECORD])
+            return Permits(context, app._find_version, app._find_upload)
+        self._audited = AuditedPermits(
+            context, app._find_version, app._find_upload, self._scope[RECORD]
+        )
         return self._audited
 
     async def _open_form(
@@ -391,6 +398,8 @@ class _Exchange:
         self, request: S3Request, operation: Operation, proof: Authenticated | Anonymous
     ) -> bytes:
         """Open the body as the row says; return the bytes of the document where the operation takes one."""
+        if not self._app._allows_sse_c_over_http:
+            check_customer_key_transport(request, self._scope.get("client"))
         if operation.body is BodyKind.NONE:
             await self._expect_no_body(request)
             return b""

@@ -308,6 +308,13 @@ class S3Settings:
         "as MinIO does. An explicit Deny still applies. AWS rejects the request.",
         default=False,
     )
+    allow_sse_c_over_http: bool = _setting(
+        Kind.FLAG,
+        "Accept SSE-C requests over plain HTTP from any client, for example in a service mesh that encrypts connections. By "
+        "default they need HTTPS, as in AWS, or a direct connection from this machine.",
+        default=False,
+        danger="Anyone who can read the network traffic gets the customer keys.",
+    )
     default_cors_origins: tuple[str, ...] = _setting(
         Kind.TEXTS,
         "Origins that CORS allows for buckets without CORS rules, with all methods and headers. Each may contain one `*`.",
@@ -478,6 +485,12 @@ class KmsSettings:
         "Names of further master keys that are created at first use.",
         default=(),
         flag="--kms-key",
+    )
+    auto_encryption: bool = _setting(
+        Kind.FLAG,
+        "Encrypt new objects with SSE-S3 if neither the request nor the bucket chooses an encryption. Existing objects are not "
+        "changed.",
+        default=False,
     )
     kms_secret_key_file: Path | None = _setting(
         Kind.PATH,

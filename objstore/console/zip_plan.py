@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
 from typing import Final, NamedTuple
 
@@ -13,9 +14,10 @@ from objstore.console.object_search import key_contains
 from objstore.console.principal import AdminPrincipal, denial
 from objstore.console.zip_stream import Entry, SafeNames
 from objstore.metadata.catalog import Catalog
+from objstore.model.encryption import EncryptionMode
 from objstore.model.instant import Instant
 from objstore.model.names import ObjectKey
-from objstore.model.objects import BucketRecord
+from objstore.model.objects import BucketRecord, ObjectVersion
 from objstore.s3.uris import encode_key
 from objstore.service.permits import FindVersion
 
@@ -24,8 +26,10 @@ __all__ = ["Member", "Omitted", "Selection", "ZipPlan", "ZipPlanner"]
 _OBJECTS_MAX: Final = 100_000
 """The plan stays in memory until the download ends."""
 _PAGE_ROWS: Final = 1000
+_CONCURRENT_LOOKUPS: Final = 50
 _READ: Final = "s3:GetObject"
 _DENIED: Final = "AccessDenied"
+_NEEDS_KEY: Final = "CustomerKeyRequired"
 _REPORT_NAME: Final = "OMITTED-OBJECTS.txt"
 
 
@@ -72,6 +76,8 @@ class _Listed(NamedTuple):
     modified: int
     etag: str
     size: int
+    needs_key: bool
+    """Encrypted with SSE-C, which the console cannot read."""
 
 
 class ZipPlanner:
@@ -92,6 +98,8 @@ class ZipPlanner:
         async for row in self._rows(principal, bucket, selection):
             if isinstance(row, Omitted):
                 omitted.append(row)
+            elif row.needs_key and not _is_folder_marker(row):
+                omitted.append(Omitted(row.key, _NEEDS_KEY))
             else:
                 path = row.key.decode("utf-8", "replace").removeprefix(base)
                 name = names.directory(path) if _is_folder_marker(row) else names.name(path)
@@ -106,6 +114,9 @@ class ZipPlanner:
         if not members:
             if any(one.code == _DENIED for one in omitted):
                 raise denial(_READ)
+            if any(one.code == _NEEDS_KEY for one in omitted):
+                message = "The selected objects are encrypted with a customer key (SSE-C). Download them with an S3 client."
+                raise ConsoleError(400, _NEEDS_KEY, message)
             raise ConsoleError(404, "NoSuchKey", "The selected objects do not exist.")
         text = _report(omitted)
         entry = Entry(names.name(_REPORT_NAME), len(text), principal.now)
@@ -132,7 +143,7 @@ class ZipPlanner:
         version = (await self._catalog.find(bucket, ObjectKey(key))).version
         if version is None or version.is_delete_marker:
             return Omitted(key, "NoSuchKey")
-        return _Listed(key, version.last_modified, version.etag, version.size)
+        return _Listed(key, version.last_modified, version.etag, version.size, _needs_key(version))
 
     async def _below(
         self, bucket: BucketRecord, prefix: bytes, word: str
@@ -142,14 +153,23 @@ class ZipPlanner:
             page = await self._catalog.list_current(
                 bucket, prefix=prefix, delimiter=b"", after=after, limit=_PAGE_ROWS
             )
-            for row in page.rows:
-                if key_contains(row[0], len(prefix), word):
-                    yield _Listed(*row[:4])
+            rows = [row for row in page.rows if key_contains(row[0], len(prefix), word)]
+            for start in range(0, len(rows), _CONCURRENT_LOOKUPS):
+                batch = rows[start : start + _CONCURRENT_LOOKUPS]
+                # The listing index does not say how an object is encrypted.
+                lookups = (self._find_version(bucket, ObjectKey(row[0]), None) for row in batch)
+                for row, version in zip(batch, await asyncio.gather(*lookups), strict=True):
+                    yield _Listed(*row[:4], _needs_key(version))
             after = page.next_after
             await anyio.lowlevel.checkpoint()
 
     async def _may_read(self, principal: AdminPrincipal, bucket: BucketRecord, key: bytes) -> bool:
         return await principal.may_on_object(_READ, bucket, key, self._find_version)
+
+
+def _needs_key(version: ObjectVersion | None) -> bool:
+    encryption = None if version is None else version.encryption
+    return encryption is not None and encryption.mode is EncryptionMode.CUSTOMER
 
 
 def _is_folder_marker(row: _Listed) -> bool:

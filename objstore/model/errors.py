@@ -479,6 +479,10 @@ class OperationAborted(Conflict):
     """Another change of the same resource is under way."""
 
 
+class EncryptionDefaultChanged(Conflict):
+    """A plaintext write reached a bucket that has a default encryption by now. A retry is encrypted."""
+
+
 class UpgradeIncomplete(Conflict):
     """The request needs a cluster feature level that some node does not support."""
 

@@ -76,7 +76,9 @@ LIFECYCLE: Final = Feature(
 )
 
 ENCRYPTION: Final = Feature(
-    "server-side encryption", 2, ("ObjectVersion.encryption", "Upload.encryption", "Part.salt")
+    "server-side encryption",
+    2,
+    ("ObjectVersion.encryption", "Upload.encryption", "Part.salt", "?encryption"),
 )
 
 FEATURES: Final = (

@@ -12,7 +12,7 @@ Names, labels and units are a public interface. docs/metrics.md lists them.
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from time import monotonic
 from typing import TYPE_CHECKING, NamedTuple
@@ -39,12 +39,6 @@ __all__ = ["AuditCounts", "Gauge", "Metrics", "ProcessCounts", "Totals"]
 
 _LAG_SAMPLE_S = 0.5
 _OUTCOMES = ("success", "client_error", "server_error")
-_LOCK_EVENTS = (
-    "denied_deletion",
-    "denied_retention_change",
-    "bypassed_deletion",
-    "bypassed_retention_change",
-)
 _log = structlog.get_logger("objstore.metrics")
 
 
@@ -83,7 +77,7 @@ class ProcessCounts(msgspec.Struct, frozen=True, array_like=True, omit_defaults=
     open_files: float
     resident_bytes: float
     audit: AuditCounts | None = None
-    lock_events: dict[str, int] = {}
+    counters: dict[str, dict[str, int]] | None = None
 
 
 class _Operation:
@@ -115,14 +109,14 @@ class Metrics:
     def __init__(self) -> None:
         self._operations: dict[str, _Operation] = {}
         self._gauges: dict[str, Gauge] = {}
+        self._counters: defaultdict[str, Counter[str]] = defaultdict(Counter)
+        self._counter_help: dict[str, tuple[str, str]] = {}
         self._stores: Callable[[], Iterable[CatalogStats]] = tuple
         self._writers: dict[int, CatalogStats] = {}
         self._workers: dict[str, ProcessCounts] = {}
         self.audit = AuditCounts()
         self._retired_audit = AuditCounts()
         """Of other processes. The audit log's thread writes to `audit`, so nothing else may."""
-        self.lock_events: Counter[str] = Counter()
-        """Denials and governance bypasses of object lock."""
         self.commit_batch = Histogram(BATCH_BOUNDS)
         """Commands that shared one commit of a metadata store."""
         self.commit_seconds = Histogram(SYNC_BOUNDS_S)
@@ -157,13 +151,9 @@ class Metrics:
             for name, counts in self._operations.items()
         }
         audit = _sum_audit(self.audit, self._retired_audit)
+        counters = {name: dict(counts) for name, counts in self._counters.items()} or None
         return ProcessCounts(
-            operations,
-            self._counted(),
-            _open_files(),
-            machine.resident_bytes(),
-            audit,
-            dict(self.lock_events),
+            operations, self._counted(), _open_files(), machine.resident_bytes(), audit, counters
         )
 
     def _counted(self) -> list[HistogramCounts]:
@@ -197,13 +187,15 @@ class Metrics:
             own.bytes_out += counts.bytes_out
         for (_, _, histogram), more in zip(self._histograms(), other.histograms, strict=True):
             histogram.add(more)
-        self.lock_events.update(other.lock_events)
+        for name, values in (other.counters or {}).items():
+            self._counters[name].update(values)
         if other.audit is not None:
             self._retired_audit = _sum_audit(self._retired_audit, other.audit)
 
     def _sum(self) -> Metrics:
         """Return the counters of all processes of the node."""
         total = Metrics()
+        total._counter_help = self._counter_help
         for counts in (self.counts(), *self._workers.values()):
             total._add(counts)
         return total
@@ -243,6 +235,14 @@ class Metrics:
         """Register gauges. A gauge replaces an earlier one of the same name."""
         self._gauges |= {gauge.name: gauge for gauge in gauges}
 
+    def counter(
+        self, name: str, meaning: str, *, label: str, values: Iterable[str]
+    ) -> Counter[str]:
+        """Declare a counter that is summed over all processes, and return its mutable counts by label value."""
+        self._counter_help[name] = meaning, label
+        self._counters[name].update(dict.fromkeys(values, 0))
+        return self._counters[name]
+
     def count_stores(self, stores: Callable[[], Iterable[CatalogStats]]) -> None:
         """Include the commit histograms of the catalog writers."""
         self._stores = stores
@@ -275,7 +275,17 @@ class Metrics:
         yield from self._collect_requests()
         yield from self._collect_histograms()
         yield from self._collect_audit()
-        yield self._collect_lock_events()
+        yield from self._collect_counters()
+
+    def _collect_counters(self) -> Iterator[Metric]:
+        with importing("prometheus_client"):
+            from prometheus_client.core import CounterMetricFamily  # noqa: PLC0415
+
+        for name, (meaning, label) in self._counter_help.items():
+            family = CounterMetricFamily(name, meaning, labels=(label,))
+            for value, count in self._counters[name].items():
+                family.add_metric((value,), count)
+            yield family
 
     def _collect_requests(self) -> Iterable[Metric]:
         with importing("prometheus_client"):
@@ -323,16 +333,6 @@ class Metrics:
             ("write_errors", "Failed or stalled writes to the audit log.", audit.write_errors),
         ):
             yield CounterMetricFamily(f"objstore_audit_{name}", meaning, count)
-
-    def _collect_lock_events(self) -> Metric:
-        with importing("prometheus_client"):
-            from prometheus_client.core import CounterMetricFamily  # noqa: PLC0415
-
-        meaning = "Deletions and retention changes that object lock denied, or that bypassed governance mode."
-        family = CounterMetricFamily("objstore_object_lock_events", meaning, labels=("event",))
-        for event in _LOCK_EVENTS:
-            family.add_metric((event,), self.lock_events[event])
-        return family
 
     def _collect_histograms(self) -> Iterator[Metric]:
         with importing("prometheus_client"):

@@ -12,6 +12,7 @@ from objstore.model.names import BucketName, ObjectKey, VersionId, is_bucket_nam
 from objstore.s3.arguments import parse_version_id
 from objstore.s3.conditional import parse_etags
 from objstore.s3.dates import parse_http_date
+from objstore.s3.encryption import source_customer_key
 from objstore.s3.inputs import CopySource, ReadConditions
 from objstore.s3.request import Headers
 
@@ -37,7 +38,7 @@ def copy_source(headers: Headers) -> CopySource:
         if_unmodified_since_s=_date(headers.get(f"{prefix}unmodified-since")),
     )
     owner = headers.get("x-amz-source-expected-bucket-owner")
-    return CopySource(bucket, key, version_id, conditions, owner)
+    return CopySource(bucket, key, version_id, conditions, owner, source_customer_key(headers))
 
 
 def parse_source(value: str) -> tuple[BucketName, ObjectKey, VersionId | None]:

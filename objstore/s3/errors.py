@@ -358,6 +358,9 @@ ERROR_CODES: Final[dict[type[ObjstoreError], S3ErrorCode]] = {
         412,
         "At least one of the pre-conditions you specified did not hold",
     ),
+    model.EncryptionDefaultChanged: _unavailable(
+        "ServiceUnavailable", "The default encryption of the bucket is changing. Please try again."
+    ),
     model.UpgradeIncomplete: S3ErrorCode(
         "UpgradeIncomplete", 409, "This request needs a feature that some nodes do not support."
     ),

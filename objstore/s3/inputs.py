@@ -11,6 +11,7 @@ from typing import Final
 import msgspec
 
 from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
+from objstore.model.encryption import CustomerKey, EncryptionRequest
 from objstore.model.names import BucketName, ObjectKey, UploadId, VersionId
 from objstore.model.object_lock import ObjectLock
 from objstore.model.objects import (
@@ -87,6 +88,7 @@ class NewObject(ObjectAttributes, frozen=True, gc=False):
 
     for_owner: str = ""
     """The permission that a canned ACL grants to the bucket owner if another account owns the object."""
+    sse: EncryptionRequest | None = None
 
 
 class BucketInput(msgspec.Struct, frozen=True, gc=False):
@@ -190,6 +192,7 @@ class GetObjectInput(msgspec.Struct, frozen=True, gc=False):
     wants_checksum: bool = False
     overrides: tuple[tuple[str, str], ...] = ()
     """Response header names (lower case) with the value that replaces the stored one."""
+    customer_key: CustomerKey | None = None
 
 
 class GetObjectAttributesInput(msgspec.Struct, frozen=True, gc=False):
@@ -201,6 +204,7 @@ class GetObjectAttributesInput(msgspec.Struct, frozen=True, gc=False):
     attributes: tuple[str, ...]
     max_parts: int
     part_number_marker: int
+    customer_key: CustomerKey | None = None
 
 
 class PutObjectLockInput(msgspec.Struct, frozen=True, gc=False):
@@ -248,6 +252,7 @@ class CopySource(msgspec.Struct, frozen=True, gc=False):
     version_id: VersionId | None
     conditions: ReadConditions
     expected_owner: str | None = None
+    customer_key: CustomerKey | None = None
 
 
 class CopyDestination(msgspec.Struct, frozen=True, gc=False):
@@ -292,6 +297,7 @@ class UploadPartInput(msgspec.Struct, frozen=True, gc=False):
     key: ObjectKey
     upload_id: UploadId
     part_number: int
+    sse: EncryptionRequest | None = None
 
 
 class UploadPartCopyInput(msgspec.Struct, frozen=True, gc=False):
@@ -303,6 +309,7 @@ class UploadPartCopyInput(msgspec.Struct, frozen=True, gc=False):
     part_number: int
     source: CopySource
     source_range: tuple[int, int] | None
+    sse: EncryptionRequest | None = None
 
 
 class CompletedPart(msgspec.Struct, frozen=True, gc=False):
@@ -324,6 +331,7 @@ class CompleteMultipartUploadInput(msgspec.Struct, frozen=True, gc=False):
     checksum: Checksum | None = None
     checksum_type: ChecksumType | None = None
     object_size: int | None = None
+    sse: EncryptionRequest | None = None
 
 
 class AbortMultipartUploadInput(msgspec.Struct, frozen=True, gc=False):
@@ -387,6 +395,7 @@ class ListPartsInput(msgspec.Struct, frozen=True, gc=False):
     upload_id: UploadId
     max_parts: int = 1000
     part_number_marker: int = 0
+    sse: EncryptionRequest | None = None
 
 
 class PutObjectTaggingInput(msgspec.Struct, frozen=True, gc=False):

@@ -11,6 +11,7 @@ from typing import TypeAlias
 import msgspec
 
 from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
+from objstore.model.encryption import Encryption
 from objstore.model.instant import Instant
 from objstore.model.names import BucketName, CanonicalId, ObjectKey, UploadId, VersionId
 from objstore.model.objects import (
@@ -120,6 +121,7 @@ class PutObjectOutput(msgspec.Struct, frozen=True, gc=False):
     etag: str
     checksum: Checksum | None
     version_id: VersionId | None
+    encryption: Encryption | None = None
 
 
 class PostObjectOutput(msgspec.Struct, frozen=True, gc=False):
@@ -194,6 +196,7 @@ class CopyObjectOutput(msgspec.Struct, frozen=True, gc=False):
     checksum: Checksum | None
     version_id: VersionId | None
     source_version_id: VersionId | None
+    encryption: Encryption | None = None
 
 
 class CopyPartOutput(msgspec.Struct, frozen=True, gc=False):
@@ -203,6 +206,7 @@ class CopyPartOutput(msgspec.Struct, frozen=True, gc=False):
     last_modified: Instant
     checksum: Checksum | None
     source_version_id: VersionId | None
+    encryption: Encryption | None = None
 
 
 class CreateMultipartUploadOutput(msgspec.Struct, frozen=True, gc=False):
@@ -213,6 +217,7 @@ class CreateMultipartUploadOutput(msgspec.Struct, frozen=True, gc=False):
     upload_id: UploadId
     checksum_algorithm: ChecksumAlgorithm | None
     checksum_type: ChecksumType | None
+    encryption: Encryption | None = None
 
 
 class UploadPartOutput(msgspec.Struct, frozen=True, gc=False):
@@ -220,6 +225,7 @@ class UploadPartOutput(msgspec.Struct, frozen=True, gc=False):
 
     etag: str
     checksum: Checksum | None
+    encryption: Encryption | None = None
 
 
 class CompleteMultipartUploadOutput(msgspec.Struct, frozen=True, gc=False):
@@ -231,6 +237,7 @@ class CompleteMultipartUploadOutput(msgspec.Struct, frozen=True, gc=False):
     checksum: Checksum | None
     version_id: VersionId | None
     location: str
+    encryption: Encryption | None = None
 
 
 class ListedMetadata(msgspec.Struct, frozen=True):

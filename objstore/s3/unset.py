@@ -16,7 +16,6 @@ from msgspec import Struct
 from objstore.model.errors import (
     MalformedXml,
     NoSuchConfiguration,
-    NoSuchEncryptionConfiguration,
     NoSuchReplicationConfiguration,
     NoSuchWebsiteConfiguration,
     NotFound,
@@ -65,10 +64,6 @@ UNSET_SETTINGS: Final[tuple[UnsetSetting, ...]] = (
     UnsetSetting("GetBucketAccelerateConfiguration", root="AccelerateConfiguration"),
     _by_id("GetBucketAnalyticsConfiguration", "DeleteBucketAnalyticsConfiguration"),
     _list("ListBucketAnalyticsConfigurations", "ListBucketAnalyticsConfigurationResult"),
-    # S3 encrypts always and shows so. Here nothing is encrypted, and no document may say otherwise.
-    UnsetSetting(
-        "GetBucketEncryption", "DeleteBucketEncryption", missing=NoSuchEncryptionConfiguration
-    ),
     _by_id(
         "GetBucketIntelligentTieringConfiguration", "DeleteBucketIntelligentTieringConfiguration"
     ),

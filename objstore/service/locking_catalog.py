@@ -22,21 +22,37 @@ from objstore.model.errors import ObjectLocked
 from objstore.model.names import ObjectKey
 from objstore.model.objects import BucketRecord
 from objstore.model.trusted_time import ReadTrustedTime
+from objstore.observability.metrics import Metrics
 from objstore.s3.configurations.object_lock import has_object_lock
 from objstore.service.ports import Ids
 from objstore.service.versions import key_text
 
-__all__ = ["with_object_lock"]
+__all__ = ["lock_events", "with_object_lock"]
 
 _Catalog = TypeVar("_Catalog", bound=Catalog)
 
 _log = structlog.get_logger("objstore.lock")
 
 
+def lock_events(metrics: Metrics) -> Counter[str]:
+    """Declare the counter of denials and governance bypasses."""
+    return metrics.counter(
+        "objstore_object_lock_events",
+        "Deletions and retention changes that object lock denied, or that bypassed governance mode.",
+        label="event",
+        values=(
+            "denied_deletion",
+            "denied_retention_change",
+            "bypassed_deletion",
+            "bypassed_retention_change",
+        ),
+    )
+
+
 def with_object_lock(
     catalog: _Catalog, ids: Ids, trusted_time: ReadTrustedTime, events: Counter[str]
 ) -> _Catalog:
-    """Return the catalog with a `submit` for buckets with object lock. `events` is `Metrics.lock_events`."""
+    """Return the catalog with a `submit` for buckets with object lock. `events` comes from `lock_events`."""
     return cast("_Catalog", _LockingCatalog(catalog, ids, trusted_time, events))
 
 

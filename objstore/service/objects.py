@@ -8,6 +8,7 @@ from urllib.parse import quote
 import anyio
 import msgspec
 
+from objstore.encryption.cipher import DataKey
 from objstore.metadata.catalog import Catalog, VersionState
 from objstore.metadata.state_machine.commands import (
     Deleted,
@@ -58,6 +59,13 @@ from objstore.s3.outputs import (
     PutObjectOutput,
 )
 from objstore.service.attributes import resolve_attributes
+from objstore.service.encryption import (
+    DataKeys,
+    shown_checksum,
+    shown_part,
+    shown_version,
+    stored_version,
+)
 from objstore.service.ingest import Ingest
 from objstore.service.object_lock import with_readable_lock
 from objstore.service.ports import BodySource, Buffer, Call, Ids
@@ -69,6 +77,7 @@ __all__ = ["ObjectService", "ObjectStream", "ObjectWriter", "judge_early"]
 
 _DELETES_AT_ONCE = 64
 _SINGLE_PART = 1
+_WITH_CHECKSUMS = frozenset({"Checksum", "ObjectParts"})
 
 
 class ObjectStream(msgspec.Struct, frozen=True):
@@ -82,7 +91,8 @@ class ObjectStream(msgspec.Struct, frozen=True):
 class ObjectWriter:
     """Stores a body and commits it as the current version of a key, for PUT, form upload and copy."""
 
-    def __init__(self, catalog: Catalog, ingest: Ingest, ids: Ids) -> None:
+    def __init__(self, catalog: Catalog, ingest: Ingest, ids: Ids, keys: DataKeys) -> None:
+        self._keys = keys
         self._catalog = catalog
         self._ingest = ingest
         self._ids = ids
@@ -100,16 +110,21 @@ class ObjectWriter:
         bucket, ingest = call.bucket, self._ingest
         writer = call.identity.canonical_id
         attributes = resolve_attributes(new, bucket, writer, ingest.default_class)
+        data_key = await self._keys.create(bucket, new.sse)
+        if data_key is not None:
+            attributes = msgspec.structs.replace(attributes, encryption=data_key.encryption)
         source.require(algorithm)
         data_id = self._ids.data(call.now)
-        async with ingest.taken(source, data_id, storage_class=attributes.storage_class) as taken:
+        async with ingest.taken(
+            source, data_id, storage_class=attributes.storage_class, key=data_key
+        ) as taken:
             version = new_version(
                 key,
                 self._ids.version(),
                 call.now,
                 attributes,
                 size=taken.digests.size,
-                etag=taken.digests.md5.hex(),
+                etag=taken.etag,
                 body=taken.body,
                 checksum=taken.digests.full_object(algorithm),
             )
@@ -117,7 +132,7 @@ class ObjectWriter:
                 op_id=self._ids.op(),
                 at=call.now,
                 bucket_id=bucket.bucket_id,
-                version=version,
+                version=stored_version(version, data_key),
                 conditions=conditions,
                 quota=bucket.quota,
             )
@@ -146,9 +161,12 @@ def judge_early(state: VersionState, key: ObjectKey, conditions: Conditions) -> 
 class ObjectService:
     """The operations whose subject is one object."""
 
-    def __init__(self, catalog: Catalog, ingest: Ingest, reader: ObjectReader, ids: Ids) -> None:
+    def __init__(
+        self, catalog: Catalog, ingest: Ingest, reader: ObjectReader, ids: Ids, keys: DataKeys
+    ) -> None:
+        self._keys = keys
         self._catalog = catalog
-        self._writer = ObjectWriter(catalog, ingest, ids)
+        self._writer = ObjectWriter(catalog, ingest, ids, keys)
         self._reader = reader
         self._ids = ids
 
@@ -164,7 +182,7 @@ class ObjectService:
             call, request.key, request.new, call.body, algorithm, request.conditions
         )
         shown = written_id(result.versioning, result.version_id)
-        return PutObjectOutput(version.etag, version.checksum, shown)
+        return PutObjectOutput(version.etag, version.checksum, shown, encryption=version.encryption)
 
     async def post_object(self, call: Call, request: PostObjectInput) -> PostObjectOutput:
         """Store what a browser's form brings (s3 rule 2.6)."""
@@ -174,20 +192,19 @@ class ObjectService:
 
     async def get_object(self, call: Call, request: GetObjectInput) -> ObjectStream:
         """Return an object, a range or a part of it (s3 rules 4.1 to 4.4)."""
-        head = await self._head(call, request, method="GET")
+        head, key = await self._head(call, request, method="GET")
         if head.is_not_modified:
             return ObjectStream(head, b"")
-        inline = self._reader.inline(head.version, head.start, head.length)
-        if inline is None:
-            inline = await self._reader.at_once(head.version, head.start, head.length)
+        inline = await self._reader.at_once(head.version, head.start, head.length, key)
         if inline is not None:
             return ObjectStream(head, inline)
-        chunks = await self._reader.open(call.bucket, head.version, head.start, head.length)
+        chunks = await self._reader.open(call.bucket, head.version, head.start, head.length, key)
         return ObjectStream(head, None, chunks)
 
     async def head_object(self, call: Call, request: GetObjectInput) -> ObjectHead:
         """Return what GetObject would say, without bytes (s3 rule 4.2.4)."""
-        return await self._head(call, request, method="HEAD")
+        head, _ = await self._head(call, request, method="HEAD")
+        return head
 
     async def delete_object(self, call: Call, request: DeleteObjectInput) -> DeleteObjectOutput:
         """Delete the key or one version of it (s3 rules 4.14.1, 4.14.2, 4.15.3, 4.15.4)."""
@@ -231,6 +248,8 @@ class ObjectService:
         state = await self._catalog.find(call.bucket, request.key, request.version_id)
         call.permission.to_use(state.version)
         version = visible(state, request.key, request.version_id, method="GET", now=call.now)
+        is_needed = not _WITH_CHECKSUMS.isdisjoint(request.attributes)
+        key = await self._keys.of_version(version, request.customer_key, is_needed=is_needed)
         parts: Sequence[Part] | None = None
         is_truncated = False
         body = version.body
@@ -244,9 +263,9 @@ class ObjectService:
             )
             if not found or _shows_parts(version):
                 is_truncated = len(found) > request.max_parts
-                parts = found[: request.max_parts]
+                parts = [shown_part(part, key) for part in found[: request.max_parts]]
         return GetObjectAttributesOutput(
-            version=version,
+            version=shown_version(version, key),
             version_id=shown_id(state.versioning, version.version_id),
             attributes=request.attributes,
             parts_count=body.parts_count if isinstance(body, PartsBody) else None,
@@ -256,10 +275,14 @@ class ObjectService:
             is_truncated=is_truncated,
         )
 
-    async def _head(self, call: Call, request: GetObjectInput, *, method: str) -> ObjectHead:
+    async def _head(
+        self, call: Call, request: GetObjectInput, *, method: str
+    ) -> tuple[ObjectHead, DataKey | None]:
         state = await self._catalog.find(call.bucket, request.key, request.version_id)
         call.permission.to_use(state.version)
         version = visible(state, request.key, request.version_id, method=method, now=call.now)
+        is_needed = method == "GET" or request.wants_checksum
+        key = await self._keys.of_version(version, request.customer_key, is_needed=is_needed)
         if version.tags and not call.permission.may_read_tags(version):
             version = msgspec.structs.replace(version, tags=())
         if version.lock is not None:
@@ -278,17 +301,18 @@ class ObjectService:
             is_not_modified = True
         whole = _Span(0, version.size, is_partial=False, checksum=version.checksum)
         span = whole if is_not_modified else await self._span(call.bucket, request, whole, version)
-        return ObjectHead(
+        head = ObjectHead(
             version=version,
             version_id=shown_id(state.versioning, version.version_id),
             start=span.start,
             length=span.length,
             is_partial=span.is_partial,
-            checksum=span.checksum if request.wants_checksum else None,
+            checksum=shown_checksum(span.checksum, key) if request.wants_checksum else None,
             parts_count=span.parts_count,
             overrides=request.overrides,
             is_not_modified=is_not_modified,
         )
+        return head, key
 
     async def _span(
         self,

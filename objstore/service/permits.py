@@ -10,27 +10,41 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Final, cast
 
+from objstore.model.encryption import Encryption
 from objstore.model.errors import AccessDenied, InvariantError, NoSuchKey
-from objstore.model.names import ObjectKey, VersionId
+from objstore.model.names import ObjectKey, UploadId, VersionId
 from objstore.model.objects import BucketRecord, ObjectVersion, Tags
 from objstore.s3.access import about, authorise, may_read_tags, require
 from objstore.s3.acl import takes_acls
 from objstore.s3.auth_context import AuthorizationContext, Fact, FactAway, action_of
+from objstore.s3.decode.address import key_of, upload_of
+from objstore.s3.encryption import method_headers
 from objstore.s3.operations import OPERATIONS_BY_NAME
 from objstore.s3.rules import judge
 
-__all__ = ["FindVersion", "Permits"]
+__all__ = ["FindUpload", "FindVersion", "Permits"]
 
 _READS: Final = ("GetObject", "HeadObject")
+_CONTINUE_UPLOAD: Final = frozenset({"UploadPart", "UploadPartCopy", "CompleteMultipartUpload"})
 
 FindVersion = Callable[[BucketRecord, ObjectKey, str | None], Awaitable[ObjectVersion | None]]
 """From bucket, key and version to what is there."""
+FindUpload = Callable[[BucketRecord, ObjectKey, UploadId], Awaitable[Encryption | None]]
+"""Returns the encryption of a multipart upload."""
 
 
 class Permits:
     """Asks the rules for one request; satisfies `objstore.service.ports.Permission`."""
 
-    def __init__(self, asked: AuthorizationContext, find_version: FindVersion) -> None:
+    def __init__(
+        self,
+        asked: AuthorizationContext,
+        find_version: FindVersion,
+        find_upload: FindUpload | None = None,
+    ) -> None:
+        self._find_upload = find_upload
+        if find_upload is not None and asked.operation.name in _CONTINUE_UPLOAD:
+            asked = asked._replace(upload_headers=None)
         self._asked = asked
         self._find_version = find_version
         self._read = asked
@@ -138,12 +152,26 @@ class Permits:
         except (AccessDenied, FactAway) as refusal:
             if asked.bucket is None or asked.key is None:
                 raise
+            if isinstance(refusal, FactAway) and refusal.fact is Fact.UPLOAD:
+                await self._ask(rule, await self._with_upload(asked))
+                return
             is_lister = _is_refused_read(refusal, asked) and self.may_know_what_is_missing()
             if not (is_lister or _may_change(refusal, asked.bucket)):
                 raise
             found = await self._find_version(asked.bucket, ObjectKey(asked.key), asked.version_id)
+            asked = await self._with_upload(asked)  # The second evaluation cannot wait for it.
             self._on_object = rule, asked
             self._ask_about(found, rule, asked)
+
+    async def _with_upload(self, asked: AuthorizationContext) -> AuthorizationContext:
+        """Add the encryption of the upload that the request continues, because parts carry no encryption headers."""
+        if asked.upload_headers is not None or self._find_upload is None:
+            return asked
+        if self._asked.upload_headers is None:
+            bucket, request = cast("BucketRecord", self._asked.bucket), self._asked.request
+            encryption = await self._find_upload(bucket, key_of(request), upload_of(request))
+            self._asked = self._asked._replace(upload_headers=method_headers(encryption))
+        return asked._replace(upload_headers=self._asked.upload_headers)
 
     def _ask_about(
         self,

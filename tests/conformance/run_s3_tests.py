@@ -51,8 +51,8 @@ USER_FILES = ("s3tests/functional/test_iam.py", "s3tests/functional/test_sts.py"
 """Theirs are users of one account, to whom policies can be attached."""
 FILES = (*OBJECT_FILES, *USER_FILES)
 USERS = ("main", "alt", "tenant", "iam", "iam root", "iam alt root")
-OPTIONS = ("--enable-acls", "--signature-v2")
-"""The suite assumes the S3 of its time."""
+OPTIONS = ("--enable-acls", "--signature-v2", "--kms-key", "testkey-1", "--kms-key", "testkey-2")
+"""The suite assumes the S3 of its time, and two KMS keys. SSE-C works without TLS, because the suite connects over loopback."""
 KINDS = {
     "later": "Missing features",
     "aws": "Tests that expect something other than AWS's behavior",

@@ -6,8 +6,10 @@ The servers are real processes started by the command line. The test supplies no
 from __future__ import annotations
 
 import json
+import os
 import re
 import tempfile
+from base64 import b64encode
 from collections import Counter
 from contextlib import suppress
 from datetime import timedelta
@@ -23,6 +25,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from tests.kit.clients.processes import scatter
 from tests.kit.machines.mixed_cluster import CURRENT, ROOT_KEYS, MixedCluster, http_get, wait_until
+from tests.kit.machines.plaintext import files_with
 from tests.needs import TMPFS, require
 from tests.tiers import system_rows
 
@@ -151,6 +154,7 @@ def test_backend(backend, workers, code):
         check_bucket_recovery(store, code, options)
         check_spread_bucket(store)
         check_object_lock(store, code / "jump")
+        check_encryption(store, Path(folder))
         if backend != "single":
             check_offline_drive(store)
         if backend == "cluster":
@@ -214,6 +218,44 @@ def check_request_metrics(store):
     documented = set(re.findall(r"`(objstore_\w+)`", (CURRENT / "docs" / "metrics.md").read_text()))
     page = http_get(f"{store.url(0)}/_/metrics").decode()
     assert set(re.findall(r"^# TYPE (objstore_\w+)", page, re.MULTILINE)) == documented
+
+
+def check_encryption(store, folder):
+    """Every process reads what another one encrypted, and no shard, WAL, replicated log or server log has the plaintext."""
+    first, last = (
+        scatter(store.client(0, attempts=5)),
+        scatter(store.client(len(store.nodes) - 1, attempts=5)),
+    )
+    first.create_bucket(Bucket="secret")
+    rule = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}
+    first.put_bucket_encryption(
+        Bucket="secret", ServerSideEncryptionConfiguration={"Rules": [rule]}
+    )
+    marker, customer_key = os.urandom(16), os.urandom(32)
+    customer = {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": customer_key}
+    at = {"Bucket": "secret", "Key": "k"}
+    for written, key in (({}, {}), ({"ServerSideEncryption": "aws:kms"}, {}), (customer, customer)):
+        for body in (marker, marker * 20_000):
+            last.put_object(**at, Body=body, **written)
+            assert first.get_object(**at, **key)["Body"].read() == body
+        upload = {
+            **at,
+            **key,
+            "UploadId": first.create_multipart_upload(**at, **written)["UploadId"],
+        }
+        part = {
+            "PartNumber": 1,
+            "ETag": last.upload_part(**upload, PartNumber=1, Body=body)["ETag"],
+        }
+        first.complete_multipart_upload(**upload, MultipartUpload={"Parts": [part]})
+        assert (
+            last.get_object(**at, **key, Range="bytes=65000-66000")["Body"].read()
+            == body[65000:66001]
+        )
+    assert not files_with(folder, marker, customer_key, b64encode(customer_key))
+    wait_until(
+        lambda: totals(store)["objstore_data_keys_created_total", "SSE-C"] == 3, "the key count"
+    )
 
 
 def check_iam_changes(store):

@@ -87,6 +87,36 @@ def test_reads_are_answered_alike(stocked, line, recognised):
     raise AssertionError(f"{taken(stocked.client) - before} came by the short way")
 
 
+def test_the_fast_path_declines_encryption(place):
+    """It would store plaintext and return ciphertext. The same requests without encryption do take it."""
+    sse = "x-amz-server-side-encryption"
+
+    def fast_count(*headers, expected):
+        before = taken(place.client)
+        written, read = again(place, "PUT key", BODY, *headers), again(place, "GET key")
+        assert {answer.headers.get(sse) for answer in written + read} == {expected}
+        assert {answer.body for answer in read} == {BODY}
+        return taken(place.client) - before
+
+    assert any(fast_count(expected=None) for _ in range(TRIES))
+    assert fast_count((sse, "AES256"), expected="AES256") == 0
+    default = "<ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm></ApplyServerSideEncryptionByDefault>"
+    document = f"<ServerSideEncryptionConfiguration><Rule>{default}</Rule></ServerSideEncryptionConfiguration>"
+    with Wire(
+        place.server
+    ) as wire:  # This connection takes the fast path until the default is set.
+
+        def put():
+            return wire.send(rendered(place.client.signed(place.call("PUT key", BODY)))).answer(
+                "PUT"
+            )
+
+        assert [put().headers.get(sse) for _ in range(4)] == [None] * 4
+        assert place.ask("PUT ?encryption", document.encode()).status == 200
+        assert put().headers[sse] == "AES256"
+    assert fast_count(expected="AES256") == 0
+
+
 def test_writes_are_answered_alike(everywhere):
     """A recognised PUT stores what it was sent, with all that belongs to it."""
     place = everywhere

@@ -93,7 +93,6 @@ def test_rule_22_a_removal_has_nothing_to_remove(place, name):
 WRITES = {
     "accelerate": b"<AccelerateConfiguration><Status>Enabled</Status></AccelerateConfiguration>",
     "analytics&id=x": b"<AnalyticsConfiguration><Id>x</Id></AnalyticsConfiguration>",
-    "encryption": b"<ServerSideEncryptionConfiguration/>",
     "intelligent-tiering&id=x": b"<IntelligentTieringConfiguration/>",
     "inventory&id=x": b"<InventoryConfiguration/>",
     "logging": b"<BucketLoggingStatus><LoggingEnabled/></BucketLoggingStatus>",

@@ -21,8 +21,18 @@ from objstore.api.minio import encryption
 from objstore.cli.admin.lifecycle_file import read_rule_file
 from objstore.config.kms import parse_secret_keys
 from objstore.config.text import decode
+from objstore.encryption.cipher import DataKey
+from objstore.encryption.streams import RangeDecryptor
 from objstore.model.checksum import ChecksumAlgorithm
-from objstore.model.errors import InvariantError, ObjstoreError
+from objstore.model.encryption import (
+    CHUNK_BYTES,
+    TAG_BYTES,
+    Encryption,
+    EncryptionMode,
+    WrappedKey,
+    stored_size,
+)
+from objstore.model.errors import CorruptRecord, InvariantError, ObjstoreError, UnreadableData
 from objstore.model.instant import Instant
 from objstore.model.lifecycle import LIFECYCLE_CODEC
 from objstore.model.limits import (
@@ -482,6 +492,28 @@ def fuzz_minio_body(data: bytes) -> None:
         encryption.salt_of(data)
         encryption.decrypt(key, data)
         raise AssertionError("a forged body was accepted")
+
+
+def fuzz_ciphertext(data: bytes) -> None:
+    """Stored chunks: no range of other bytes is accepted, and every range of real ones is returned exactly.
+
+    The first two bytes choose the range.
+    """
+    key = DataKey(bytes(32), Encryption(EncryptionMode.S3, WrappedKey("", 0, b"")))
+    plain = data[2:CHUNK_BYTES]
+    start = min(data[0], len(plain) - 1) if plain else 0
+    length = min(1 + data[1], len(plain) - start) if plain else 0
+    stored = memoryview(bytearray(stored_size(len(plain))))
+    key.chunks().encrypt(0, plain, stored, is_final=True)
+    decrypted = RangeDecryptor(key.chunks(), len(plain), start, length).decrypt(stored)
+    assert decrypted == plain[start : start + length]
+    for size in (len(plain), max(0, len(data) - TAG_BYTES)):
+        with suppress(UnreadableData):
+            RangeDecryptor(key.chunks(1), size, 0, size).decrypt(data)
+            raise AssertionError("forged data was accepted")
+    with suppress(CorruptRecord):
+        key.decrypt_digest(data)
+        raise AssertionError("a forged checksum was accepted")
 
 
 def fuzz_minio_policy(data: bytes) -> None:

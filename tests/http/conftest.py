@@ -11,6 +11,7 @@ import pytest
 
 from objstore.config.settings import (
     AccessSettings,
+    KmsSettings,
     ListenSettings,
     LogSettings,
     S3Settings,
@@ -152,6 +153,7 @@ def settings_for(*directories, workers=1, **storage):
                 ),
             ),
         ),
+        kms=storage.pop("kms", KmsSettings()),
         log=storage.pop("log", LogSettings()),
         storage=StorageSettings(dirs=directories, reserve_bytes=0, **storage),
         workers=workers,

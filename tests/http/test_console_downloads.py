@@ -161,6 +161,26 @@ def test_a_zip_holds_exactly_the_selection(run):
     run(story)
 
 
+def test_a_zip_decrypts_objects_and_omits_those_with_a_customer_key(run):
+    async def story(web):
+        sse = "x-amz-server-side-encryption"
+        await web.ask("PUT", "/box/managed", headers=[(sse, "AES256")], body=b"12")
+        key = {"algorithm": "AES256", "key": "A" * 43 + "=", "key-md5": "cLyPS3KoaSFGi/joRB3OUQ=="}
+        headers = [(f"{sse}-customer-{name}", value) for name, value in key.items()]
+
+        async def over_tls(scope, receive, send):
+            await web.node.app(scope | {"scheme": "https"}, receive, send)
+
+        await web.send(web.signed("PUT", "/box/own", headers=headers, body=b"34"), app=over_tls)
+        submit = await zip_form(web, Actor(web))
+        entries = entries_of(await submit(folders=[""]))
+        assert entries.pop("OMITTED-OBJECTS.txt").endswith(b"\nCustomerKeyRequired\town\n")
+        assert entries == {"managed": b"12"}
+        assert (await submit(keys=["own"])).status == 400
+
+    run(story)
+
+
 def test_a_zip_names_the_objects_that_it_omits(run):
     """One unreadable object neither fails the download nor disappears unnoticed."""
 

@@ -180,7 +180,7 @@ REFUSALS = {
     "a class that is none": (lambda: signed("k", {"x-amz-storage-class": "Fake"}), 400, "InvalidStorageClass"),
     "tags that are none": (lambda: signed("k", {"tagging": "not-xml"}), 400, "MalformedXML"),
     "a wrong checksum": (lambda: signed("k", {"x-amz-checksum-crc32": "AAAAAA=="}), 400, "BadDigest"),
-    "encryption": (lambda: signed("k", {"x-amz-server-side-encryption": "AES256"}), 501, "NotImplemented"),
+    "encryption": (lambda: signed("k", {"x-amz-server-side-encryption": "aws:kms:dsse"}), 501, "NotImplemented"),
 }  # fmt: skip
 
 

@@ -46,9 +46,12 @@ def judge_completion(
     """Return what the listed parts make; raise the first rule that they break."""
     listed = _listed(command, {head.number: head for head in heads})
     _judge_sizes(listed)
-    _judge_part_checksums(upload, listed, command.parts)
-    checksum = _checksum(upload, listed)
-    _judge_whole(upload, checksum, command)
+    if upload.encryption is None:
+        _judge_part_checksums(upload, listed, command.parts)
+        checksum = _checksum(upload, listed)
+        _judge_whole(upload, checksum, command)
+    else:  # Checksums are encrypted. The gateway has verified and combined them (`objstore.service.completing`).
+        checksum = command.checksum
     size = sum(head.size for head in listed)
     if command.object_size is not None and command.object_size != size:
         raise BadRequestError(

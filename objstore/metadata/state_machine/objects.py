@@ -29,6 +29,7 @@ from objstore.metadata.state_machine.commands import (
     UpdateAttributes,
     Written,
 )
+from objstore.metadata.state_machine.encryption import check_encryption
 from objstore.metadata.state_machine.object_lock import (
     changed_lock,
     check_removable,
@@ -96,6 +97,7 @@ def put_version(state: CatalogState, shard: BucketPartition, command: PutVersion
         return Written(
             VersionId(current.version_id), last_modified, shard.versioning, current.sequence
         )
+    check_encryption(shard.settings, version.encryption)
     judge(command.conditions, current, version.key)
     if command.quota is not None:
         replaced = _replaced_null(state, shard, version.key, current)

@@ -23,6 +23,7 @@ from objstore.metadata.state_machine.commands import (
     PutPart,
 )
 from objstore.metadata.state_machine.completion import judge_completion
+from objstore.metadata.state_machine.encryption import check_encryption
 from objstore.metadata.state_machine.object_lock import check_lockable
 from objstore.metadata.state_machine.objects import (
     check_fence,
@@ -51,6 +52,7 @@ def create_upload(state: CatalogState, shard: BucketPartition, command: CreateUp
     if upload.lock is not None:
         check_lockable(shard)
     if state.upload(shard, upload.key, upload.upload_id) is None:
+        check_encryption(shard.settings, upload.encryption)
         state.add_upload(shard, upload)
         shard.usage.uploads += 1
         state.save_shard(shard)
@@ -146,7 +148,7 @@ def complete_upload(
     result = CompletedUpload(
         etag=completion.etag,
         size=completion.size,
-        checksum=completion.checksum,
+        checksum=completion.checksum if row.upload.encryption is None else None,
         version_id=written.version_id,
         last_modified=written.last_modified,
         versioning=written.versioning,

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from objstore.s3.configurations.cors import CORS
+from objstore.s3.configurations.encryption import ENCRYPTION
 from objstore.s3.configurations.kind import ConfigurationKind
 from objstore.s3.configurations.lifecycle import LIFECYCLE
 from objstore.s3.configurations.object_lock import OBJECT_LOCK
@@ -16,6 +17,6 @@ __all__ = ["KINDS"]
 
 KINDS: Final[Mapping[str, ConfigurationKind[Any]]] = {
     kind.subresource: kind
-    for kind in (CORS, LIFECYCLE, OBJECT_LOCK, OWNERSHIP_CONTROLS, PUBLIC_ACCESS_BLOCK)
+    for kind in (CORS, ENCRYPTION, LIFECYCLE, OBJECT_LOCK, OWNERSHIP_CONTROLS, PUBLIC_ACCESS_BLOCK)
 }
 """By subresource."""

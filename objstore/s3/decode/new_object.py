@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from objstore.model.objects import SystemMetadata, Tags, UserMetadata
 from objstore.s3.acl import FOR_OWNER_OF_BUCKET, acl_of
+from objstore.s3.encryption import encryption_request
 from objstore.s3.inputs import NewObject
 from objstore.s3.metadata import redirect_location, system_metadata, user_metadata
 from objstore.s3.object_lock import lock_of
@@ -45,4 +46,5 @@ def new_object(
         acl=acl_of(headers),
         lock=lock_of(headers),
         for_owner=FOR_OWNER_OF_BUCKET.get(headers.get("x-amz-acl", ""), ""),
+        sse=encryption_request(headers),
     )

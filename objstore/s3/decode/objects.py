@@ -28,6 +28,7 @@ from objstore.s3.decode import unsupported as refusals
 from objstore.s3.decode.address import bucket_of, document_of, key_of, required, version_of
 from objstore.s3.decode.conditions import delete_conditions, read_conditions, write_conditions
 from objstore.s3.decode.new_object import new_object
+from objstore.s3.encryption import customer_key
 from objstore.s3.inputs import (
     CopyDestination,
     CopyObjectInput,
@@ -135,6 +136,7 @@ def get_object(request: S3Request, _document: Element | None) -> GetObjectInput:
         part_number=part_number,
         wants_checksum=headers.get("x-amz-checksum-mode", "").upper() == "ENABLED",
         overrides=_overrides(query),
+        customer_key=customer_key(headers),
     )
 
 
@@ -174,6 +176,7 @@ def get_object_attributes(
         attributes=_attributes(headers),
         max_parts=min(max_parts, LIST_KEYS_MAX),
         part_number_marker=parse_count(marker, name="x-amz-part-number-marker", default=0),
+        customer_key=customer_key(headers),
     )
 
 
@@ -200,7 +203,6 @@ def copy_object(request: S3Request, _document: Element | None) -> CopyObjectInpu
     """Read CopyObject (s3 rule 4.9)."""
     headers = request.headers
     refusals.refuse(headers, refusals.WRITE_HEADERS)
-    refusals.refuse(headers, refusals.COPY_SOURCE_HEADERS)
     replaces_metadata = _replaces(headers, "metadata")
     replaces_tags = _replaces(headers, "tagging")
     new = new_object(headers, takes_metadata=replaces_metadata, takes_tags=replaces_tags)

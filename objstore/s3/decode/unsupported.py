@@ -1,6 +1,6 @@
 """Rejection of request headers for features that this store does not implement.
 
-Ignoring such a header would store an object unencrypted, unlocked or with other access than the client requested. Each is
+Ignoring such a header would store an object unlocked or with other access than the client requested. Each is
 therefore rejected, with S3's own error where one exists. A value that requests the default behavior (`x-amz-acl: private`) is
 accepted.
 """
@@ -13,7 +13,6 @@ from typing import Final, TypeAlias
 from objstore.model.errors import (
     AccessControlListNotSupported,
     BadRequestError,
-    InvalidEncryptionAlgorithm,
     NotImplementedByStore,
 )
 from objstore.s3.acl import CANNED
@@ -22,8 +21,6 @@ from objstore.s3.request import Headers
 
 __all__ = [
     "ACCESS_HEADERS",
-    "COPY_SOURCE_HEADERS",
-    "PART_HEADERS",
     "READ_HEADERS",
     "WRITE_HEADERS",
     "not_implemented",
@@ -60,11 +57,6 @@ def _never(name: str, _headers: Headers) -> None:
     raise not_implemented(name)
 
 
-def _unless_false(name: str, headers: Headers) -> None:
-    if headers[name].strip().lower() != "false":
-        raise not_implemented(name)
-
-
 def _auto_extract(name: str, headers: Headers) -> None:
     """MinIO stores the members of such an archive, so the client would not find its objects."""
     if headers[name].strip().lower() == "true":
@@ -74,47 +66,11 @@ def _auto_extract(name: str, headers: Headers) -> None:
         )
 
 
-# --- encryption (s3 rules 4.17.2, 4.17.3, 4.17.6) ---------------------------------------------------------------
-
-_KNOWN_ENCRYPTIONS: Final = frozenset(
-    {"AES256", "aws:kms", "aws:kms:dsse", "aws:fsx", "aws:backup"}
-)
-_CUSTOMER_PARTS: Final = ("customer-algorithm", "customer-key", "customer-key-md5")
-
-
-def _encryption(name: str, headers: Headers) -> None:
-    if headers[name] not in _KNOWN_ENCRYPTIONS:
-        raise _unknown_encryption(headers[name])
-    if any(f"{_SSE}-{part}" in headers for part in _CUSTOMER_PARTS):
-        raise invalid_argument(
-            "Server Side Encryption with Customer provided key is incompatible with the "
-            "encryption method specified",
-            name=_SSE,
-            value=headers[name],
-        )
-    raise not_implemented(name)
-
-
-def _customer_algorithm(name: str, headers: Headers) -> None:
-    if headers[name] != "AES256":
-        raise _unknown_encryption(headers[name])
-    raise not_implemented(name)
-
-
-def _unknown_encryption(value: str) -> InvalidEncryptionAlgorithm:
-    return InvalidEncryptionAlgorithm(
-        "The encryption request you specified is not valid. Supported value: AES256.",
-        argument_name=_SSE,
-        argument_value=value,
-    )
+# --- encryption (s3 rule 4.17.6) --------------------------------------------------------------------------------
 
 
 def _fixed_elsewhere(name: str, _headers: Headers) -> None:
     raise BadRequestError(f"{name} header is not supported for this operation.")
-
-
-def _not_encrypted(_name: str, _headers: Headers) -> None:
-    raise BadRequestError("The encryption parameters are not applicable to this object.")
 
 
 # --- access control lists (s3 rules 4.18.1 to 4.18.3) -----------------------------------------------------------
@@ -134,26 +90,12 @@ def _canned(name: str, headers: Headers) -> None:
 
 # --- the tables -------------------------------------------------------------------------------------------------
 
-_CUSTOMER_KEY_HEADERS: Final[Mapping[str, Rule]] = {
-    f"{_SSE}-customer-algorithm": _customer_algorithm,
-    f"{_SSE}-customer-key": _never,
-    f"{_SSE}-customer-key-md5": _never,
-}
-
-PART_HEADERS: Final[Mapping[str, Rule]] = {_SSE: _fixed_elsewhere, **_CUSTOMER_KEY_HEADERS}
-"""For parts and Complete: how the object is encrypted was fixed by Create (s3 rule 4.17.5)."""
-
 ACCESS_HEADERS: Final[Mapping[str, Rule]] = {
     "x-amz-acl": _canned,
 }
 """For everything that may carry an ACL."""
 
 WRITE_HEADERS: Final[Mapping[str, Rule]] = {
-    _SSE: _encryption,
-    f"{_SSE}-aws-kms-key-id": _never,
-    f"{_SSE}-context": _never,
-    f"{_SSE}-bucket-key-enabled": _unless_false,
-    **_CUSTOMER_KEY_HEADERS,
     f"{_LOCK}-event-hold": _never,
     f"{_LOCK}-event-hold-duration-days": _never,
     f"{_LOCK}-event-hold-duration-years": _never,
@@ -164,13 +106,5 @@ WRITE_HEADERS: Final[Mapping[str, Rule]] = {
 }
 """For everything that makes an object."""
 
-COPY_SOURCE_HEADERS: Final[Mapping[str, Rule]] = {
-    f"x-amz-copy-source-server-side-encryption-{part}": _not_encrypted for part in _CUSTOMER_PARTS
-}
-"""For copies: no source is encrypted with a customer's key."""
-
-READ_HEADERS: Final[Mapping[str, Rule]] = {
-    _SSE: _fixed_elsewhere,
-    **{f"{_SSE}-{part}": _not_encrypted for part in _CUSTOMER_PARTS},
-}
+READ_HEADERS: Final[Mapping[str, Rule]] = {_SSE: _fixed_elsewhere}
 """For reads of objects and their attributes."""

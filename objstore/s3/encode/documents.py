@@ -50,7 +50,7 @@ def account_elements(account: str, names: DisplayNames) -> str:
     return tag("ID", account) + (tag("DisplayName", name) if name else "")
 
 
-def owner_element(owner: str, names: DisplayNames = lambda _: "") -> str:
+def owner_element(owner: str, names: DisplayNames) -> str:
     """Return `<Owner>`."""
     return f"<Owner>{account_elements(owner, names)}</Owner>"
 

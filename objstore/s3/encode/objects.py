@@ -12,6 +12,7 @@ from objstore.model.objects import ObjectVersion, Part, SystemMetadata, Tags
 from objstore.s3.checksums import checksum_headers
 from objstore.s3.dates import http_date, iso_date
 from objstore.s3.encode.documents import checksum_elements, version_header, xml_reply
+from objstore.s3.encryption import encryption_headers
 from objstore.s3.metadata import DEFAULT_CONTENT_TYPE, encode_words
 from objstore.s3.object_lock import lock_headers
 from objstore.s3.outputs import (
@@ -55,7 +56,7 @@ _DEFAULT_SYSTEM: Final = SystemMetadata()
 # --- reads ------------------------------------------------------------------------------------------------------
 
 
-def object_head(output: ObjectHead, _request: S3Request) -> Reply:
+def object_head(output: ObjectHead, request: S3Request) -> Reply:
     """Answer GET and HEAD but for the bytes: the caller streams `start` and `length` (s3 rules 4.2, 4.4.5)."""
     version = output.version
     if output.is_not_modified:
@@ -66,6 +67,8 @@ def object_head(output: ObjectHead, _request: S3Request) -> Reply:
     headers += [_metadata_header(name, value) for name, value in version.user]
     headers += version_header(output.version_id)
     headers += checksum_headers(output.checksum)
+    if version.encryption is not None:
+        headers += encryption_headers(version.encryption, request)
     if version.storage_class != STANDARD:
         headers.append((b"x-amz-storage-class", shown_class(version.storage_class).encode()))
         if version.storage_class in ARCHIVES:
@@ -182,17 +185,18 @@ def _attribute_part(part: Part) -> str:
 # --- writes -----------------------------------------------------------------------------------------------------
 
 
-def put_object(output: PutObjectOutput, _request: S3Request) -> Reply:
+def put_object(output: PutObjectOutput, request: S3Request) -> Reply:
     """Answer PutObject: headers only (s3 rule 4.4.6)."""
     headers = [(b"ETag", f'"{output.etag}"'.encode())]
     headers += checksum_headers(output.checksum)
     headers += version_header(output.version_id)
+    headers += encryption_headers(output.encryption, request)
     return Reply(200, headers)
 
 
-def post_object(output: PostObjectOutput, _request: S3Request) -> Reply:
+def post_object(output: PostObjectOutput, request: S3Request) -> Reply:
     """Answer a browser's form as it asked: with another address, a document, or a status alone (s3 rule 2.6.9)."""
-    headers = put_object(output.put, _request).headers
+    headers = put_object(output.put, request).headers
     put, redirect = output.request.put, output.request.redirect
     etag = quoted(output.put.etag)
     if redirect is not None:
@@ -210,7 +214,7 @@ def post_object(output: PostObjectOutput, _request: S3Request) -> Reply:
     return Reply(201, [*headers, (b"Content-Type", b"application/xml")], body.encode())
 
 
-def copy_object(output: CopyObjectOutput, _request: S3Request) -> Reply:
+def copy_object(output: CopyObjectOutput, request: S3Request) -> Reply:
     """Write CopyObjectResult (s3 rule 4.9.6)."""
     inner = (
         f"<LastModified>{iso_date(output.last_modified)}</LastModified>"
@@ -219,6 +223,7 @@ def copy_object(output: CopyObjectOutput, _request: S3Request) -> Reply:
     headers = version_header(output.version_id)
     if output.source_version_id is not None:
         headers.append((b"x-amz-copy-source-version-id", output.source_version_id.encode()))
+    headers += encryption_headers(output.encryption, request)
     return xml_reply("CopyObjectResult", inner, headers)
 
 

@@ -53,7 +53,7 @@ from objstore.service.iam.sealing import Sealer
 from objstore.service.iam.sessions import Sessions
 from objstore.service.iam.share_counters import ShareCounters
 from objstore.service.identities import ROOT, Identities, UserEntry
-from objstore.service.locking_catalog import with_object_lock
+from objstore.service.locking_catalog import lock_events, with_object_lock
 from objstore.service.ports import DataStore, Ids
 from objstore.service.registry import BucketRegistry
 from objstore.service.spread_writes import with_spread_writes
@@ -148,7 +148,7 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
     quotas = AccountQuotas(directory.quota_of, registry, parts.catalog, parts.clock)
     catalog = with_spread_writes(catalog, parts.ids, lambda: quotas.under_way)
     keys = KeyService(parts.control, settings.kms, clock=parts.clock, region=settings.s3.region)
-    catalog = with_object_lock(catalog, parts.ids, parts.trusted_time, parts.metrics.lock_events)
+    catalog = with_object_lock(catalog, parts.ids, parts.trusted_time, lock_events(parts.metrics))
     services = Services(
         settings,
         registry=registry,
@@ -159,6 +159,7 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
         principals=PrincipalIds(directory),
         control=parts.control,
         keys=keys,
+        metrics=parts.metrics,
     )
     refused = DenialLog(directory, parts.clock)
     edge = _edge(parts, registry, identities, refused)
@@ -218,6 +219,7 @@ def _edge(
         default_cors=default_configuration(settings.s3.default_cors_origins),
         ignores_canned_acls=settings.s3.ignore_canned_acls and not settings.s3.takes_acls,
         lists_accessible_buckets=settings.s3.list_accessible_buckets,
+        allows_sse_c_over_http=settings.s3.allow_sse_c_over_http,
     )
 
 
@@ -239,6 +241,7 @@ def _pipeline(
         edge,
         handlers=handlers,
         find_version=services.lists.find_version,
+        find_upload=services.uploads.find_encryption,
         hash_pool=hash_pool,
         host_id=parts.host_id,
         public_url=parts.settings.listen.public_url,
@@ -263,6 +266,8 @@ def _fast_path(
     """Return the short way, where this process is the only one and has the catalogue."""
     settings = parts.settings
     if not isinstance(parts.catalog, ImmediateCatalog) or not settings.is_alone:
+        return None
+    if settings.kms.auto_encryption:
         return None
     objects = FastObjectService(
         parts.catalog,

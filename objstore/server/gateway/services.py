@@ -14,6 +14,7 @@ from objstore.encryption.key_service import KeyService
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.partitioning import CLUSTER_SPREAD
 from objstore.model.errors import check
+from objstore.observability.metrics import Metrics
 from objstore.s3.cors import default_configuration
 from objstore.s3.operations import OPERATIONS
 from objstore.s3.signature.outcome import RegionPolicy
@@ -24,6 +25,7 @@ from objstore.service.buckets import BucketService
 from objstore.service.configurations import ConfigurationService
 from objstore.service.copying import CopyService, CopySources
 from objstore.service.cors import CorsService
+from objstore.service.encryption import DataKeys
 from objstore.service.iam.principals import PrincipalIds
 from objstore.service.ingest import Ingest
 from objstore.service.lifecycle import LifecycleService
@@ -58,16 +60,17 @@ class Services:
         principals: PrincipalIds,
         control: ControlStore,
         keys: KeyService,
+        metrics: Metrics,
     ) -> None:
-        self.keys = keys
         ingest = Ingest(
             data,
             inline_bytes_max=settings.storage.inline_bytes_max,
             default_class=settings.s3.default_storage_class,
         )
         reader = ObjectReader(catalog, data)
-        sources = CopySources(registry, catalog, reader, hash_pool)
         self.configurations = ConfigurationService(registry, control, ids)
+        data_keys = DataKeys(keys, self.configurations, metrics)
+        sources = CopySources(registry, catalog, reader, hash_pool, data_keys)
         self._locks = ObjectLockService(registry, catalog, self.configurations, ids)
         self.buckets = BucketService(
             registry,
@@ -86,12 +89,13 @@ class Services:
             day_s=settings.s3.lifecycle_day_s,
             transition_bytes_min=settings.s3.lifecycle_transition_bytes_min,
         )
+        self.uploads = MultipartService(catalog, ingest, sources, ids, data_keys)
         self._all: tuple[object, ...] = (
             self.buckets,
             BucketAccessService(registry, principals),
-            ObjectService(catalog, ingest, reader, ids),
-            CopyService(catalog, ingest, sources, ids),
-            MultipartService(catalog, ingest, sources, ids),
+            ObjectService(catalog, ingest, reader, ids, data_keys),
+            CopyService(catalog, ingest, sources, ids, data_keys),
+            self.uploads,
             ListingService(catalog),
             TaggingService(catalog, updater),
             self.lists,

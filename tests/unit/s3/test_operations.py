@@ -21,12 +21,12 @@ from objstore.s3.operations import (
 )
 
 UNSET = [
-    *("DeleteBucketAnalyticsConfiguration", "DeleteBucketEncryption"),
+    "DeleteBucketAnalyticsConfiguration",
     *("DeleteBucketIntelligentTieringConfiguration", "DeleteBucketInventoryConfiguration"),
     "DeleteBucketMetricsConfiguration",
     *("DeleteBucketReplication", "DeleteBucketWebsite"),
     "GetBucketAccelerateConfiguration",
-    *("GetBucketAnalyticsConfiguration", "GetBucketEncryption"),
+    "GetBucketAnalyticsConfiguration",
     *("GetBucketIntelligentTieringConfiguration", "GetBucketInventoryConfiguration"),
     *("GetBucketLogging", "GetBucketMetricsConfiguration"),
     "GetBucketNotificationConfiguration",
@@ -43,6 +43,7 @@ SHARED = {
 }
 CONFIGURATIONS = [
     *("DeleteBucketCors", "GetBucketCors", "PutBucketCors"),
+    *("DeleteBucketEncryption", "GetBucketEncryption", "PutBucketEncryption"),
     *("GetObjectLockConfiguration", "PutObjectLockConfiguration"),
     *(
         "DeleteBucketLifecycle",

@@ -14,11 +14,13 @@ import pytest
 from objstore.api.body import RequestBody
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.cluster.feature_level import FeatureGate
+from objstore.encryption.key_service import KeyService
 from objstore.metadata import CatalogStore, SqlCatalog
 from objstore.model.checksum import Checksum, ChecksumType
 from objstore.model.instant import Instant
 from objstore.model.names import AccountId, BucketName, CanonicalId, DriveId, ObjectKey
 from objstore.model.objects import Conditions, Identity, Scheme, Versioning
+from objstore.observability.metrics import Metrics
 from objstore.replication import DataStore
 from objstore.s3.checksums import BodyExpectations
 from objstore.s3.inputs import (
@@ -35,6 +37,7 @@ from objstore.service.attribute_updates import AttributeUpdater
 from objstore.service.buckets import BucketService
 from objstore.service.configurations import ConfigurationService
 from objstore.service.copying import CopyService, CopySources
+from objstore.service.encryption import DataKeys
 from objstore.service.ingest import Ingest
 from objstore.service.listing import ListingService
 from objstore.service.multipart import MultipartService
@@ -144,11 +147,15 @@ class World:
         self.registry = BucketRegistry(self.control, self.catalog, self.ids)
         self.ingest = Ingest(self.store, inline_bytes_max=INLINE_BYTES_MAX)
         self.reader = ObjectReader(self.catalog, self.store)
-        self.sources = CopySources(self.registry, self.catalog, self.reader, pool)
+        configurations = ConfigurationService(self.registry, self.control, self.ids)
+        self.keys = DataKeys(KeyService(self.control), configurations, Metrics())
+        self.sources = CopySources(self.registry, self.catalog, self.reader, pool, self.keys)
         self.buckets = BucketService(*self.bucket_parts(), regions=RegionPolicy(), spread=1)
-        self.objects = ObjectService(self.catalog, self.ingest, self.reader, self.ids)
-        self.copies = CopyService(self.catalog, self.ingest, self.sources, self.ids)
-        self.uploads = MultipartService(self.catalog, self.ingest, self.sources, self.ids)
+        self.objects = ObjectService(self.catalog, self.ingest, self.reader, self.ids, self.keys)
+        self.copies = CopyService(self.catalog, self.ingest, self.sources, self.ids, self.keys)
+        self.uploads = MultipartService(
+            self.catalog, self.ingest, self.sources, self.ids, self.keys
+        )
         self.listings = ListingService(self.catalog)
         self.updater = AttributeUpdater(self.catalog, self.ids, FeatureGate(self.control))
         self.tagging = TaggingService(self.catalog, self.updater)

@@ -17,9 +17,9 @@ from objstore.service.fast_path import ALLOWED_FIELDS, BODY_BYTES_MAX, FastObjec
 NEW = NewObject(SystemMetadata(content_type="text/plain"), (("a", "b"),), (("t", "1"),))
 
 FULL_PIPELINE_FIELDS = {
-    BucketRecord: {"configurations", "spread"},
-    NewObject: set(),
-    ObjectVersion: set(),
+    BucketRecord: {"configurations", "spread", "settings_revision", "settings_applied"},
+    NewObject: {"lock", "encryption", "sse"},
+    ObjectVersion: {"lock", "encryption"},
 }
 """Fields that are deliberately missing from the fast path's allowlist."""
 

@@ -8,13 +8,14 @@ import pytest
 
 from objstore.config.settings import Settings
 from objstore.model.errors import InvariantError
+from objstore.observability.metrics import Metrics
 from objstore.s3.operations import OPERATIONS
 from objstore.server.gateway.services import Services
 
 
 def services():
     parts = ("registry", "catalog", "data", "ids", "hash_pool", "principals", "control", "keys")
-    return Services(Settings(), **dict.fromkeys(parts))
+    return Services(Settings(), metrics=Metrics(), **dict.fromkeys(parts))
 
 
 def test_every_handler_of_the_table_is_a_method_of_a_service():
