@@ -118,9 +118,12 @@ class KeyService:
         name = _name_in(wrapped.key_id)
         return await self._transit_for(name).unwrap(name, wrapped.ciphertext, context)
 
-    async def check(self, key_id: str) -> None:
-        """Raise what `wrap` would raise for a key."""
-        await self.wrap(bytes(KEY_BYTES), key_id, b"")
+    async def rewrap(self, wrapped: WrappedKey, key_id: str, context: bytes) -> WrappedKey:
+        return await self.wrap(await self.unwrap(wrapped, context), key_id, context)
+
+    async def check(self, key_id: str) -> WrappedKey:
+        """Wrap a dummy data key, which raises if the master key cannot be used."""
+        return await self.wrap(bytes(KEY_BYTES), key_id, b"")
 
     # --- administration
 

@@ -66,7 +66,8 @@ class VaultClient:
         self._slots = asyncio.Semaphore(_CONNECTIONS_MAX)
         self._logging_in = asyncio.Lock()
         self._token = ""
-        self._logged = ""
+        self.problem = ""
+        """Why the last call failed; empty if Vault responded to it."""
 
     def close(self) -> None:
         while self._idle:
@@ -87,7 +88,7 @@ class VaultClient:
             ) from error
         except OSError as error:
             raise self._unavailable("cannot be reached", error) from error
-        self._logged = ""
+        self.problem = ""
         return response
 
     async def renew_token(self) -> float | None:
@@ -182,9 +183,10 @@ class VaultClient:
 
     def _unavailable(self, problem: str, cause: object = "") -> KmsUnavailable:
         """Return the error for clients. The details are logged once per outage."""
-        if problem != self._logged:
-            self._logged = problem
+        message = f"Vault {problem}."
+        if message != self.problem:
+            self.problem = message
             _log.error(
                 "vault_unavailable", address=self._endpoint.url, problem=problem, cause=str(cause)
             )
-        return KmsUnavailable(f"Vault {problem}.", component="kms")
+        return KmsUnavailable(message, component="kms")

@@ -9,9 +9,11 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final
 
+from objstore.config.kms import parse_secret_keys
 from objstore.config.settings import Secret
 from objstore.config.sources import first_line, is_service_link
 from objstore.config.text import decode, plain, unquoted
+from objstore.model.key_ids import KEY_NAME_RULE, is_key_name
 from objstore.model.startup import StartupError
 
 __all__ = ["MinioVariables", "parse_env_file"]
@@ -28,9 +30,16 @@ _BITNAMI_CERTS: Final = "/certs"
 _ON: Final = frozenset({"on", "true", "yes", "1", "enabled"})
 _OFF: Final = frozenset({"off", "false", "no", "0", "disabled"})
 _ASSIGNMENT: Final = re.compile(r"(?:export\s+)?([A-Za-z_][A-Za-z0-9_]*)\s*=(.*)")
+_KMS_VARIABLES: Final = frozenset(
+    {"MINIO_KMS_SECRET_KEY", "MINIO_KMS_SECRET_KEY_FILE", "MINIO_KMS_AUTO_ENCRYPTION"}
+)
+"""The supported exceptions from `_PROTECTIONS`."""
 _PROTECTIONS: Final = {
-    "MINIO_KMS_": "objstore has no server-side encryption; encrypt the volume instead",
-    "MINIO_SSE_": "objstore has no server-side encryption; encrypt the volume instead",
+    **dict.fromkeys(
+        ("MINIO_KMS_", "MINIO_SSE_"),
+        "objstore cannot use KES or MinIO KMS; set OBJSTORE_VAULT_ADDRESS to keep master keys in Vault, "
+        "or MINIO_KMS_SECRET_KEY to keep them in the store",
+    ),
     "MINIO_IDENTITY_OPENID_": "register the OIDC provider through the IAM API instead",
     "MINIO_IAM_JWKS_": "register the OIDC provider through the IAM API instead",
     "MINIO_IDENTITY_LDAP_": "objstore has no LDAP support",
@@ -126,6 +135,7 @@ class MinioVariables:
             "bucket_directories": True,
             **{name: value for name, value in optional.items() if value},
             **self._root_keys(),
+            **self._kms(),
         }
 
     def require_supported(self) -> None:
@@ -139,6 +149,8 @@ class MinioVariables:
 
     def _unsupported(self) -> Iterator[str]:
         for name, value in sorted(self._given.items()):
+            if name in _KMS_VARIABLES:
+                continue
             prefix = next(filter(name.startswith, _PROTECTIONS), None)
             if prefix and unquoted(value).lower() not in _OFF and not self._is_disabled(name):
                 yield f"{name} is not supported: {_PROTECTIONS[prefix]}"
@@ -169,6 +181,24 @@ class MinioVariables:
                     next_step="set both, or neither to get random keys; there are no default keys",
                 )
         return {}
+
+    def _kms(self) -> dict[str, Any]:
+        """MinIO's static key `NAME:KEY` encrypts the key ring, and its name becomes that of the default key."""
+        settings: dict[str, Any] = {}
+        if self._is_on("MINIO_KMS_AUTO_ENCRYPTION", default="off"):
+            settings["auto_encryption"] = True
+        if value := self.text("MINIO_KMS_SECRET_KEY"):
+            name = value.rpartition(":")[0]
+            try:
+                parse_secret_keys(value)
+            except ValueError as error:
+                raise StartupError(f"MINIO_KMS_SECRET_KEY: {error}") from error
+            if not is_key_name(name):
+                raise StartupError(
+                    f"MINIO_KMS_SECRET_KEY must be NAME:KEY, where NAME has {KEY_NAME_RULE}"
+                )
+            settings |= {"kms_secret_key": Secret(value), "kms_default_key": name}
+        return settings
 
     def _is_on(self, name: str, default: str = "on") -> bool:
         word = self.text(name).lower() or default

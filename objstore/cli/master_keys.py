@@ -1,0 +1,159 @@
+"""The commands `master-keys ...`, which manage the master keys of server-side encryption."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING, Any, Final
+from urllib.parse import quote
+
+import click
+
+from objstore.cli.admin.commands import admin_command
+from objstore.cli.output import echo, echo_json
+from objstore.model.plural import counted
+
+if TYPE_CHECKING:
+    from objstore.cli.admin.client import AdminClient
+
+__all__ = ["master_keys"]
+
+_POLL_S: Final = 0.5
+_STARTED: Final = (
+    "The rewrap job has started. Follow it with: objstore-node master-keys status --wait"
+)
+_PROTECTIONS: Final = {
+    "none": "none",
+    "key-file": "a secret key encrypts the key ring",
+    "vault": "Vault holds new master keys",
+}
+_as_json: Final = click.option("--json", "is_json", is_flag=True, help="Output JSON.")
+
+
+@click.group("master-keys", short_help="Manage the master keys of server-side encryption.")
+def master_keys() -> None:
+    """Manage the master keys of SSE-S3 and SSE-KMS. No command shows or deletes a key.
+
+    \b
+    Examples:
+      objstore-node master-keys create invoices
+      objstore-node master-keys rotate invoices
+      objstore-node master-keys status
+    """  # noqa: D301 - what click reads
+
+
+@admin_command(master_keys, "list", "List the master keys.", "  objstore-node master-keys list")
+@_as_json
+async def list_keys(client: AdminClient, *, is_json: bool) -> None:
+    keys = (await client.api("GET", "master-keys"))["keys"]
+    if is_json:
+        echo_json(json.dumps({"keys": keys}, indent=2))
+        return
+    width = max((len(key["name"]) for key in keys), default=0)
+    for key in keys:
+        version = "UNAVAILABLE" if key["error"] else f"version {key['version']}"
+        default = "  default" if key["is_default"] else ""
+        echo(f"{key['name']:<{width}}  {key['provider']}  {version}  {key['created']}{default}")
+
+
+@admin_command(
+    master_keys,
+    "create",
+    "Create a master key for SSE-KMS, and print its ARN.",
+    "  objstore-node master-keys create invoices",
+)
+@click.argument("name")
+async def create(client: AdminClient, name: str) -> None:
+    echo((await client.api("POST", "master-keys", {"name": name}))["arn"])
+
+
+@admin_command(
+    master_keys,
+    "rotate",
+    "Add a version to a master key, and rewrap its data keys.\n\n"
+    "Without NAME, the default key is rotated. Object data is not rewritten, and older versions are kept.",
+    "  objstore-node master-keys rotate\n  objstore-node master-keys rotate invoices",
+)
+@click.argument("name", required=False)
+async def rotate(client: AdminClient, name: str | None) -> None:
+    if name is None:
+        name = (await client.api("GET", "master-keys"))["default_key"]
+    key = await client.api("POST", f"master-keys/{quote(name, safe='')}/rotate", {})
+    echo(f"{key['name']} is now at version {key['version']}.")
+    echo(_STARTED)
+
+
+@admin_command(
+    master_keys,
+    "rewrap",
+    "Wrap all data keys under the current master key versions.\n\nUse it after Vault has rotated a key, or to repeat a run.",
+    "  objstore-node master-keys rewrap",
+)
+async def rewrap(client: AdminClient) -> None:
+    await client.api("POST", "master-keys/rewrap", {})
+    echo(_STARTED)
+
+
+@admin_command(
+    master_keys,
+    "protect",
+    "Move existing master keys to the configured secret key or Vault.\n\n"
+    "First set kms_secret_key_file or vault_address on all nodes, and restart them.",
+    "  objstore-node master-keys protect",
+)
+@click.confirmation_option(
+    prompt="Afterwards, every node and every restore needs this secret key or Vault. "
+    "If it is lost, so are the encrypted objects. Continue?",
+    help="Do not ask for confirmation.",
+)
+async def protect(client: AdminClient) -> None:
+    state = await client.api("POST", "master-keys/protect", {})
+    echo(f"Protection: {_PROTECTIONS[state['protection']]}.")
+    echo(_STARTED)
+
+
+@admin_command(
+    master_keys,
+    "status",
+    "Show the protection of the keys, Vault's state and the rewrap job.\n\nExit code: 0 no problems; 1 problems are listed.",
+    "  objstore-node master-keys status --wait",
+)
+@click.option("--wait", "waits", is_flag=True, help="Wait until the rewrap job has ended.")
+@_as_json
+async def status(client: AdminClient, *, waits: bool, is_json: bool) -> int:
+    import anyio  # noqa: PLC0415 - `--help` does not need it
+
+    state = await client.api("GET", "master-keys")
+    while waits and state["rewrap"]["is_running"] and not (state["vault"] or {}).get("error"):
+        await anyio.sleep(_POLL_S)
+        state = await client.api("GET", "master-keys")
+    problems = [f"Problem: {text}" for text in dict.fromkeys(_problems(state)) if text]
+    if is_json:
+        echo_json(json.dumps(state, indent=2))
+    else:
+        for line in (*_status_lines(state), *problems):
+            echo(line)
+    return int(bool(problems))
+
+
+def _status_lines(state: Mapping[str, Any]) -> Iterator[str]:
+    run = state["rewrap"]
+    yield f"Keys        {len(state['keys'])}; the default key is {state['default_key']}"
+    yield f"Protection  {_PROTECTIONS[state['protection']]}"
+    if state["is_beside_data"]:
+        yield "            Keys are stored beside the data: anyone who has the drives or a backup can decrypt objects."
+    if vault := state["vault"]:
+        yield f"Vault       {vault['address']} is {'unavailable' if vault['error'] else 'available'}"
+    if run["is_running"] or run["ended"]:
+        progress = "running" if run["is_running"] else f"ended {run['ended']}"
+        yield f"Rewrap      {progress}: {counted(run['rewrapped'], 'data key')} rewrapped, {run['failed']} failed"
+
+
+def _problems(state: Mapping[str, Any]) -> Iterator[str]:
+    yield state["error"]
+    yield (state["vault"] or {}).get("error", "")
+    yield from (key["error"] for key in state["keys"])
+    if state["needs_protect"]:
+        yield "Some keys do not use the configured protection yet. Run `objstore-node master-keys protect`."
+    if state["rewrap"]["failed"]:
+        yield f"The rewrap job skipped objects, which the log lists as `rewrap_failed`. {state['rewrap']['error']}"
