@@ -114,6 +114,14 @@ groups:
           summary: A node needs a restart after an upgrade.
           description: "{{ $labels.instance }} cannot replace a worker process that exited."
           runbook: docs/runbook.md#objstorerestartrequired
+      - alert: ObjstoreMasterKeysUnavailable
+        expr: objstore_vault_up == 0 or objstore_master_keys_usable == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: A node cannot use its master keys.
+          description: "{{ $labels.instance }} rejects requests for objects that use SSE-S3 or SSE-KMS."
+          runbook: docs/runbook.md#objstoremasterkeysunavailable
       - alert: ObjstoreClockUntrusted
         expr: abs(objstore_clock_offset_seconds) > 60
         for: 5m

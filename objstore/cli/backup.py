@@ -169,6 +169,7 @@ def backup(
     click.echo(
         f"{made.folder}: {counted(made.manifest.shards, 'shard')}, {made.copied_bytes / 1e6:,.1f} MB copied"
     )
+    _describe_keys([made.folder / drive.folder for drive in made.manifest.drives])
     _report(_REPLICA_WARNING, made.replica_warnings, _REPLICA_STEP)
     return max(
         _report("warnings", made.warnings),
@@ -232,6 +233,7 @@ def restore(folder: Path, dirs: tuple[Path, ...], *, as_new: bool) -> int:
     )
     if made.manifest.is_cluster:
         click.echo(_NEW_CLUSTER)
+    _describe_keys(dirs)
     _report(_REPLICA_WARNING, made.replica_warnings, _REPLICA_STEP)
     return max(
         _report("warnings", made.warnings),
@@ -239,6 +241,13 @@ def restore(folder: Path, dirs: tuple[Path, ...], *, as_new: bool) -> int:
         _report("objects that were not in the backup", made.manifest.unreadable),
         _report("objects whose data is missing from the backup", made.unreadable, _MISSING_STEP),
     )
+
+
+def _describe_keys(dirs: Sequence[Path]) -> None:
+    from objstore.integrity.backup.master_keys import master_key_notes  # noqa: PLC0415 - see the module docstring
+
+    for note in master_key_notes(dirs):
+        click.echo(note)
 
 
 def _report(what: str, names: Sequence[str], next_step: str = "") -> int:

@@ -120,6 +120,7 @@ _ELSEWHERE = {
     "clock": "objstore.cli.clock",
     "cluster": "objstore.cli.cluster.commands",
     "lifecycle": "objstore.cli.admin.lifecycle",
+    "master-keys": "objstore.cli.master_keys",
     "server": "objstore.cli.server",
 }
 """Commands that stand in modules of their own, and in which: `serve` starts without loading them."""
@@ -135,7 +136,7 @@ class _Commands(click.Group):
     def get_command(self, context: click.Context, name: str) -> click.Command | None:
         """Return the command of a name, None if there is none."""
         if name in _ELSEWHERE and name not in self.commands:
-            self.add_command(getattr(import_module(_ELSEWHERE[name]), name))
+            self.add_command(getattr(import_module(_ELSEWHERE[name]), name.replace("-", "_")))
         return super().get_command(context, name)
 
 

@@ -20,8 +20,9 @@ _MARKS: Final = (
     (codecs.BOM_UTF16_LE, "utf-16-le"),
     (codecs.BOM_UTF16_BE, "utf-16-be"),
 )
-_BLANKS: Final = r"[\s\u200b\u2060\ufeff]+"
-_AROUND: Final = re.compile(rf"^{_BLANKS}|{_BLANKS}$")
+_BLANK: Final = r"[\s\u200b\u2060\ufeff]"
+_AROUND: Final = re.compile(rf"^{_BLANK}+|(?<!{_BLANK}){_BLANK}++$")
+"""The lookbehind tries each run of blanks once, which keeps the search linear."""
 _LOOKALIKES: Final = frozenset({"Zs", "Cf", "Pi", "Pf", "Pd"})
 """Categories of Unicode: blanks, what is invisible, typographic quotes and dashes."""
 _QUOTED: Final = re.compile(r"""(["'])(?P<inside>(?:(?!\1).)*)\1""", re.DOTALL)

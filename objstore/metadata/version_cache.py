@@ -36,6 +36,7 @@ from objstore.metadata.state_machine.commands import (
     PutVersion,
     RaiseFence,
     ReplaceExtent,
+    RewrapKey,
     SetLegalHold,
     SetRetention,
     SetTags,
@@ -65,6 +66,7 @@ _WITH_KEY: Final = (
     CompleteUpload,
     MoveShards,
     ReplaceExtent,
+    RewrapKey,
     UpdateAttributes,
 )
 _WITHOUT_VERSION: Final = (

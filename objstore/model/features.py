@@ -91,6 +91,7 @@ FEATURES: Final = (
         2,
         ("ApplySettings", "BucketRecord.settings_revision", "BucketRecord.settings_applied"),
     ),
+    Feature("key rotation", 2, ("RewrapKey",)),
     Feature("object attribute updates", 2, ("UpdateAttributes",)),
     Feature("separately stored bucket configurations", 2, ("BucketRecord.configurations",)),
     Feature("service accounts", 2, ("ServiceAccount",)),

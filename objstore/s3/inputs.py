@@ -59,6 +59,7 @@ __all__ = [
     "RangeSpec",
     "ReadConditions",
     "UnsetSettingInput",
+    "UpdateObjectEncryptionInput",
     "UploadPartCopyInput",
     "UploadPartInput",
 ]
@@ -405,6 +406,16 @@ class PutObjectTaggingInput(msgspec.Struct, frozen=True, gc=False):
     key: ObjectKey
     version_id: VersionId | None
     tags: Tags
+
+
+class UpdateObjectEncryptionInput(msgspec.Struct, frozen=True, gc=False):
+    """The SSE-KMS key to which a version moves."""
+
+    bucket: BucketName
+    key: ObjectKey
+    version_id: VersionId | None
+    key_id: str
+    bucket_key: bool
 
 
 class UnsetSettingInput(msgspec.Struct, frozen=True, gc=False):

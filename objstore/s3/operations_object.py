@@ -206,6 +206,7 @@ OBJECT_OPERATIONS: Final[tuple[Operation, ...]] = (
         parameters="versionId",
         body=XML,
         needs_checksum=True,
+        handler="update_object_encryption",
     ),
     row(
         "GetObjectLegalHold",

@@ -9,6 +9,7 @@ from objstore.console.admin.capacity import capacity_operation
 from objstore.console.admin.clock import clock_operations
 from objstore.console.admin.explain import ExplainAsked, Explainer, Explanation
 from objstore.console.admin.history import history_operation
+from objstore.console.admin.master_keys import MasterKeysApi
 from objstore.console.admin.operation import Operation
 from objstore.console.admin.store import StoreView
 from objstore.jobs.activity import JobActivity
@@ -56,4 +57,5 @@ def store_operations(
     yield activity_operation(activity)
     yield from clock_operations(guard)
     yield history_operation(history, "" if backend.peers is None else backend.peers.address)
+    yield from MasterKeysApi(path.gateway.keys, backend.control).operations()
     yield from backend.admin_operations()

@@ -16,6 +16,7 @@ from objstore.jobs.rebalance import Rebalancer
 from objstore.jobs.rebuild import Rebuilder
 from objstore.jobs.repair import Repairer
 from objstore.jobs.repair_gauges import RepairGauges
+from objstore.jobs.rewrap import RewrapJob
 from objstore.jobs.share_counters import ShareCounterJob
 from objstore.jobs.sweep import Places, Sweeper, SweepSettings
 from objstore.jobs.transitions import TransitionJob
@@ -83,6 +84,7 @@ def node_jobs(
         GarbageCollector(catalog, data, ids, clock),
         TrashPurger(local.drives.values(), clock, retention_s=storage.trash_retention_s),
         *_lifecycle_jobs(backend, path, LifecycleContext(ids, clock, trusted_now)),
+        RewrapJob(control, registry, path.gateway.catalog, path.gateway.keys, ids, clock),
         BucketRecovery(control, registry, clock),
         UsageSampler(control, registry, catalog, clock),
         ShareCounterJob(path.gateway.fetches),

@@ -21,6 +21,7 @@ from objstore.drives.ephemeral import ephemeral_directories
 from objstore.jobs.activity import JobActivity
 from objstore.jobs.clock_guard import TRUSTED_TIME, ClockGuard
 from objstore.jobs.job import Job
+from objstore.jobs.key_monitor import KeyMonitor
 from objstore.jobs.metrics_history import History
 from objstore.jobs.repair import Repairer
 from objstore.jobs.runner import JobRunner
@@ -106,6 +107,7 @@ async def open_node(
             metrics, clock, backend.control, backend.directories.node_id, gather=gather
         )
         jobs = node_jobs(backend, path, repairer, started_at=started_at, trusted_now=guard.earliest)
+        jobs.append(_key_monitor(process, path))
         runner = JobRunner(
             [*jobs, guard, history, *([folders] if folders else [])],
             None if backend.peers is None else backend.is_coordinator,
@@ -169,6 +171,12 @@ async def _open_clock_guard(process: Process, backend: Backend) -> ClockGuard:
         guard.register(peers.router)
     process.readiness.add_notice("clock", guard.notice)
     return guard
+
+
+def _key_monitor(process: Process, path: RequestPath) -> KeyMonitor:
+    monitor = KeyMonitor(path.gateway.keys, process.clock)
+    process.readiness.add_notice("master-keys", monitor.notice)
+    return monitor
 
 
 async def _prepare_buckets(path: RequestPath, backend: Backend) -> BucketDirectories | None:

@@ -75,6 +75,7 @@ CASES = [
     ("PeerUnreachable", 6, {"objstore_peers_disconnected": "1x9"}),
     ("ControlStoreUnreachable", 6, {"objstore_control_store_up": "0x9"}),
     ("MixedVersions", 1441, VERSIONS),
+    ("MasterKeysUnavailable", 3, {"objstore_vault_up": "0x9"}),
     ("ClockUntrusted", 6, {"objstore_clock_offset_seconds": "3600x9"}),
     ("RestartRequired", 6, {"objstore_restart_wanted": "1x9"}),
     ("CertificateExpiring", 61, {"objstore_certificate_expires_seconds": "1000000x70"}),

@@ -39,6 +39,7 @@ COORDINATOR_JOBS = {
     "bucket-recovery",
     "growth-sampler",
     "data-ring",
+    "rewrap",
 }
 TAGS = {"TagSet": [{"Key": "state", "Value": "recovered"}]}
 """A bucket that is marked for deletion rejects configuration changes."""
@@ -47,6 +48,7 @@ NODE_JOBS = {
     "garbage-collector",
     "trash-purger",
     "clock-guard",
+    "key-monitor",
     "drive-gauges",
     "repair-gauges",
     "drive-capacity",
@@ -155,6 +157,7 @@ def test_backend(backend, workers, code):
         check_spread_bucket(store)
         check_object_lock(store, code / "jump")
         check_encryption(store, Path(folder))
+        check_key_rotation(store)
         if backend != "single":
             check_offline_drive(store)
         if backend == "cluster":
@@ -355,6 +358,24 @@ def check_bucket_recovery(store, code, options):
         store.client(0).delete_bucket(Bucket="metrics")
     eventually(lambda s3: s3.put_bucket_tagging(Bucket="metrics", Tagging=TAGS))
     assert store.client(0).list_objects_v2(Bucket="metrics")["KeyCount"] == 6
+
+
+def check_key_rotation(store):
+    """Every process uses a new key and a new version at once, and the coordinator rewraps for any node."""
+    target, last = {"Bucket": "rotation"}, store.nodes[-1]
+    s3 = scatter(store.client(last, attempts=5))
+    s3.create_bucket(**target)
+    store.admin(0, "master-keys", "POST", {"name": "rotated"})
+    write = {**target, "Body": b"data", "ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "rotated"}
+    for key in "abc":
+        s3.put_object(**write, Key=key)
+    assert store.admin(last, "master-keys/rotated/rotate", "POST", {})["version"] == 2
+    for key in "def":
+        s3.put_object(**write, Key=key)
+    wait_until(lambda: store.admin(0, "master-keys")["rewrap"]["ended"], "the rewrap job")
+    assert totals(store)["objstore_rewrap_keys"] == 3
+    for key in "abcdef":
+        assert store.client(0).get_object(**target, Key=key)["Body"].read() == b"data"
 
 
 def check_spread_bucket(store):

@@ -89,6 +89,10 @@ def test_a_lost_cluster_returns_from_a_backup_taken_under_load():
             iam.create_user(UserName="ada")
             iam.put_user_policy(UserName="ada", PolicyName="r", PolicyDocument=json.dumps(READ_ALL))
             key = iam.create_access_key(UserName="ada")["AccessKey"]
+            client.put_object(
+                Bucket="objects", Key="secret", Body=body(1), ServerSideEncryption="AES256"
+            )
+            old.admin(1, "master-keys/objstore-default/rotate", "POST", {})
             contents = contents_of(client)
             before = back_up_under_load(old, folder / "backups")
         shutil.rmtree(folder / "old")
@@ -99,6 +103,7 @@ def test_a_lost_cluster_returns_from_a_backup_taken_under_load():
             found = contents_of(client)
             del found["load"]
             assert found == contents
+            assert client.get_object(Bucket="objects", Key="secret")["Body"].read() == body(1)
             numbers = numbers_in(client)
             assert all(numbers[name] >= number for name, number in before.items())
             user = cluster.client(

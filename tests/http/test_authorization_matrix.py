@@ -101,7 +101,7 @@ async def call_everything(root, caller, named):
             document = named if name.startswith("iam/") else documents.get(name, {})
             answers[f"{method} {name}"] = await caller.api(
                 method,
-                name.format(id=named["id"], bucket="box"),
+                name.format(id=named["id"], bucket="box", name="objstore-default"),
                 document if method in {"POST", "PUT"} else None,
                 **(queries.get(name, {}) if method == "GET" else {}),
             )

@@ -283,6 +283,9 @@ REQUESTS = {
     "list-access-keys-bulk": (None, {"users": "victim"}),
     "get-bucket-quota": (None, {"bucket": "box"}),
     "info": (None, {}),
+    "/minio/kms/v1/key/create": (None, {"key-id": "new"}),
+    "/minio/kms/v1/key/list": (None, {"pattern": "*"}),
+    "/minio/kms/v1/key/status": (None, {}),
 }
 
 

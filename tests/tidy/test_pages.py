@@ -42,7 +42,7 @@ def test_commands_of_the_environment_are_on_the_path_of_the_reader(root, files) 
 def unknown_words(words: list[str]) -> list[str]:
     """Return the subcommands and options of a command line that do not exist or are only old aliases."""
     command, context = cli, click.Context(cli)
-    while isinstance(command, click.Group) and words and re.fullmatch("[a-z]+", words[0]):
+    while isinstance(command, click.Group) and words and re.fullmatch("[a-z][a-z-]*", words[0]):
         command = command.get_command(context, words[0])
         if command is None or command.hidden:
             return words[:1]

@@ -6,13 +6,13 @@ import asyncio
 from collections.abc import MutableMapping
 from dataclasses import replace
 from typing import Any, Final
-from urllib.parse import parse_qs
+from urllib.parse import parse_qs, urljoin
 
 import msgspec
 
 from objstore.api.body import Receive
 from objstore.api.edge import Edge
-from objstore.api.minio import groups, policies, service_accounts, store, users
+from objstore.api.minio import groups, kms, policies, service_accounts, store, users
 from objstore.api.minio.encryption import BodyKey, decrypt, derive_key, encrypt, salt_of
 from objstore.api.minio.request import AdminError, AdminRequest, Backend, Route
 from objstore.api.pipeline import Pipeline
@@ -41,8 +41,8 @@ __all__ = ["ROUTES", "MinioAdminApi"]
 
 _PREFIX: Final = "/minio/admin/v3/"
 ROUTES: Final = {
-    (route.method, _PREFIX + route.path): route
-    for module in (users, groups, policies, service_accounts, store)
+    (route.method, urljoin(_PREFIX, route.path)): route
+    for module in (users, groups, policies, service_accounts, store, kms)
     for route in module.ROUTES
 }
 _ATTEMPTS: Final = 8

@@ -8,6 +8,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 import msgspec
 
+from objstore.encryption.key_service import KeyService
 from objstore.metadata.catalog import Catalog
 from objstore.model.errors import ObjstoreError
 from objstore.service.iam.call import Answer, Handler, IamCall
@@ -52,6 +53,7 @@ class Backend(NamedTuple):
     status: Callable[[str], Awaitable[Any]]
     """Returns the response of a GET operation of the native admin API, without authorization."""
     uptime_s: Callable[[], int]
+    keys: KeyService
 
 
 @dataclass(frozen=True)
@@ -165,7 +167,7 @@ def is_enabled(status: str) -> bool:
 
 
 class Route(NamedTuple):
-    """One operation below `/minio/admin/v3/`."""
+    """One operation. A relative path is below `/minio/admin/v3/`."""
 
     method: str
     path: str

@@ -48,6 +48,7 @@ from objstore.metadata.state_machine.commands import (
     RaiseFence,
     ReopenShard,
     ReplaceExtent,
+    RewrapKey,
     SetLegalHold,
     SetRetention,
     SetTags,
@@ -80,6 +81,7 @@ from objstore.metadata.state_machine.objects import (
     update_attributes,
 )
 from objstore.metadata.state_machine.replays import replayed_result
+from objstore.metadata.state_machine.rewrap import rewrap_key
 from objstore.metadata.state_machine.settings import apply_settings
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
 from objstore.metadata.state_machine.uploads import (
@@ -122,6 +124,7 @@ _ON_SHARD: Final[
     SetRetention: set_lock,
     SetLegalHold: set_lock,
     UpdateAttributes: update_attributes,
+    RewrapKey: rewrap_key,
     CreateUpload: create_upload,
     PutPart: put_part,
     CompleteUpload: complete_upload,

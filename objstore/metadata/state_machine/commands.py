@@ -16,6 +16,7 @@ import msgspec
 
 from objstore.model.bucket_settings import BucketSettings
 from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
+from objstore.model.encryption import Encryption, WrappedKey
 from objstore.model.instant import Instant
 from objstore.model.names import BucketId, DataId, ObjectKey, OpId, UploadId, VersionId
 from objstore.model.object_lock import Retention
@@ -65,6 +66,7 @@ __all__ = [
     "PutVersion",
     "RaiseFence",
     "ReopenShard",
+    "RewrapKey",
     "SetLegalHold",
     "SetRetention",
     "SetTags",
@@ -231,6 +233,21 @@ class SetLegalHold(Command, frozen=True, array_like=True, tag=True, kw_only=True
     key: ObjectKey
     version_id: VersionId
     is_on: bool
+
+
+class RewrapKey(Command, frozen=True, array_like=True, tag=True, kw_only=True):
+    """Replace the encryption record of a version (None = current), or of an upload. -> `Done` | `OperationAborted`.
+
+    It is rejected unless the stored wrapped key is `expected`. A replay changes nothing.
+    """
+
+    key: ObjectKey
+    version_id: VersionId | None
+    upload_id: UploadId | None
+    expected: WrappedKey
+    encryption: Encryption
+    respects_lock: bool = False
+    """Whether a locked version is rejected with `AccessDenied`. Clients cannot change its key, but rotation can."""
 
 
 class CreateUpload(Command, frozen=True, array_like=True, tag=True, kw_only=True):
@@ -473,6 +490,7 @@ AnyCommand: TypeAlias = (
     | DropFencedShard
     | AdvanceVersioning
     | ApplySettings
+    | RewrapKey
 )
 """Every command there is: what a proposal may hold."""
 GROWING: Final = (PutVersion, PutPart, CreateUpload, SetTags, UpdateAttributes)

@@ -17,6 +17,7 @@ from objstore.s3.decode import (
     cors,
     listing,
     multipart,
+    object_encryption,
     object_lock,
     objects,
     quota,
@@ -56,6 +57,7 @@ OperationInput: TypeAlias = (
     | inputs.PutObjectTaggingInput
     | inputs.UnsetSettingInput
     | inputs.UntagResourceInput
+    | inputs.UpdateObjectEncryptionInput
     | inputs.UploadPartCopyInput
     | inputs.UploadPartInput
 )
@@ -111,6 +113,7 @@ DECODERS: Final[Mapping[str, Decoder]] = {
     "RestoreObject": objects.restore_object,
     "TagResource": tags.tag_resource,
     "UntagResource": tags.untag_resource,
+    "UpdateObjectEncryption": object_encryption.update_object_encryption,
     "UploadPart": multipart.upload_part,
     "UploadPartCopy": multipart.upload_part_copy,
     **settings.UNSET_DECODERS,

@@ -79,6 +79,7 @@ ENCODERS: Final[Mapping[str, Encoder]] = {
     "RestoreObject": objects.done,
     "TagResource": objects.done_without_content,
     "UntagResource": objects.done_without_content,
+    "UpdateObjectEncryption": objects.done,
     "UploadPart": multipart.upload_part,
     "UploadPartCopy": multipart.upload_part_copy,
     **dict.fromkeys((row.get for row in UNSET_SETTINGS), settings.unset_setting),

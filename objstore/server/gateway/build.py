@@ -129,6 +129,7 @@ class Gateway(Struct, frozen=True):
             self.catalog,
             status,
             lambda: int(parts.clock.monotonic_s() - started_s),
+            self.keys,
         )
         app = MinioAdminApi(self.edge, self.pipeline, backend, public_host=public_host)
         return self.instruments.wrap(app, "minio-admin")

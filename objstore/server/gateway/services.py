@@ -31,6 +31,7 @@ from objstore.service.ingest import Ingest
 from objstore.service.lifecycle import LifecycleService
 from objstore.service.listing import ListingService
 from objstore.service.multipart import MultipartService
+from objstore.service.object_encryption import ObjectEncryptionService
 from objstore.service.object_lock import ObjectLockService
 from objstore.service.objects import ObjectService
 from objstore.service.ports import DataStore, Ids
@@ -98,6 +99,7 @@ class Services:
             self.uploads,
             ListingService(catalog),
             TaggingService(catalog, updater),
+            ObjectEncryptionService(catalog, keys, ids),
             self.lists,
             self._locks,
             self.configurations,

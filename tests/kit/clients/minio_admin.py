@@ -45,7 +45,7 @@ class Admin:
         if isinstance(document, dict):
             body = json.dumps(document).encode()
             body = encryption.encrypt(key, body) if route.decrypts else body
-        path = f"/minio/admin/v3/{name}"
+        path = name if name.startswith("/") else f"/minio/admin/v3/{name}"
         answer = await self.web.ask(route.method, path, query.items(), MC, body)
         if answer.status >= 400:
             return json.loads(answer.body)["Code"]

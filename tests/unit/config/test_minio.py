@@ -148,7 +148,8 @@ def test_files_override_variables(encoding):
     ("name", "value"),
     [
         ("MINIO_KMS_SECRET_KEY", "key:hidden"),
-        ("MINIO_KMS_AUTO_ENCRYPTION", "on"),
+        ("MINIO_KMS_SECRET_KEY", "hidden" + "A" * 37 + "="),
+        ("MINIO_KMS_KES_ENDPOINT", "https://hidden"),
         ("MINIO_IDENTITY_OPENID_CONFIG_URL_SSO", "https://hidden"),
         ("MINIO_AUDIT_WEBHOOK_ENABLE", "on"),
         ("MINIO_API_ROOT_ACCESS", "off"),
@@ -164,6 +165,15 @@ def test_a_variable_that_cannot_be_honored_stops_the_start(name, value):
     with pytest.raises(StartupError, match=name) as raised:
         translate([], {}, {name: value})
     assert "hidden" not in str(raised.value)
+
+
+def test_the_static_kms_key_protects_the_key_ring_and_names_the_default_key():
+    value = f"my-minio-key:{'A' * 43}="
+    Path("kms").write_text(f"{value}\r\n", encoding="utf-16")
+    for variables in ({"MINIO_KMS_SECRET_KEY": value}, {"MINIO_KMS_SECRET_KEY_FILE": "./kms"}):
+        kms = settings_of(MINIO_KMS_AUTO_ENCRYPTION="on", **variables).kms
+        assert (kms.kms_secret_key.reveal(), kms.kms_default_key) == (value, "my-minio-key")
+        assert kms.auto_encryption
 
 
 def test_certificates_enable_tls_and_an_incomplete_pair_is_an_error():

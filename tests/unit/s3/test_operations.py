@@ -94,6 +94,7 @@ BUILT = [
     "PutObjectAcl",
     "PutObjectTagging",
     "RestoreObject",
+    "UpdateObjectEncryption",
     "UploadPart",
     "UploadPartCopy",
 ]
