@@ -38,6 +38,7 @@ _IDLE_POLL_S: Final = 5.0
 _ACTIVE_POLL_S: Final = 1.0
 _ACTIVE_FOR_S: Final = 60.0
 """The jobs poll more often for this long after one of them found work."""
+_QUIET_S: Final = 60.0
 
 _log = structlog.get_logger("objstore.worker")
 
@@ -112,6 +113,7 @@ class LifecycleJob(Job):
         self._idle_at_s = self._monotonic_s()
         self._failure = ""
         self._failure_until_s = 0.0
+        self._quiet_until_s = 0.0
         self.done = 0
         self.postponed = 0
         self.backlog = 0
@@ -224,8 +226,14 @@ class LifecycleJob(Job):
         is_expected = isinstance(error, ObjstoreError)
         cause = str(error) if is_expected else repr(error)
         self.postponed += 1
-        self._failure = f"An object failed and is retried in {self.retry_s // 60} minutes: {cause}. The log names it."
+        self._failure = (
+            f"{cause} (retried in {self.retry_s // 60} minutes; see lifecycle_postponed in the log)"
+        )
         self._failure_until_s = self._monotonic_s() + self.retry_s + self.interval_s
+        if isinstance(error, Unavailable):  # It may affect every object.
+            if self._monotonic_s() < self._quiet_until_s:
+                return
+            self._quiet_until_s = self._monotonic_s() + _QUIET_S
         _log.warning(
             "lifecycle_postponed",
             bucket_id=item.bucket_id.hex(),

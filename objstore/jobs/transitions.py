@@ -7,6 +7,7 @@ removed by the sweep.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Final, Protocol
 
 from objstore.jobs.extent_copy import RewritableStore, copy_extent
@@ -18,7 +19,7 @@ from objstore.metadata.state_machine.commands import (
     TransitionVersion,
 )
 from objstore.metadata.state_machine.due import REDUCED, REWRITE_LANE
-from objstore.model.errors import Conflict
+from objstore.model.errors import Conflict, DriveUnavailable, StorageFull
 from objstore.model.names import DataId, VersionId
 from objstore.model.objects import Extent
 
@@ -26,9 +27,13 @@ __all__ = ["TransitionJob"]
 
 _Replacements = list[tuple[DataId, Extent]]
 _POLL_S: Final = 30.0
+_BLOCKED_S: Final = 60.0
+_NO_PLACE: Final = "a drive that the new storage class needs is offline or full"
 
 
 class TransitionStore(RewritableStore, Protocol):
+    """The operations of `DataStore` that a transition uses."""
+
     async def discard(self, extent: Extent) -> None: ...
 
 
@@ -51,6 +56,8 @@ class TransitionJob(LifecycleJob):
     ) -> None:
         super().__init__(catalog, context, pause)
         self._data = data
+        self._blocked_until_s: dict[bool, float] = {}
+        """By whether the target is reduced. After a copy found no place, the next ones are postponed without an attempt."""
 
     def is_failure_of_entry(self, error: Exception) -> bool:  # noqa: ARG002 - an override
         """An offline or full drive can affect some objects only, so every failure lets the others go first."""
@@ -91,14 +98,27 @@ class TransitionJob(LifecycleJob):
         replacements: _Replacements = []
         try:
             for old in plan.extents:
-                if old.scheme != data.scheme_of(old.size, is_reduced=is_reduced):
-                    data_id = context.ids.data(context.clock.now())
-                    new = await copy_extent(data, old, data_id, is_reduced=is_reduced)
-                    replacements.append((old.data_id, new))
+                if old.scheme == data.scheme_of(old.size, is_reduced=is_reduced):
+                    continue
+                data_id = context.ids.data(context.clock.now())
+                new = await self._copy_one(old, data_id, is_reduced=is_reduced)
+                replacements.append((old.data_id, new))
         except Exception:
             await self._discard(replacements)
             raise
         return replacements
+
+    async def _copy_one(self, old: Extent, data_id: DataId, *, is_reduced: bool) -> Extent:
+        """While a drive is missing, the data store uses the standard scheme. Such a copy would never save space."""
+        if self._monotonic_s() < self._blocked_until_s.get(is_reduced, 0.0):
+            raise DriveUnavailable(_NO_PLACE)
+        with suppress(StorageFull):
+            new = await copy_extent(self._data, old, data_id, is_reduced=is_reduced)
+            if not is_reduced or self._data.is_reduced(new):
+                return new
+            await self._data.discard(new)
+        self._blocked_until_s[is_reduced] = self._monotonic_s() + _BLOCKED_S
+        raise DriveUnavailable(_NO_PLACE)
 
     async def _discard(self, replacements: _Replacements) -> None:
         for _, extent in replacements:

@@ -122,7 +122,10 @@ class Data:
     """A data store without bytes, which records the copies that it holds."""
 
     def __init__(self):
-        self.copies, self.error = [], None
+        self.copies, self.error, self.is_degraded, self.writes = [], None, False, 0
+
+    def is_reduced(self, extent):
+        return extent.scheme.m == 1
 
     def scheme_of(self, _size, *, is_reduced):
         return Scheme(2, 1) if is_reduced else Scheme(1, 2)
@@ -131,6 +134,8 @@ class Data:
         yield bytes(length)
 
     async def write(self, data_id, part, source, *, is_reduced):
+        self.writes += 1
+        is_reduced = is_reduced and not self.is_degraded
         if self.error:
             raise self.error
         extent = CommandKit(bytes(16)).extent(source.size, part=part)
@@ -358,5 +363,43 @@ def test_an_object_whose_transition_keeps_failing_still_expires(play):
         assert (await bucket.count(), world.transitions.postponed) == (1, 1)
         await world.run(days=4)
         assert await bucket.count() == 0
+
+    play(story)
+
+
+def test_a_transition_waits_for_the_drives_that_its_class_needs(play):
+    async def story(world):
+        bucket = await world.bucket(1, REDUCE)
+        await bucket.put(b"a", b"b", size=SIZE)
+        world.data.is_degraded = True
+        await world.run(days=2)
+        assert (world.data.writes, world.data.copies) == (1, [])
+        assert "offline or full" in (await world.transitions.status()).error
+        world.data.is_degraded = False
+        await world.run(days=0.01)
+        assert [
+            (await bucket.version(key)).body.extent for key in (b"a", b"b")
+        ] == world.data.copies
+
+    play(story)
+
+
+def test_idle_jobs_poll_rarely_until_one_finds_work(play):
+    async def story(world):
+        async def pause(seconds):
+            world.at += int(seconds * 1000)
+
+        async def waits():
+            found = []
+            for job in (world.job, world.transitions):
+                job.pause, before = pause, world.at
+                await job.wait_for_work()
+                found.append((world.at - before) / 1000)
+            return found
+
+        assert await waits() == [5, 30]
+        await world.bucket(1, EXPIRE)
+        await world.run()
+        assert await waits() == [1, 1]
 
     play(story)
