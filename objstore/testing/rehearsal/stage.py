@@ -17,12 +17,10 @@ from typing import TYPE_CHECKING
 from objstore.api.fast_path import FastPath
 from objstore.config.root_keys import RootKeys
 from objstore.config.settings import Settings
-from objstore.jobs.idle_uploads import IdleUploadJob
-from objstore.jobs.job import JobState
-from objstore.jobs.lifecycle import LifecycleJob
 from objstore.observability.health import Readiness
 from objstore.observability.metrics import Metrics
 from objstore.server.node import Node, open_node
+from objstore.testing.rehearsal.due_actions import run_due_actions
 from objstore.testing.rehearsal.stage_app import StageApp, StageConsole, StageFastPath
 from objstore.testing.rehearsal.stage_clock import StageClock
 from objstore.testing.rehearsal.unsynced import is_unsynced
@@ -160,17 +158,7 @@ class Stage:
     async def run_lifecycle(self) -> None:
         """Return when no lifecycle action is due. Raises `ValueError` if one failed."""
         async with self._changing:
-            jobs = (await self.opened()).jobs
-            queues = [job for job in jobs if isinstance(job, LifecycleJob)]
-            postponed = sum(job.postponed for job in queues)
-            # Each job can make work for the other.
-            while JobState.BUSY in [await job.work() for job in queues]:
-                continue
-            for job in jobs:
-                if isinstance(job, IdleUploadJob):
-                    await job.work()
-            if sum(job.postponed for job in queues) > postponed:
-                raise ValueError("a lifecycle action failed: see lifecycle_postponed in the log")
+            await run_due_actions(await self.opened())
 
     def _empty(self) -> None:
         for directory in self._settings.storage.dirs:
