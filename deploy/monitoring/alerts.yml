@@ -233,6 +233,14 @@ groups:
           summary: A background job keeps failing.
           description: "The job {{ $labels.name }} on {{ $labels.instance }} has been failing for 30 minutes."
           runbook: docs/runbook.md#objstorejobfailing
+      - alert: ObjstoreLifecycleStalled
+        expr: objstore_lifecycle_lag_seconds > 86400 or increase(objstore_lifecycle_postponed[90m]) > 0
+        for: 2h
+        labels: {severity: warning}
+        annotations:
+          summary: Lifecycle rules are not being carried out.
+          description: "The job {{ $labels.name }} on {{ $labels.instance }} is a day behind, or keeps failing on some objects."
+          runbook: docs/runbook.md#objstorelifecyclestalled
 
   - name: objstore-performance
     rules:

@@ -101,6 +101,8 @@ def _lifecycle_jobs(
 ) -> Iterator[Job]:
     catalog = backend.job_catalog
     queues = (LifecycleJob(catalog, context), TransitionJob(catalog, path.data, context))
+    for job in queues:  # Test setups shorten the day.
+        job.interval_s = min(job.interval_s, max(0.1, backend.settings.s3.lifecycle_day_s / 10))
     path.parts.metrics.add(*lifecycle_gauges(context, queues))
     yield from queues
     if idle_s := backend.settings.storage.abort_idle_uploads_s:

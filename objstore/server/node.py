@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING
@@ -26,6 +26,7 @@ from objstore.jobs.metrics_history import History
 from objstore.jobs.repair import Repairer
 from objstore.jobs.runner import JobRunner
 from objstore.metadata.metrics import register_catalog_metrics
+from objstore.metadata.replicas.statistics import ReplicaStatistics
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Clock
 from objstore.model.startup import StartupError
@@ -63,6 +64,7 @@ class Node(Struct, frozen=True):
     offline_count: int
     """Directories that were offline at the start."""
     jobs: tuple[Job, ...]
+    replica_statistics: Callable[[], ReplicaStatistics]
 
 
 @asynccontextmanager
@@ -135,6 +137,7 @@ async def open_node(
             workers,
             len(backend.directories.away),
             runner.jobs,
+            backend.replica_statistics,
         )
 
 

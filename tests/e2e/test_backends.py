@@ -54,6 +54,8 @@ NODE_JOBS = {
     "drive-capacity",
     "metrics-history",
     "share-counters",
+    "lifecycle",
+    "transition",
 }
 
 FAULTS = """
@@ -142,6 +144,7 @@ def test_backend(backend, workers, code):
     """The checks share one deployment, because its start takes most of the time."""
     nodes, drives = BACKENDS[backend]
     options = ["--workers", str(workers), "--sweep-every-s", "1", "--trash-retention-s", "2"]
+    options += ["--lifecycle-day-s", "5"]  # The jobs then poll twice a second.
     with (
         tempfile.TemporaryDirectory(dir=TMPFS) as folder,
         MixedCluster(Path(folder), nodes=nodes, drives=drives) as store,
@@ -155,6 +158,7 @@ def test_backend(backend, workers, code):
         check_failing_job(store, code / "fail")
         check_bucket_recovery(store, code, options)
         check_spread_bucket(store)
+        check_lifecycle(store)
         check_object_lock(store, code / "jump")
         check_encryption(store, Path(folder))
         check_key_rotation(store)
@@ -445,6 +449,39 @@ def accept_clock(store):
         return not json.loads(response)["silent"]
 
     wait_until(is_accepted, "every node to accept its clock")
+
+
+def check_lifecycle(store):
+    """Rules take effect in all partitions of a bucket, on old and new objects, and in the cache of every process."""
+    s3, target = scatter(store.client(store.nodes[-1], attempts=8)), {"Bucket": "spread"}
+    past, body = "2020-01-01T00:00:00Z", bytes(range(256)) * 2400
+    assert all(s3.get_object(**target, Key="0/0")["Body"].read() for _ in range(4))
+    rules = [
+        {"Filter": {"Prefix": "0/"}, "Expiration": {"Date": past}},
+        {
+            "Filter": {"Prefix": "1/"},
+            "Transitions": [{"Date": past, "StorageClass": "REDUCED_REDUNDANCY"}],
+        },
+    ]
+    configuration = {"Rules": [{"Status": "Enabled", **rule} for rule in rules]}
+    s3.put_bucket_lifecycle_configuration(**target, LifecycleConfiguration=configuration)
+    version = s3.head_object(**target, Key="1/1")["VersionId"]
+    s3.delete_object(**target, Key="1/1", VersionId=version)  # The bucket is at its quota.
+    written = s3.put_object(**target, Key="1/large", Body=body)
+
+    def actions():
+        found = totals(store)
+        return [found["objstore_lifecycle_actions", name] for name in ("expire", "transition")]
+
+    wait_until(lambda: actions() == [7, 1], "the lifecycle actions")
+    assert s3.list_objects_v2(**target, Prefix="0/")["KeyCount"] == 0
+    for _ in range(4):
+        with pytest.raises(ClientError, match="NoSuchKey"):
+            s3.get_object(**target, Key="0/0")
+    found = s3.get_object(**target, Key="1/large")
+    assert (found["StorageClass"], found["Body"].read()) == ("REDUCED_REDUNDANCY", body)
+    assert (found["ETag"], found["VersionId"]) == (written["ETag"], written["VersionId"])
+    assert jobs(store, 0)["lifecycle"]["done"] == 7
 
 
 def check_offline_drive(store):

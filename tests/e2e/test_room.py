@@ -84,3 +84,38 @@ def test_a_disk_that_somebody_else_filled_can_be_emptied(drives):
             client.delete_object(Bucket=BUCKET, Key=f"small-{number}")
         client.delete_bucket(Bucket=BUCKET)
         assert client.list_buckets()["Buckets"] == []
+
+
+@pytest.mark.extended
+def test_lifecycle_rules_empty_full_drives(drives):
+    """One rule was saved before the drives filled up completely, and the other while only the reserve is left."""
+
+    def expire(*prefixes):
+        rules = [
+            {"Status": "Enabled", "Filter": {"Prefix": prefix}, "Expiration": {"Days": 1}}
+            for prefix in prefixes
+        ]
+        client.put_bucket_lifecycle_configuration(
+            Bucket=BUCKET, LifecycleConfiguration={"Rules": rules}
+        )
+
+    with S3Server(drives.directories, buckets=[BUCKET]) as server:
+        client = client_of(server)
+        for number in range(10):
+            assert put(client, f"{number % 2}/{number}", SMALL)
+        for number, directory in enumerate(drives.directories):
+            drives.fill(number, leaving_bytes=usage_of(directory, None).reserve_bytes - MIB)
+        server.restart()
+        assert not put(client, "more", SMALL)
+        expire("0/")
+        server.advance_time(days=2)
+        assert client.list_objects_v2(Bucket=BUCKET)["KeyCount"] == 5
+        server.calm()
+        expire("1/")
+        server.advance_time()
+        server.stop()
+        for number in range(len(drives.directories)):
+            drives.fill(number)
+        server.start()
+        server.advance_time(days=2)
+        assert client.list_objects_v2(Bucket=BUCKET)["KeyCount"] == 0

@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 
 from objstore.clock import SystemClock
 from objstore.config.settings import build_settings
+from objstore.model.instant import MS_PER_DAY
 from objstore.model.startup import StartupError
 from objstore.observability.health import Readiness
+from objstore.testing.rehearsal import signature_time
 from objstore.testing.rehearsal.door import Door
 from objstore.testing.rehearsal.stage import open_stage
 from objstore.testing.rehearsal.stage_clock import StageClock
+from tests.http.conftest import Web
+from tests.http.test_lifecycle_execution import set_rule
 
 
 def opening(directory):
@@ -78,3 +83,27 @@ def test_the_owner_gets_an_answer_to_each_question(tmp_path):
     asyncio.run(story())
     assert told[:3] == [{"result": None}] * 3
     assert ["error" in answer for answer in told[3:]] == [True, True, True, False]
+
+
+def test_an_advance_runs_the_rules_and_keeps_signatures_valid(tmp_path, monkeypatch):
+    for owner, name in signature_time._CHECKS:  # Undoes the wrapping after the test.
+        monkeypatch.setattr(owner, name, getattr(owner, name))
+    responses = []
+
+    async def story():
+        context, clock = opening(tmp_path)
+        async with context as stage:
+            door = Door(SimpleNamespace(tell=lambda **news: responses.append(news)), stage, clock)
+            keys = stage.root_keys
+            web = Web(
+                stage, SimpleNamespace(at=clock.now()), keys.access_key, keys.secret_key.reveal()
+            )
+            await web.ask("PUT", "/box")
+            await web.ask("PUT", "/box/k")
+            await set_rule(web, "<Expiration><Days>1</Days></Expiration>")
+            await door.answer({"ask": "advance", "total_ms": 2 * MS_PER_DAY})
+            await door.answer({"ask": "lifecycle"})
+            assert (await web.ask("GET", "/box/k")).code == "NoSuchKey"
+
+    asyncio.run(story())
+    assert responses == [{"result": None}] * 2
