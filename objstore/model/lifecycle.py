@@ -1,4 +1,4 @@
-"""Lifecycle rules as stored with a bucket, and the index that finds the rules of a key (s3 rule 6.6).
+"""Lifecycle rules as stored with a bucket (s3 rule 6.6).
 
 The records keep what the client sent, including the difference between an absent and an empty element, because Terraform compares
 what it reads back. `objstore.model.lifecycle_actions` evaluates them.
@@ -6,10 +6,7 @@ what it reads back. `objstore.model.lifecycle_actions` evaluates them.
 
 from __future__ import annotations
 
-from bisect import bisect_right
-from collections.abc import Iterable, Iterator
 from enum import Enum
-from functools import cached_property
 from typing import Final
 
 from msgspec import Struct
@@ -27,7 +24,6 @@ __all__ = [
     "Lifecycle",
     "MinimumSize",
     "NoncurrentAction",
-    "PrefixGroup",
     "Rule",
     "Transition",
 ]
@@ -112,76 +108,13 @@ class Rule(Struct, frozen=True, array_like=True):
 
 
 class Lifecycle(Struct, frozen=True, array_like=True, dict=True):
-    """The lifecycle configuration of a bucket."""
+    """The lifecycle configuration of a bucket. Its `__dict__` caches the rule index, and is neither stored nor compared."""
 
     rules: tuple[Rule, ...]
     minimum_size: MinimumSize = MinimumSize.ALL_CLASSES
     day_ms: int = MS_PER_DAY
     """The length of a day. This field and the next come from test settings, and are stored so that all replicas agree on them."""
     transition_bytes_min: int = TRANSITION_BYTES_MIN
-
-    def group_of(self, key: bytes) -> PrefixGroup | None:
-        """Return the enabled rules with the longest prefix of a key, or None if no prefix matches."""
-        prefixes, groups = self._index
-        position = bisect_right(prefixes, key)
-        # Every prefix of the key is also a prefix of the last entry that sorts before the key.
-        group = groups[position - 1] if position else None
-        while group is not None and not key.startswith(group.prefix):
-            group = group.parent
-        return group
-
-    @cached_property
-    def _index(self) -> tuple[list[bytes], list[PrefixGroup]]:
-        by_prefix: dict[bytes, list[Rule]] = {}
-        for rule in self.rules:
-            if rule.is_enabled:
-                by_prefix.setdefault((rule.filter.prefix or "").encode(), []).append(rule)
-        prefixes = sorted(by_prefix)
-        groups: list[PrefixGroup] = []
-        for prefix in prefixes:
-            parent = groups[-1] if groups else None
-            while parent is not None and not prefix.startswith(parent.prefix):
-                parent = parent.parent
-            groups.append(PrefixGroup(prefix, by_prefix[prefix], parent))
-        return prefixes, groups
-
-
-class PrefixGroup:
-    """The enabled rules of one prefix. Its attributes and `matching` also cover the groups of all shorter prefixes."""
-
-    def __init__(self, prefix: bytes, rules: Iterable[Rule], parent: PrefixGroup | None) -> None:
-        self.prefix = prefix
-        self.parent = parent
-        self.by_first_tag: dict[tuple[str, str] | None, list[Rule]] = {}
-        actions: list[NoncurrentAction] = []
-        for rule in rules:
-            self.by_first_tag.setdefault(next(iter(rule.filter.tags), None), []).append(rule)
-            actions += rule.noncurrent_actions
-        counts = {action.retained for action in actions if action.retained}
-        self.retained_counts: tuple[int, ...] = tuple(
-            sorted(counts.union(parent.retained_counts if parent else ()))
-        )
-        self.has_noncurrent_actions: bool = bool(
-            actions or (parent and parent.has_noncurrent_actions)
-        )
-        self.has_tag_filters: bool = bool(
-            any(self.by_first_tag) or (parent and parent.has_tag_filters)
-        )
-
-    def matching(self, size: int, tags: Tags) -> Iterator[Rule]:
-        """Yield the rules whose size and tag conditions an object meets."""
-        group: PrefixGroup | None = self
-        while group is not None:
-            for first in (None, *tags):
-                for rule in group.by_first_tag.get(first, ()):
-                    wanted = rule.filter
-                    if (
-                        (wanted.larger_than is None or size > wanted.larger_than)
-                        and (wanted.smaller_than is None or size < wanted.smaller_than)
-                        and (first is None or all(tag in tags for tag in wanted.tags))
-                    ):
-                        yield rule
-            group = group.parent
 
 
 LIFECYCLE_CODEC: Final = RecordCodec(Lifecycle, version=1)

@@ -11,7 +11,8 @@ from enum import Enum
 from typing import Final, NamedTuple
 
 from objstore.model.instant import MS_PER_DAY, Instant
-from objstore.model.lifecycle import Lifecycle, MinimumSize, PrefixGroup, Rule
+from objstore.model.lifecycle import Lifecycle, MinimumSize, Rule
+from objstore.model.lifecycle_index import PrefixGroup, group_of
 from objstore.model.names import NULL_VERSION
 from objstore.model.object_lock import is_protected
 from objstore.model.objects import ObjectVersion, Upload, Versioning
@@ -57,7 +58,7 @@ class Due(NamedTuple):
 
 def rules_for(lifecycle: Lifecycle, key: bytes, *, day_ms: int = 0) -> KeyRules | None:
     """Return the evaluator for one key, or None if no enabled rule matches its prefix. `day_ms` overrides the stored length."""
-    group = lifecycle.group_of(key)
+    group = group_of(lifecycle, key)
     if group is None:
         return None
     return KeyRules(group, lifecycle, day_ms or lifecycle.day_ms)
@@ -95,11 +96,11 @@ class KeyRules:
 
     @property
     def has_tag_filters(self) -> bool:
-        return self._group.has_tag_filters
+        return bool(self._group.tags)
 
     def current(self, version: ObjectVersion, versioning: Versioning, now: Instant) -> Due | None:
         """Return the next action for a current version that is not a delete marker."""
-        rules = list(self._group.matching(version.size, version.tags))
+        rules = self._group.matching(version.size, version.tags)
         created = version.last_modified
         expiration = self._expiration(rules, created)
         is_permanent = destroys_data(version, versioning)

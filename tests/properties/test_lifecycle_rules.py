@@ -26,6 +26,7 @@ from objstore.model.lifecycle import (
 )
 from objstore.model.lifecycle_actions import CLASS_ORDER, Action, Due, rules_for
 from objstore.model.lifecycle_forecast import KeyForecast, KeySummary, Period
+from objstore.model.lifecycle_index import group_of
 from objstore.model.object_lock import ObjectLock, Retention, RetentionMode, is_protected
 from objstore.model.objects import ObjectVersion, Upload, Versioning
 
@@ -216,7 +217,7 @@ def test_the_forecast_equals_a_day_by_day_simulation():
     seen = Counter()
     for seed in range(CASES):
         rng = Random(seed)
-        rules = tuple(random_rule(rng, f"r{n}") for n in range(rng.randint(1, 7)))
+        rules = tuple(random_rule(rng, f"r{n}") for n in range(rng.choice((1, 2, 4, 7, 25))))
         lifecycle = Lifecycle(rules, rng.choice(list(MinimumSize)))
         versioning = rng.choice([*Versioning, Versioning.ENABLED])
         versions = random_versions(
@@ -249,12 +250,22 @@ def test_the_prefix_index_finds_exactly_the_matching_rules():
         )
         lifecycle = Lifecycle(rules)
         for key in (word(7) for _ in range(30)):
-            group = lifecycle.group_of(key.encode())
-            found = [] if group is None else [rule.rule_id for rule in group.matching(0, ())]
+            group = group_of(lifecycle, key.encode())
+            found = [] if group is None else [rule.rule_id for rule in group.rules()]
             assert sorted(found) == sorted(
                 r.rule_id for r in rules if key.startswith(r.filter.prefix)
             )
         assert LIFECYCLE_CODEC.decode(LIFECYCLE_CODEC.encode(lifecycle)) == lifecycle
+
+
+def test_only_the_earliest_of_many_overlapping_rules_is_evaluated():
+    rules = [
+        Rule(str(n), True, Filter(larger_than=n), Expiration(days=1000 - n)) for n in range(1000)
+    ]
+    group = group_of(Lifecycle(tuple(rules)), b"k")
+    for size in (500, 1, 2, 5000, 500):
+        assert group.matching(size, TAGS) == (rules[min(size, 1000) - 1],)
+    assert group.matching(0, ()) == ()
 
 
 def test_the_example_of_aws_rounds_up_to_midnight_and_a_short_day_does_not():

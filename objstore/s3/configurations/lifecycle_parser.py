@@ -123,6 +123,11 @@ def _check_structure(element: Element) -> None:
         _check_structure(child)
 
 
+def _invalid(name: str, expected: str, text: str | None) -> MalformedXml:
+    found = "is missing" if text is None else f'is "{text[:64]}"'
+    return MalformedXml(f"{name} {found}, but must be {expected}.")
+
+
 def _rule(element: Element) -> Rule:
     rule_id = element.text_of("ID") or ""
     if len(rule_id) > _ID_LENGTH_MAX:
@@ -131,7 +136,7 @@ def _rule(element: Element) -> Rule:
         )
     status = element.text_of("Status")
     if status not in {"Enabled", "Disabled"}:
-        raise MalformedXml("Status must be Enabled or Disabled.")
+        raise _invalid("Status", "Enabled or Disabled", status)
     expiration = element.child("Expiration")
     noncurrent = element.child("NoncurrentVersionExpiration")
     abort = element.child("AbortIncompleteMultipartUpload")
@@ -236,7 +241,7 @@ def _expiration(element: Element) -> Expiration:
     if (text := element.text_of("ExpiredObjectDeleteMarker")) is not None:
         markers = _BOOLEANS.get(text.strip())
         if markers is None:
-            raise MalformedXml("ExpiredObjectDeleteMarker must be true or false.")
+            raise _invalid("ExpiredObjectDeleteMarker", "true or false", text)
     if sum(value is not None for value in (days, date, markers)) != 1:
         raise MalformedXml(
             "Expiration must have exactly one of Days, Date and ExpiredObjectDeleteMarker. "
@@ -292,7 +297,7 @@ def _integer(parent: Element, name: str, *, least: int, bits: int = 31) -> int |
     if text is None:
         return None
     if _INTEGER.fullmatch(text.strip()) is None or int(text.strip()).bit_length() > bits:
-        raise MalformedXml(f"{name} must be an integer below {2**bits}.")
+        raise _invalid(name, f"an integer below {2**bits}", text)
     value = int(text.strip())
     if value < least:
         place = f"{parent.name} action" if parent.name in _ACTIONS else "Filter"
@@ -310,7 +315,7 @@ def _date(parent: Element) -> Instant | None:
         return None
     date = parse_time(text.strip())
     if date is None:
-        raise MalformedXml("Date must be a valid ISO 8601 date, such as 2030-01-31T00:00:00Z.")
+        raise _invalid("Date", "an ISO 8601 date such as 2030-01-31T00:00:00Z", text)
     if date % MS_PER_DAY:
         raise InvalidArgument(
             "'Date' must be at midnight GMT", argument_name="Date", argument_value=text
