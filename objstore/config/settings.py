@@ -337,7 +337,7 @@ class S3Settings:
         default=86_400.0,
         danger="Rules saved with a shorter day delete data early, also after a restart without this setting.",
     )
-    lifecycle_transition_bytes_min: int = _setting(
+    lifecycle_min_transition_bytes: int = _setting(
         Kind.BYTES,
         "For tests: the size below which lifecycle rules without a size filter do not transition an object. The value is "
         "stored with each configuration that this node saves.",

@@ -51,7 +51,12 @@ USER_FILES = ("s3tests/functional/test_iam.py", "s3tests/functional/test_sts.py"
 """Theirs are users of one account, to whom policies can be attached."""
 FILES = (*OBJECT_FILES, *USER_FILES)
 USERS = ("main", "alt", "tenant", "iam", "iam root", "iam alt root")
-OPTIONS = ("--enable-acls", "--signature-v2", "--kms-key", "testkey-1", "--kms-key", "testkey-2")
+LIFECYCLE_DAY_S = "3"
+"""The lifecycle tests sleep for some days of this length. They transition objects of a few bytes."""
+OPTIONS = (
+    *("--enable-acls", "--signature-v2", "--kms-key", "testkey-1", "--kms-key", "testkey-2"),
+    *("--lifecycle-day-s", LIFECYCLE_DAY_S, "--lifecycle-min-transition-bytes", "0"),
+)
 """The suite assumes the S3 of its time, and two KMS keys. SSE-C works without TLS, because the suite connects over loopback."""
 KINDS = {
     "later": "Missing features",
@@ -152,6 +157,8 @@ def suite_config(host: str, port: int) -> configparser.ConfigParser:
             "secret_key": f"{key_of(name)}-secret-key-0001",
         }
     config["s3 main"]["api_name"] = ""
+    config["s3 main"]["lc_debug_interval"] = LIFECYCLE_DAY_S
+    config["s3 main"]["storage_classes"] = "REDUCED_REDUNDANCY,STANDARD_IA"
     config["s3 tenant"]["tenant"] = "testx"
     return config
 

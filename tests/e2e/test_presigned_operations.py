@@ -19,6 +19,10 @@ CORS = (
     b"<CORSConfiguration><CORSRule><AllowedOrigin>*</AllowedOrigin><AllowedMethod>GET</AllowedMethod></CORSRule>"
     b"</CORSConfiguration>"
 )
+LIFECYCLE = (
+    b"<LifecycleConfiguration><Rule><Filter/><Status>Enabled</Status><Expiration><Days>9</Days></Expiration></Rule>"
+    b"</LifecycleConfiguration>"
+)
 DELETE = b"<Delete><Object><Key>p</Key></Object></Delete>"
 VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
 PAYER = b"<RequestPaymentConfiguration><Payer>BucketOwner</Payer></RequestPaymentConfiguration>"
@@ -44,6 +48,9 @@ STEPS = [
     ("put_bucket_cors", {"CORSConfiguration": {"CORSRules": []}}, CORS, 200),
     ("get_bucket_cors", {}, b"", 200),
     ("delete_bucket_cors", {}, b"", 204),
+    ("put_bucket_lifecycle_configuration", {}, LIFECYCLE, 200),
+    ("get_bucket_lifecycle_configuration", {}, b"", 200),
+    ("delete_bucket_lifecycle", {}, b"", 204),
     ("put_bucket_policy", {"Policy": "{}"}, POLICY, 204),
     ("get_bucket_policy", {}, b"", 200),
     ("get_bucket_policy_status", {}, b"", 200),

@@ -35,6 +35,7 @@ from objstore.model.encryption import (
 from objstore.model.errors import CorruptRecord, InvariantError, ObjstoreError, UnreadableData
 from objstore.model.instant import Instant
 from objstore.model.lifecycle import LIFECYCLE_CODEC
+from objstore.model.lifecycle_actions import rules_for
 from objstore.model.limits import (
     DELETE_XML_BYTES_MAX,
     KEY_BYTES_MAX,
@@ -476,7 +477,7 @@ def fuzz_lifecycle(data: bytes) -> None:
     with _refusals_are_answers():
         lifecycle = parse_lifecycle(xml.decode(document, bytes_max=DELETE_XML_BYTES_MAX))
         assert LIFECYCLE_CODEC.decode(LIFECYCLE_CODEC.encode(lifecycle)) == lifecycle
-        lifecycle.group_of(data[:20])
+        rules_for(lifecycle, data[:20])
         rendered = xml.document(LIFECYCLE.root, LIFECYCLE.render(lifecycle))
         try:
             assert parse_lifecycle(xml.decode(rendered, bytes_max=len(rendered))) == lifecycle

@@ -94,6 +94,7 @@ async def call_everything(root, caller, named):
     target = {"bucket": "box", "key": "secret"}
     documents = {"shares": target, "may": {"questions": [{"action": "s3:GetObject", **target}]}}
     documents["sts/AssumeRole"] = {name: named[name] for name in ("RoleArn", "RoleSessionName")}
+    documents["lifecycle-preview"] = {"bucket": "box"}
     queries = {"explain": target, "search": {"bucket": "box"}, "bucket-access": {"bucket": "box"}}
     for path, methods in (await root.api("GET", "openapi.json"))[1]["paths"].items():
         name = path.strip("/")

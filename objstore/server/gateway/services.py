@@ -88,7 +88,7 @@ class Services:
             self.configurations,
             catalog,
             day_s=settings.s3.lifecycle_day_s,
-            transition_bytes_min=settings.s3.lifecycle_transition_bytes_min,
+            transition_bytes_min=settings.s3.lifecycle_min_transition_bytes,
         )
         self.uploads = MultipartService(catalog, ingest, sources, ids, data_keys)
         self._all: tuple[object, ...] = (
