@@ -36,6 +36,8 @@ _ACCEPT: Final = Method[None, None]("clock.accept", 10.0)
 
 _CODEC: Final = RecordCodec(ClockState, version=1)
 _ALARM_MS: Final = 10_000
+_ACCEPT_SPREADS_MS: Final = 30_000
+"""For this long, peers that have not accepted their clocks yet cannot outvote a node that has."""
 _SAVE_EVERY_MS: Final = 3_600_000
 _SAVE_STEP_MS: Final = 5_000
 """The state is also saved when the offset, or the estimate relative to the boot clock, has changed by this much."""
@@ -66,6 +68,7 @@ class ClockGuard(Job):
         self._state = self._from_wall_clock()
         self._saved: ClockState | None = None
         self._is_alarmed = False
+        self._ignores_peers_until_ms = 0
 
     async def load(self) -> None:
         """Continue from the saved state and the time of the peers. Call it before serving."""
@@ -139,10 +142,9 @@ class ClockGuard(Job):
         return ClockState(uptime, wall, wall)
 
     async def _compare_with_peers(self, *, has_vote: bool) -> None:
-        before = self._state
         started_ms = self.state().uptime.elapsed_ms
         responses, _ = await _ESTIMATE.broadcast(self._peers, None)
-        if responses and self._state is before:  # Otherwise the clock was accepted meanwhile.
+        if responses and started_ms >= self._ignores_peers_until_ms:
             state = self.state()
             votes = [*responses.values(), *([state.estimate] if has_vote else [])]
             self._state = agree(state, votes, state.uptime.elapsed_ms - started_ms)
@@ -150,6 +152,7 @@ class ClockGuard(Job):
     async def _accept_here(self) -> None:
         _log.warning("clock_accepted", offset_ms=self.state().offset_ms)
         self._state = self._from_wall_clock()
+        self._ignores_peers_until_ms = self._state.uptime.elapsed_ms + _ACCEPT_SPREADS_MS
         self._log_change()
         await self._save()
 

@@ -92,7 +92,7 @@ class History:
         pick, make = self.random.choice, self.kit.make
         self.revision += 1
         default = pick([LockConfiguration(), *(LockConfiguration(mode, days=2) for mode in MODES)])
-        settings = BucketSettings(self.revision, lock=default)
+        settings = BucketSettings(self.revision, lock=pick([default, default, None]))
         versioning = pick([Versioning.ENABLED, Versioning.SUSPENDED])
         changes = [
             [make(c.ApplySettings, settings=settings)],

@@ -164,6 +164,21 @@ async def test_a_jump_of_all_nodes_is_detected_also_by_a_new_gateway_until_accep
     assert [guard.notice() for guard in guards[:3]] == [""] * 3
 
 
+async def test_a_node_that_accepts_first_is_outvoted_only_if_the_others_never_do(start):
+    clocks = [MachineClock() for _ in range(3)]
+    guards, clients = await cluster(start, clocks)
+    for clock, client in zip(clocks, clients, strict=True):
+        clock.jump(DAY)
+        client.is_connected = False
+    await guards[0].accept()
+    for elapsed_ms, offset_ms in ((0, 0), (60 * SECOND, DAY)):
+        for clock, client in zip(clocks, clients, strict=True):
+            clock.run(elapsed_ms)
+            client.is_connected = True
+        await guards[0].work()
+        assert guards[0].state().offset_ms == pytest.approx(offset_ms, abs=SECOND)
+
+
 async def test_the_system_clock_is_trusted_across_a_restart(start):
     await start(SystemClock())
     assert (await start(SystemClock())).notice() == ""
