@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from objstore.metadata.state_machine import commands as c
 from objstore.metadata.state_machine.apply import apply
+from objstore.metadata.state_machine.due import VERSION
 from objstore.metadata.state_machine.records import version_of
 from objstore.model.bucket_settings import BucketSettings
 from objstore.model.errors import InvariantError, ObjstoreError
@@ -27,6 +28,8 @@ from objstore.model.object_lock import (
     RetentionMode,
 )
 from objstore.model.objects import ExtentBody, Versioning
+from objstore.s3 import xml
+from objstore.s3.configurations import KINDS
 from objstore.s3.object_lock import date_text, parse_date
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 from tests.kit.fakes.memory_state import MemoryState
@@ -34,6 +37,9 @@ from tests.kit.fakes.memory_state import MemoryState
 HISTORIES = int(os.environ.get("OBJSTORE_LOCK_HISTORIES", "25"))
 STEPS = 120
 MODES = list(RetentionMode)
+RULES = b"""<LifecycleConfiguration><Rule><ID>all</ID><Filter/><Status>Enabled</Status><Expiration><Days>1</Days></Expiration>
+<NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays></NoncurrentVersionExpiration></Rule></LifecycleConfiguration>"""
+LIFECYCLE = KINDS["lifecycle"].parse(xml.decode(RULES, bytes_max=len(RULES)))
 
 
 class History:
@@ -92,7 +98,9 @@ class History:
         pick, make = self.random.choice, self.kit.make
         self.revision += 1
         default = pick([LockConfiguration(), *(LockConfiguration(mode, days=2) for mode in MODES)])
-        settings = BucketSettings(self.revision, lock=pick([default, default, None]))
+        settings = BucketSettings(
+            self.revision, lock=pick([default, default, None]), lifecycle=LIFECYCLE
+        )
         versioning = pick([Versioning.ENABLED, Versioning.SUSPENDED])
         changes = [
             [make(c.ApplySettings, settings=settings)],
@@ -113,6 +121,14 @@ class History:
             make(c.DeleteVersion, **target, **release),
             make(c.SetRetention, **target, **release, retention=self.retention()),
             make(c.SetLegalHold, **target, is_on=pick([True, False])),
+            make(
+                c.ApplyLifecycle,
+                key=version.key,
+                entry_kind=VERSION,
+                entry_id=version.version_id,
+                now=self.now,
+                marker_id=self.kit.next_id().hex(),
+            ),
             make(c.SetTags, **target, tags=(("a", "b"),)),
             make(c.UpdateAttributes, **target, acl="public-read"),
         ]
