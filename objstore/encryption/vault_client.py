@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-from collections.abc import Mapping
+from collections.abc import Awaitable, Mapping
 from typing import Any, Final
 from urllib.parse import urlsplit
 
@@ -75,9 +75,21 @@ class VaultClient:
 
     async def call(self, path: str, body: Mapping[str, object] | None = None) -> VaultResponse:
         """POST a body, or GET without one. A 403 in the result means that the token is valid but its policy forbids the call."""
+        return await self._in_time(self._authenticated(path, body))
+
+    async def renew_token(self) -> float | None:
+        """Extend the token's lease. Return its new length in seconds, or None if Vault declines."""
+        response = await self._in_time(self._renew())
+        return None if response.auth is None else response.auth.lease_duration or None
+
+    async def _renew(self) -> VaultResponse:
+        token = self._token or await self._replace_token("")
+        return await self._send("auth/token/renew-self", {}, token)
+
+    async def _in_time(self, request: Awaitable[VaultResponse]) -> VaultResponse:
         try:
             async with asyncio.timeout(self._timeout_s):
-                response = await self._authenticated(path, body)
+                response = await request
         except TimeoutError as error:
             raise self._unavailable(
                 f"did not respond within {self._timeout_s:g} seconds"
@@ -90,11 +102,6 @@ class VaultClient:
             raise self._unavailable("cannot be reached", error) from error
         self.problem = ""
         return response
-
-    async def renew_token(self) -> float | None:
-        """Extend the token's lease. Return its new length in seconds, or None if the token cannot be renewed."""
-        response = await self.call("auth/token/renew-self", {})
-        return None if response.auth is None else response.auth.lease_duration or None
 
     async def _authenticated(self, path: str, body: Mapping[str, object] | None) -> VaultResponse:
         token = self._token or await self._replace_token("")

@@ -18,7 +18,7 @@ from objstore.observability.metrics import Gauge
 __all__ = ["KeyMonitor"]
 
 _INTERVAL_S: Final = 10.0
-_RENEWAL_S_MAX: Final = 300.0
+_RENEWAL_S_MAX: Final = 60.0
 """Also the wait after Vault declined a renewal: the token file may hold another token by then."""
 _UNPROTECTED: Final = (
     "some master keys do not use the configured secret key or Vault yet: "

@@ -116,6 +116,7 @@ async def tokens_are_renewed_and_replaced(vault, service, tmp_path):
     await keys.check("")
     assert await keys.transit.client.renew_token() == 3600
     vault.call("auth/token/revoke", token=token)
+    assert await keys.transit.client.renew_token() is None
     with pytest.raises(KmsUnavailable, match="rejected the token"):
         await keys.check("")
     file.unlink()
