@@ -1,7 +1,7 @@
 """The backup file of a cluster's control store. Reading it needs no etcd.
 
 It has what people made (buckets, users, keys, settings) and what nodes have to agree on (drives, rings, leaders). Secrets are in
-it as they are in the store: sealed.
+it as they are in the store: sealed, except for master keys that no secret key protects.
 """
 
 from __future__ import annotations

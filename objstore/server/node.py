@@ -109,9 +109,8 @@ async def open_node(
             metrics, clock, backend.control, backend.directories.node_id, gather=gather
         )
         jobs = node_jobs(backend, path, repairer, started_at=started_at, trusted_now=guard.earliest)
-        jobs.append(_key_monitor(process, path))
         runner = JobRunner(
-            [*jobs, guard, history, *([folders] if folders else [])],
+            [*jobs, _key_monitor(process, path), guard, history, *([folders] if folders else [])],
             None if backend.peers is None else backend.is_coordinator,
         )
         metrics.add(*runner.gauges())

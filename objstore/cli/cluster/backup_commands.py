@@ -19,7 +19,7 @@ _HELP_OF_BACKUP = """Back up the control store to FILE: buckets, users, keys, se
 FILE holds no objects. To back up the whole cluster, run `objstore-node backup --to FOLDER` with the same options.
 
 Every node mirrors the control store, so you need FILE only if all mirrors are lost or damaged. Its secrets are encrypted with the
-cluster secret, so keep a copy of that too.
+cluster secret, so keep a copy of that too. Master keys are in plaintext, unless a KMS secret key or Vault protects them.
 
 \b
 Examples:
