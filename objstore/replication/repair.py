@@ -5,7 +5,8 @@ checksum -> write each shard to its primary drive, or to a handoff drive if that
 to record.
 
 Repair deletes nothing. When a shard returns to its primary drive, the sweep removes the handoff copy after the record has
-changed. If too few good shards are left, nothing is written, and the damaged data is kept for an operator.
+changed. If fewer than k shards are intact, the block is salvaged chunk by chunk, because the damage of each shard is usually in a
+different place. If that fails too, nothing is written, and the damaged data is kept for an operator.
 
 A drive rebuild changes no records: the drive's shards are written to that drive only, including those that it holds as a handoff
 drive.
@@ -15,6 +16,7 @@ When a rebuilt shard takes the name of a damaged file, the drive moves that file
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import partial
 
 import anyio.to_thread
@@ -23,6 +25,7 @@ import xxhash
 
 from objstore.model.errors import (
     Corrupt,
+    CorruptShard,
     DriveUnavailable,
     ObjstoreError,
     Unavailable,
@@ -32,7 +35,7 @@ from objstore.model.errors import (
 )
 from objstore.model.names import DriveId
 from objstore.model.objects import Extent, Misplaced
-from objstore.replication.coding import decode, encode
+from objstore.replication.coding import decode, encode, rebuild
 from objstore.replication.domains import count_by_node, count_by_zone, node_of
 from objstore.replication.gather import gather
 from objstore.replication.locations import (
@@ -43,7 +46,8 @@ from objstore.replication.locations import (
     located,
     shard_ids,
 )
-from objstore.storage import Buffer, NewShard, ShardHeader
+from objstore.storage import Buffer, Drive, NewShard, ShardHeader
+from objstore.storage.format import CHUNK_BYTES
 
 __all__ = ["BlockRepair"]
 
@@ -128,18 +132,13 @@ class BlockRepair:
     ) -> None:
         scheme = self._extent.scheme
         if len(good) < scheme.k:
-            away = [state for state in states if isinstance(state, DriveUnavailable)]
-            if len(good) + len(away) >= scheme.k:
-                raise away[0]
-            raise UnreadableData(
-                "too few intact shards are left", shards=len(good), shards_needed=scheme.k
-            )
-        header = good[min(good)]
-        sources = sorted(good)[: scheme.k]
-        payloads = await gather(partial(self._fetch, shard, good[shard]) for shard in sources)
-        shards = await anyio.to_thread.run_sync(
-            partial(self._recode, header, dict(zip(sources, payloads, strict=True)))
-        )
+            header, payloads = await self._salvage(states)
+        else:
+            header = good[min(good)]
+            sources = sorted(good)[: scheme.k]
+            fetched = await gather(partial(self._fetch, shard, good[shard]) for shard in sources)
+            payloads = dict(zip(sources, fetched, strict=True))
+        shards = await anyio.to_thread.run_sync(partial(self._recode, header, payloads))
         for shard in wanted:
             new = NewShard(
                 msgspec.structs.replace(header, shard_id=self._ids[shard]), shards[shard]
@@ -147,6 +146,44 @@ class BlockRepair:
             candidates = self._candidates(shard, is_good=shard in good)
             if not await self._place(shard, new, candidates) and shard not in good:
                 self._places[shard] = None
+
+    async def _salvage(
+        self, states: list[ShardHeader | ObjstoreError]
+    ) -> tuple[ShardHeader, dict[int, Buffer]]:
+        """Return a header and the data shards, with each chunk taken from any k shards in which it is intact."""
+        scheme = self._extent.scheme
+        offline = [state for state in states if isinstance(state, Unavailable)]
+        sources: dict[int, Drive] = {}
+        header = None
+        for shard, (state, place) in enumerate(zip(states, self._places, strict=True)):
+            if isinstance(state, ShardHeader | CorruptShard) and place in self._drives:
+                drive = self._drives[DriveId(str(place))]
+                with suppress(Corrupt):
+                    header = await drive.stat(self._ids[shard])
+                    sources[shard] = drive
+        if header is None or len(sources) < scheme.k:
+            raise self._too_few(len(sources), offline)
+        pieces: list[dict[int, Buffer]] = []
+        for start in range(0, header.payload_bytes, CHUNK_BYTES):
+            length, chunks = min(CHUNK_BYTES, header.payload_bytes - start), {}
+            for shard, drive in sources.items():
+                if len(chunks) < scheme.k:
+                    with suppress(Corrupt):
+                        chunks[shard] = await drive.read(self._ids[shard], start=start, length=length)
+            if len(chunks) < scheme.k:
+                raise self._too_few(len(chunks), offline)
+            missing = [shard for shard in range(scheme.k) if shard not in chunks]
+            pieces.append(chunks | rebuild(scheme, chunks, missing))
+        return header, {
+            shard: b"".join(piece[shard] for piece in pieces) for shard in range(scheme.k)
+        }
+
+    def _too_few(self, count: int, offline: list[Unavailable]) -> ObjstoreError:
+        """Return the error that says whether a block is lost, or only out of reach."""
+        needed = self._extent.scheme.k
+        if count + len(offline) >= needed:
+            return offline[0]
+        return UnreadableData("too few intact shards are left", shards=count, shards_needed=needed)
 
     async def _fetch(self, shard: int, header: ShardHeader) -> Buffer:
         place = self._places[shard]

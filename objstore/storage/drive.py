@@ -111,7 +111,10 @@ class Drive(Protocol):
         ...
 
     async def verify(self, shard_id: ShardId) -> ShardHeader:
-        """Read and verify every byte of a shard that is not deleted; errors as `read`."""
+        """Read and verify every byte of a shard that is not deleted; errors as `read`.
+
+        The bytes come from the drive where the filesystem allows it, and the page cache is left as it is.
+        """
         ...
 
     async def delete(self, shard_ids: Sequence[ShardId], *, at_once: bool = False) -> int:

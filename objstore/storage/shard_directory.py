@@ -14,6 +14,7 @@ of one shard, where the link decides.
 from __future__ import annotations
 
 import errno
+import fcntl
 import os
 from collections.abc import Sequence
 from pathlib import Path
@@ -22,6 +23,7 @@ from typing import Final
 
 import msgspec
 
+from objstore import machine
 from objstore.model.errors import (
     Corrupt,
     CorruptShard,
@@ -67,10 +69,11 @@ __all__ = ["ShardDirectory", "verify_file"]
 
 _FULL: Final = (errno.ENOSPC, errno.EDQUOT)
 _NO_UNNAMED_FILES: Final = (errno.EOPNOTSUPP, errno.EISDIR, errno.EINVAL, errno.ENOENT)
-_NO_DIRECT_WRITES: Final = (errno.EINVAL, errno.EOPNOTSUPP)
+_NO_DIRECT_IO: Final = (errno.EINVAL, errno.EOPNOTSUPP)
 _NO_READS_AT_ONCE: Final = (errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS)
 _NO_MORE_FILES: Final = (errno.EMFILE, errno.ENFILE)
-_VERIFY_BYTES: Final = 4 * MIB
+_VERIFY_BYTES: Final = 1 * MIB
+_VERIFY_BUFFERS: Final = AlignedBuffers(kept_bytes_max=8 * MIB)
 _SCRATCH_BYTES_MAX: Final = 1 * MIB
 _PIECES_BYTES_MAX: Final = 16 * MIB
 """Memory that reads fill, kept for the next ones: eight pieces of a large download, or many small objects."""
@@ -103,6 +106,7 @@ class ShardDirectory:
         self._identity_stamp = _stamp(self._identity_path)
         self._uses_unnamed_files = True
         self._writes_directly = True
+        self._reads_directly = True
         self._scratch = AlignedBuffers(kept_bytes_max=_SCRATCH_BYTES_MAX)
         self._pieces = AlignedBuffers(kept_bytes_max=_PIECES_BYTES_MAX)
         self._open_shards = OpenShards(kept_shards)
@@ -248,11 +252,25 @@ class ShardDirectory:
         """Verify every byte; see `Drive.verify`."""
         fd = self._open(shard_id, with_trash=False)
         try:
-            return _verify_all(fd, shard_id)
+            return self._verify(fd, shard_id)
         except (OSError, Corrupt) as error:
             raise self._damaged(shard_id, error) from error
         finally:
             os.close(fd)
+
+    def _verify(self, fd: int, shard_id: ShardId) -> ShardHeader:
+        """Use direct I/O: the page cache can hide damage on the drive, and a scrub must not evict what clients read."""
+        if self._reads_directly and machine.DIRECT is not None:
+            flags = fcntl.fcntl(fd, fcntl.F_GETFL)
+            try:
+                fcntl.fcntl(fd, fcntl.F_SETFL, flags | machine.DIRECT)
+                return _verify_all(fd, shard_id)
+            except OSError as error:
+                if error.errno not in _NO_DIRECT_IO:
+                    raise
+                self._reads_directly = False
+                fcntl.fcntl(fd, fcntl.F_SETFL, flags)
+        return _verify_all(fd, shard_id)
 
     def delete(self, shard_ids: Sequence[ShardId], *, at_once: bool, now: Instant) -> int:
         """Move shards to the trash, or remove them; see `Drive.delete`."""
@@ -371,7 +389,7 @@ class ShardDirectory:
             try:
                 self._system.write_direct(fd, pieces)
             except OSError as error:
-                if error.errno not in _NO_DIRECT_WRITES:
+                if error.errno not in _NO_DIRECT_IO:
                     raise
                 self._writes_directly = False
             else:
@@ -572,11 +590,10 @@ def _aligned_pieces(
     return [head, payload[:whole], last]
 
 
-def _read_exactly(fd: int, size: int, offset: int) -> bytes:
-    data = os.pread(fd, size, offset)
-    if len(data) < size:
-        raise CorruptShard("shard file is truncated", size=offset + len(data))
-    return data
+def _read_aligned(fd: int, size: int, offset: int) -> memoryview:
+    """Read up to `size` bytes in a way that also works with direct I/O."""
+    room = _VERIFY_BUFFERS.take(-(-size // ALIGNMENT_BYTES) * ALIGNMENT_BYTES)
+    return room[: min(size, os.preadv(fd, [room], offset))]
 
 
 def _read_prefix(fd: int, shard_id: ShardId) -> ShardPrefix:
@@ -595,10 +612,13 @@ def verify_file(path: Path, shard_id: ShardId) -> int:
 
 
 def _verify_all(fd: int, shard_id: ShardId) -> ShardHeader:
-    prefix = _read_prefix(fd, shard_id)
+    prefix = decode_prefix(_read_aligned(fd, PREFIX_BYTES, 0))
+    check_identity(prefix, shard_id, os.fstat(fd).st_size)
     payload_bytes = prefix.header.payload_bytes
     for start in range(0, payload_bytes, _VERIFY_BYTES):
         size = min(_VERIFY_BYTES, payload_bytes - start)
-        data = _read_exactly(fd, size, PREFIX_BYTES + start)
+        data = _read_aligned(fd, size, PREFIX_BYTES + start)
+        if len(data) < size:
+            raise CorruptShard("shard file is truncated", size=PREFIX_BYTES + start + len(data))
         check_chunks(prefix, first_chunk=start // CHUNK_BYTES, data=data)
     return prefix.header
