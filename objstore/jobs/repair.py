@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from time import monotonic
 from typing import Final, Protocol
@@ -141,7 +141,13 @@ class Repairer(Job):
             return JobState.IDLE
         while self._damaged:
             (_, _, block), extent = self._damaged.popitem()
-            await data.repair(extent, block)
+            try:
+                await data.repair(extent, block)
+            except ObjstoreError as error:
+                # The next read reports the block again. The scrub finds it in any case, and can name its object.
+                _log.warning(
+                    "repair_waits", data_id=extent.data_id.hex(), block=block, cause=str(error)
+                )
         rounds = self._rounds
         rounds.begin(data.lives())
         entries = await self._catalog.repairs(limit=_BATCH, after=rounds.after)
@@ -170,6 +176,22 @@ class Repairer(Job):
     async def status(self) -> JobStatus:
         return JobStatus.of_queue(len(await self._catalog.repairs(limit=COUNTED_MAX)))
 
+    async def repair_now(self, partition: PartitionId, item: RepairItem, block: int) -> Extent:
+        """Repair one block and return the extent as it is now recorded. Raises what `DataStore.repair` raises.
+
+        A shard that no drive accepts is recorded as missing, which puts the extent into the durable repair queue.
+        """
+        data, extent = self._data, item.extent
+        if data is None:
+            raise DriveUnavailable("the data store is not open")
+        async with self.guard.moving(extent):
+            lives = data.lives()
+            misplaced = [entry for entry in extent.misplaced if entry.block != block]
+            misplaced += await data.repair(extent, block)
+            misplaced.sort(key=lambda entry: (entry.block, entry.shard))
+            await self._record(data, partition, item, misplaced, lives)
+        return msgspec.structs.replace(extent, misplaced=tuple(misplaced))
+
     async def _repair(
         self, data: RepairableStore, partition: PartitionId, item: RepairItem
     ) -> bool:
@@ -184,6 +206,18 @@ class Repairer(Job):
                     "repair_waits", data_id=extent.data_id.hex(), block=block, cause=str(error)
                 )
                 misplaced += [entry for entry in extent.misplaced if entry.block == block]
+        return await self._record(data, partition, item, misplaced, lives)
+
+    async def _record(
+        self,
+        data: RepairableStore,
+        partition: PartitionId,
+        item: RepairItem,
+        misplaced: Sequence[Misplaced],
+        lives: Mapping[DriveId, DriveId],
+    ) -> bool:
+        """Record where the shards of an extent are now. Return False if that has not changed."""
+        extent = item.extent
         if tuple(misplaced) == extent.misplaced:
             return False
         command = MoveShards(

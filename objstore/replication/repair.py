@@ -165,11 +165,14 @@ class BlockRepair:
             raise self._too_few(len(sources), offline)
         pieces: list[dict[int, Buffer]] = []
         for start in range(0, header.payload_bytes, CHUNK_BYTES):
-            length, chunks = min(CHUNK_BYTES, header.payload_bytes - start), {}
+            length = min(CHUNK_BYTES, header.payload_bytes - start)
+            chunks: dict[int, Buffer] = {}
             for shard, drive in sources.items():
                 if len(chunks) < scheme.k:
                     with suppress(Corrupt):
-                        chunks[shard] = await drive.read(self._ids[shard], start=start, length=length)
+                        chunks[shard] = await drive.read(
+                            self._ids[shard], start=start, length=length
+                        )
             if len(chunks) < scheme.k:
                 raise self._too_few(len(chunks), offline)
             missing = [shard for shard in range(scheme.k) if shard not in chunks]

@@ -135,6 +135,7 @@ class DataStore:
         self._buffers = AlignedBuffers(kept_bytes_max=_BUFFERS_KEPT_BYTES_MAX)
         self._lent_bytes = 0
         self._uploads_count = 0
+        self._downloads_count = 0
         self._background = Background()
         self._writer = BlockWriter(drives, self._background, times or WriteTimes())
         self._reduced = ReducedWay(drives, homes)
@@ -156,6 +157,11 @@ class DataStore:
         trace: TracebackType | None,
     ) -> None:
         await self._background.__aexit__(kind, error, trace)
+
+    @property
+    def streams_count(self) -> int:
+        """The uploads and downloads that are in flight."""
+        return self._uploads_count + self._downloads_count
 
     def scheme_of(self, size: int, *, is_reduced: bool = False) -> Scheme:
         """Return how a new body of a size is kept; a reduced one survives one loss only."""
@@ -202,6 +208,7 @@ class DataStore:
         at_hand: Buffer | None = None
         ahead: Pending[Buffer] | None = None
         is_cold = False
+        self._downloads_count += 1
         try:
             while start < stop:
                 if at_hand is None and ahead is None:
@@ -231,6 +238,7 @@ class DataStore:
                 with self._lent(piece):
                     yield piece
         finally:
+            self._downloads_count -= 1
             if ahead is not None:
                 ahead.cancel()
 

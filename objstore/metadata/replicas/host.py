@@ -54,6 +54,8 @@ SUSPECT_S: Final = 10.0
 """How long a store that stalled leads nothing after it answers again."""
 FULL_S: Final = 0.8
 """A store that finds no room for so long, after it gave back what it can, counts as full."""
+CONDEMNED_S: Final = 15.0
+"""How long the scrub's request to replace a store is valid. The scrub repeats it while the other replicas can take over."""
 
 _log = structlog.get_logger("objstore.replicas")
 
@@ -79,6 +81,7 @@ class ReplicaHost:
         self._named_at: dict[PartitionId, float] = {}
         self._spent: dict[PartitionId, Epoch] = {}
         self._suspect_until: dict[ReplicaId, float] = {}
+        self._condemned_until: dict[ReplicaId, float] = {}
         self._trust = ReplicaTrust()
         self._absence = OfflineReplicas()
         self._handed_over: dict[PartitionId, ReplicaId] = {}
@@ -160,6 +163,14 @@ class ReplicaHost:
             self._wake.set()
         return is_better
 
+    def condemn(self, replica: ReplicaId) -> None:
+        """Have a damaged store replaced. Until then it votes but does not lead, so its rows are not copied to other replicas."""
+        self._condemned_until[replica] = monotonic() + CONDEMNED_S
+        self._wake.set()
+
+    def _is_condemned(self, replica: ReplicaId) -> bool:
+        return monotonic() < self._condemned_until.get(replica, 0.0)
+
     def limit(self, replica: ReplicaId, *, lacks_room: bool) -> None:
         """Take note whether the drive of a store has reached its reserve."""
         if not lacks_room and not self._low.replicas:
@@ -205,6 +216,8 @@ class ReplicaHost:
         store = self._stores.get(replica)
         if store is not None and store.failure is not None:
             return store.failure
+        if self._is_condemned(replica):
+            return CorruptRecord("the scrub found damage")
         for partition in self._trust.damaged_of(replica):
             if replica in self._voters[partition].members:
                 return CorruptRecord("a replica is damaged", partition=partition)
@@ -427,6 +440,9 @@ class ReplicaHost:
         self._suspect_until[store.replica] = now + SUSPECT_S
         self._stop_serving(p for p, at in list(self._serving.items()) if at is store)
         store.fail_waiting()
+
+    def _may_lead(self) -> set[ReplicaId]:
+        return {replica for replica in self._usable() if not self._is_condemned(replica)}
 
     def _usable(self) -> set[ReplicaId]:
         now = monotonic()

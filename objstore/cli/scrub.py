@@ -1,0 +1,180 @@
+"""The command `objstore-node scrub`, built on the admin API."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Iterable, Iterator, Mapping
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from objstore.cli.admin.commands import admin_command
+from objstore.cli.output import echo, echo_json, format_size
+from objstore.model.plural import counted
+
+if TYPE_CHECKING:
+    from objstore.cli.admin.client import AdminClient
+
+__all__ = ["scrub"]
+
+_POLL_S: Final = 0.5
+_EXIT_CODES: Final = (
+    "Exit code: 0 no problems; 1 objects are unrecoverable, or the last pass was incomplete."
+)
+_as_json: Final = click.option("--json", "is_json", is_flag=True, help="Output JSON.")
+_with_wait: Final = click.option(
+    "--wait", is_flag=True, help="Show the progress until the current pass has ended."
+)
+
+
+@click.group(short_help="Control the background scrub, which finds and repairs damaged data.")
+def scrub() -> None:
+    """Control the background scrub, which verifies all stored data and repairs it from its redundancy.
+
+    \b
+    Examples:
+      objstore-node scrub status
+      objstore-node scrub start --wait
+      objstore-node scrub list
+    """  # noqa: D301 - what click reads
+
+
+@admin_command(
+    scrub,
+    "status",
+    f"Show the progress and the results of the scrub.\n\n{_EXIT_CODES}",
+    "  objstore-node scrub status",
+)
+@_with_wait
+@_as_json
+async def status(client: AdminClient, *, wait: bool, is_json: bool) -> int:
+    await client.api("GET", "scrub/unrecoverable")  # This clears the entries of deleted objects.
+    found = await client.api("GET", "scrub")
+    if wait:
+        found = await _wait(client, found)
+    _print(found, _status_lines(found), is_json=is_json)
+    return int(bool(found["unrecoverable"] or (found["last"] or {}).get("result") == "incomplete"))
+
+
+@admin_command(
+    scrub,
+    "start",
+    "Start a pass over the whole store, or over one bucket.\n\n"
+    "With --wait, the exit code is 1 if the pass did not complete or found unrecoverable objects.",
+    "  objstore-node scrub start\n  objstore-node scrub start photos --wait",
+)
+@click.argument("bucket", default="")
+@_with_wait
+@_as_json
+async def start(client: AdminClient, bucket: str, *, wait: bool, is_json: bool) -> int:
+    found = await client.api("POST", "scrub", {"action": "start", "bucket": bucket})
+    if wait:
+        found = await _wait(client, found)
+    _print(found, _status_lines(found), is_json=is_json)
+    if not wait:
+        return 0
+    last = found["last"]
+    return int(
+        found["state"] == "paused" or last["result"] != "complete" or last["unrecoverable"] > 0
+    )
+
+
+def _add_command(action: str, summary: str) -> None:
+    @admin_command(scrub, action, summary, f"  objstore-node scrub {action}")
+    @_as_json
+    async def command(client: AdminClient, *, is_json: bool) -> None:
+        found = await client.api("POST", "scrub", {"action": action})
+        _print(found, _status_lines(found), is_json=is_json)
+
+
+_add_command("pause", "Pause the scrub until it is resumed, also across restarts.")
+_add_command("resume", "Continue a paused scrub where it stopped.")
+_add_command("cancel", "End the current pass. The next one starts on schedule.")
+
+
+@admin_command(
+    scrub,
+    "list",
+    "List the damaged objects that the scrub cannot repair.\n\nExit code: 0 there are none; 1 objects are listed.",
+    "  objstore-node scrub list",
+)
+@_as_json
+async def list_unrecoverable(client: AdminClient, *, is_json: bool) -> int:
+    objects: list[dict[str, str]] = []
+    after: str | None = ""
+    while after is not None:
+        page = await client.api("GET", "scrub/unrecoverable", query={"after": after})
+        objects += page["objects"]
+        after = page["next"]
+    objects.sort(key=lambda one: (one["bucket"], one["key"], one["version_id"]))
+    lines = [f"{_name(one)}: {one['cause']}" for one in objects]
+    if objects:
+        lines.append("Upload these objects again, restore them from a backup, or delete them.")
+    _print({"objects": objects}, lines or ["No unrecoverable objects."], is_json=is_json)
+    return int(bool(objects))
+
+
+async def _wait(client: AdminClient, found: Any) -> Any:
+    """Print the progress to stderr until the pass has ended or is paused, and return the final status."""
+    number, shown = (found["current"] or {}).get("number"), ""
+    while found["state"] == "running" and found["current"]["number"] == number:
+        if found["current"]["objects"] and (line := _progress(found["current"])) != shown:
+            echo(shown := line, err=True)
+        await asyncio.sleep(_POLL_S)
+        found = await client.api("GET", "scrub")
+    return found
+
+
+def _print(document: Any, lines: Iterable[str], *, is_json: bool) -> None:
+    if is_json:
+        echo_json(json.dumps(document, indent=2, ensure_ascii=False))
+        return
+    for line in lines:
+        echo(line)
+
+
+def _name(entry: Mapping[str, str]) -> str:
+    if not entry["key"] and not entry["upload_id"]:
+        return f"catalog of {entry['bucket']}" if entry["bucket"] else "catalog"
+    name = f"{entry['bucket']}/{entry['key']}"
+    if not entry["version_id"]:
+        return f"{name} (upload {entry['upload_id']})"
+    return name if entry["version_id"] == "null" else f"{name} (version {entry['version_id']})"
+
+
+def _progress(one: Mapping[str, Any]) -> str:
+    objects = f"{one['objects']:,} of {one['objects_total']:,} objects"
+    size = f"{format_size(one['bytes'])} of {format_size(one['bytes_total'])}"
+    return f"{one['percent']:g}% done: {objects}, {size}"
+
+
+def _pass_lines(title: str, one: Mapping[str, Any]) -> Iterator[str]:
+    scope = f"bucket {one['bucket']}" if one["bucket"] else "the whole store"
+    if one["ended"] is None:
+        yield f"{title}: {scope}, started {one['started']}"
+        if one["objects_total"]:
+            yield f"  {_progress(one)}"
+    else:
+        yield f"{title}: {scope}, {one['result']}, ended {one['ended']}"
+        yield f"  verified {counted(one['objects'], 'object')}, {format_size(one['bytes'])}"
+    lost = counted(one["unrecoverable"], "object")
+    yield f"  {counted(one['found'], 'fault')} found, {one['repaired']} repaired, {lost} unrecoverable"
+    for reason in one["skipped"]:
+        yield f"  SKIPPED: {reason}"
+
+
+def _status_lines(found: Mapping[str, Any]) -> Iterator[str]:
+    hint = "; `objstore-node scrub resume` continues it" if found["state"] == "paused" else ""
+    yield f"The scrub is {found['state']}{hint}."
+    for title, key in (("Current pass", "current"), ("Last pass", "last")):
+        if found[key] is not None:
+            yield from _pass_lines(title, found[key])
+    yield f"Last complete pass over the whole store: {found['last_complete'] or 'none'}"
+    if found["next"] is not None:
+        yield f"Next pass: {found['next']}"
+    elif not found["interval_s"]:
+        yield "No passes are scheduled, because scrub_interval_s is 0."
+    if found["unrecoverable"]:
+        count = counted(found["unrecoverable"], "damaged object")
+        yield f"UNRECOVERABLE: {count}; `objstore-node scrub list` shows which."

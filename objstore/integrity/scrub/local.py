@@ -1,0 +1,164 @@
+"""The scrub's RPC handlers: each node verifies the catalog files on its own drives, and reports whether it is serving clients."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import closing
+from functools import partial
+from pathlib import Path
+from time import monotonic
+from typing import Any, Final, TypeVar
+
+import apsw
+
+from objstore.consensus import ReplicaId
+from objstore.drives.directories import DataDirectory
+from objstore.integrity.scrub import calls, files, rows
+from objstore.metadata.replicas.host import ReplicaHost
+from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_reader
+from objstore.model.errors import CorruptRecord, DriveUnavailable
+from objstore.model.names import DriveId
+from objstore.observability.metrics import Totals
+
+__all__ = ["ClientLoad", "LocalScrub"]
+
+T = TypeVar("T")
+
+_TIMEOUT_S: Final = 600.0
+_WRITE_TIMEOUT_S: Final = 30.0
+_BUSY_SHARE: Final = 0.05
+_BUSY_REQUESTS_PER_S: Final = 20.0
+_BUSY_S: Final = 2.0
+_SAMPLE_S_MAX: Final = 600.0
+
+
+class ClientLoad:
+    """Decides from the request counters whether this node is busy. A few short requests do not count."""
+
+    def __init__(
+        self, totals: Callable[[], Awaitable[Totals]], is_streaming: Callable[[], bool]
+    ) -> None:
+        self._totals = totals
+        self._is_streaming = is_streaming
+        self._sample: tuple[float, Totals] | None = None
+        self._busy_until_s = 0.0
+
+    async def is_busy(self, _request: None = None) -> bool:
+        totals, now_s = await self._totals(), monotonic()
+        sample, self._sample = self._sample, (now_s, totals)
+        if sample is not None and (elapsed_s := now_s - sample[0]) < _SAMPLE_S_MAX:
+            count, seconds = (
+                totals.requests - sample[1].requests,
+                totals.seconds - sample[1].seconds,
+            )
+            if seconds > _BUSY_SHARE * elapsed_s or count > _BUSY_REQUESTS_PER_S * elapsed_s:
+                # A request is counted when it ends, so long requests must keep the node busy for longer.
+                self._busy_until_s = now_s + max(_BUSY_S, 2 * seconds / max(1, count))
+        return now_s < self._busy_until_s or self._is_streaming()
+
+
+class LocalScrub:
+    """The handlers of `calls`. `host` is None if the catalog has no replicas."""
+
+    def __init__(
+        self, sites: Sequence[DataDirectory], host: ReplicaHost | None, load: ClientLoad
+    ) -> None:
+        self._sites = sites
+        self._host = host
+        self.handlers: dict[str, Callable[[Any], Awaitable[Any]]] = {
+            calls.IS_BUSY.name: load.is_busy,
+            calls.SURVEY.name: self._survey,
+            calls.CHECK_FILE.name: self._check_file,
+            calls.READ_SLICE.name: self._read_slice,
+            calls.READ_ROW.name: self._read_row,
+            calls.WRITE_ROW.name: self._write_row,
+            calls.REPLACE_FILE.name: self._replace_file,
+        }
+
+    async def _survey(self, request: calls.SurveyRequest) -> dict[DriveId, calls.CatalogFile]:
+        found = {}
+        for site in self._sites if self._host is not None else self._sites[:1]:
+            drive, path = site.drive_id, str(site.directory / CATALOG_FILE_NAME)
+            try:
+                partitions = await self._read(
+                    drive, partial(files.summarize, bucket_id=request.bucket_id)
+                )
+                found[drive] = calls.CatalogFile(path=path, partitions=partitions)
+            except CorruptRecord as error:
+                found[drive] = calls.CatalogFile(path=path, damage=error.message)
+            except DriveUnavailable:
+                continue
+        return found
+
+    async def _check_file(self, request: calls.FileRange) -> calls.FileResult:
+        try:
+            return await self._read(
+                request.drive, partial(files.check_range, offset=request.offset)
+            )
+        except CorruptRecord as error:
+            return calls.FileResult(damage=error.message)
+
+    async def _read_slice(self, request: calls.SliceRequest) -> calls.RowSlice:
+        try:
+            return await self._read(request.drive, partial(rows.read_slice, request=request))
+        except CorruptRecord as error:
+            cause = f"partition {request.partition} cannot be read: {error.message}"
+            fault = calls.RowFault(cause=cause, subject=calls.Subject(), hides_rows=True)
+            return calls.RowSlice(faults=[fault])
+
+    async def _read_row(self, address: calls.RowAddress) -> calls.RowCopy:
+        try:
+            return await self._read(address.drive, partial(rows.read_row, address=address))
+        except CorruptRecord:
+            return calls.RowCopy(is_damaged=True)
+
+    async def _write_row(self, patch: calls.RowPatch) -> bool:
+        def write(connection: apsw.Connection) -> bool:
+            try:
+                return rows.write_row(connection, patch)
+            except apsw.IOError:
+                raise  # The outcome is unknown, so the store must go out of service.
+            except files.READ_ERRORS:
+                return False
+
+        stores = () if self._host is None else self._host.stores
+        for store in stores:
+            if store.replica == ReplicaId(patch.address.drive) and store.is_usable:
+                try:
+                    async with asyncio.timeout(_WRITE_TIMEOUT_S):
+                        return await store.between_rounds(write)
+                except TimeoutError:
+                    break
+        raise DriveUnavailable("the catalog replica is not in service")
+
+    async def _replace_file(self, drive: DriveId) -> None:
+        if self._host is not None:
+            self._host.condemn(ReplicaId(drive))
+
+    async def _read(self, drive_id: DriveId, read: Callable[[apsw.Connection], T]) -> T:
+        """Read a catalog file in a thread. Raises `CorruptRecord` for damage, and `DriveUnavailable` for any other failure."""
+        site = next((site for site in self._sites if site.drive_id == drive_id), None)
+        if site is None or (drive := site.drive) is None:
+            raise DriveUnavailable("the drive is offline")
+        try:
+            async with asyncio.timeout(_TIMEOUT_S):
+                await drive.ping()
+                try:
+                    return await asyncio.to_thread(_with_file, site.directory, read)
+                finally:
+                    await drive.ping()  # What a failed or emptied drive returns is not damage.
+        except TimeoutError as error:
+            raise DriveUnavailable("the drive does not respond") from error
+
+
+def _with_file(directory: Path, read: Callable[[apsw.Connection], T]) -> T:
+    """Use a new connection, so that no page comes from SQLite's cache and no file of a removed drive stays open."""
+    try:
+        with closing(open_catalog_reader(directory / CATALOG_FILE_NAME)) as connection:
+            connection.pragma("cell_size_check", "ON")
+            return read(connection)
+    except files.READ_ERRORS as error:
+        raise CorruptRecord(files.damage_cause(error)) from error
+    except OSError as error:
+        raise DriveUnavailable(f"the catalog cannot be opened: {error.strerror}") from error

@@ -1,0 +1,53 @@
+"""The components of a node that the scrub uses."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from typing import Protocol
+
+from objstore.cluster.control.store import ControlStore
+from objstore.config.settings import StorageSettings
+from objstore.drives.directories import DataDirectory
+from objstore.jobs.rebalance import MovableCatalog
+from objstore.jobs.repair import Repairer
+from objstore.metadata.catalog import Catalog
+from objstore.metadata.replicas.host import ReplicaHost
+from objstore.model.instant import Clock
+from objstore.observability.metrics import Metrics
+from objstore.replication.locations import Drives, ShardLocations
+from objstore.rpc.client import RemoteNode
+from objstore.service.registry import BucketRegistry
+
+__all__ = ["ScrubParts"]
+
+
+class _WalkableCatalog(Catalog, MovableCatalog, Protocol):
+    """A catalog that can also find a part without the key of its upload."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class ScrubParts:
+    """Supplied by the composition root."""
+
+    settings: StorageSettings
+    clock: Clock
+    control: ControlStore
+    registry: BucketRegistry
+    catalog: _WalkableCatalog
+    drives: Drives
+    """The drives of all nodes."""
+    locations: ShardLocations
+    repairer: Repairer
+    sites: Sequence[DataDirectory]
+    """The directories of this node."""
+    host: ReplicaHost | None
+    """None if the catalog has no replicas."""
+    peers: Sequence[RemoteNode] | None
+    """None on a standalone node."""
+    is_coordinator: Callable[[], bool]
+    metrics: Metrics
+    gather: Callable[[], Awaitable[None]] | None
+    """Brings the request counters of the worker processes into `metrics`."""
+    is_streaming: Callable[[], bool]
+    """Whether this process has an upload or a download in flight."""

@@ -1,0 +1,202 @@
+"""Verification and repair of the catalog replicas, as the coordinator drives them.
+
+Every replica verifies the same slice of rows. Checksums find most damage. Comparing the slices finds the rest, such as lost rows
+and wrong counters, but only between replicas at the same log index.
+
+A damaged version or part is overwritten with the row of another replica. Any other damage marks the file, which is replaced at
+the end of the pass (`replacement`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Final
+
+import structlog
+
+from objstore.integrity.scrub import calls
+from objstore.integrity.scrub.calls import RowFault, RowPosition, RowSlice, Subject
+from objstore.integrity.scrub.nodes import Nodes, Survey
+from objstore.integrity.scrub.report import Report
+from objstore.integrity.scrub.state import PassRecord
+from objstore.integrity.scrub.throttle import Throttle
+from objstore.model.errors import ObjstoreError
+from objstore.model.names import DriveId, PartitionId
+
+__all__ = ["WHOLE_FILE", "ReplicaScrub", "diverged"]
+
+WHOLE_FILE: Final = PartitionId(-1)
+_ATTEMPTS: Final = 3
+_CATCH_UP_S: Final = 0.1
+"""A follower applies its log a moment after the leader."""
+
+_log = structlog.get_logger("objstore.scrub")
+
+
+def diverged(slices: Mapping[DriveId, RowSlice]) -> list[DriveId]:
+    """Return the replicas whose rows differ from those of another at the same log index, unless most replicas agree with them."""
+    intact = {drive: one for drive, one in slices.items() if not one.faults}
+    votes = Counter(one.digest for one in intact.values())
+    return [
+        drive
+        for drive, one in intact.items()
+        if 2 * votes[one.digest] <= len(intact)
+        and any(o.applied == one.applied and o.digest != one.digest for o in intact.values())
+    ]
+
+
+class ReplicaScrub:
+    """The catalog work of one pass."""
+
+    def __init__(
+        self, nodes: Nodes, record: PassRecord, report: Report, throttle: Throttle
+    ) -> None:
+        self._nodes = nodes
+        self._record = record
+        self._report = report
+        self._throttle = throttle
+
+    def note_unverified(self, drive: DriveId, reason: str) -> None:
+        self._record.skip(f"a catalog replica was not verified: {reason}")
+        if drive not in self._record.unverified:
+            self._record.unverified.append(drive)
+
+    async def check_file(self, survey: Survey, drive: DriveId) -> None:
+        """Read a catalog file from its drive, and check its structure."""
+        file, offset = survey.files[drive], 0
+        result = calls.FileResult(is_last=bool(file.damage), damage=file.damage)
+        while not result.is_last:
+            try:
+                request = calls.FileRange(drive, offset)
+                result = await self._nodes.call(drive, calls.CHECK_FILE, request)
+            except ObjstoreError as error:
+                self.note_unverified(drive, f"{file.path}: {error.message}")
+                return
+            offset += result.read_bytes
+            await self._throttle.step(result.read_bytes)
+        if result.damage and survey.ring is not None:
+            self._mark(survey, drive, WHOLE_FILE, result.damage)
+        elif result.damage:
+            self._record.found += 1
+            await self._report.add(WHOLE_FILE, Subject(), f"{file.path}: {result.damage}")
+            if file.damage:
+                self.note_unverified(drive, f"{file.path}: {file.damage}")
+
+    async def scrub_slice(
+        self, survey: Survey, request: calls.SliceRequest
+    ) -> tuple[RowSlice, RowPosition | None]:
+        """Verify and repair a slice in all replicas. Return the most reliable copy, and where to continue."""
+        partition = request.partition
+        slices = await self._read(survey, request)
+        if len(slices) > 1 and (patched := await self._patch(partition, slices)):
+            slices = await self._read(survey, request)
+            left = {(d, fault.position) for d, one in slices.items() for fault in one.faults}
+            repaired = sum(row[0] in slices and row not in left for row in patched)
+            self._record.found += repaired
+            self._record.repaired += repaired
+        if not slices:
+            return RowSlice(), None
+        await self._classify(survey, partition, slices)
+        outliers = diverged(slices)
+        for drive in outliers:
+            self._mark(survey, drive, partition, "its rows differ from the other replicas")
+        ranks = {
+            drive: (not any(f.hides_rows for f in one.faults), drive not in outliers, one.applied)
+            for drive, one in slices.items()
+        }
+        best = slices[max(ranks, key=ranks.__getitem__)]
+        hidden = {fault.subject for fault in best.faults}
+        others = {s: e for one in slices.values() for s, e in one.extents if s in hidden}
+        best.extents += others.items()
+        sound = [one for d, one in slices.items() if not one.faults and d not in outliers]
+        ends = (one.end for one in (best, *sound) if one.end is not None)
+        return best, min(ends, default=None)
+
+    async def _read(self, survey: Survey, request: calls.SliceRequest) -> dict[DriveId, RowSlice]:
+        """Read a slice from every replica. Repeat that while they differ only because some are behind."""
+        slices: dict[DriveId, RowSlice] = {}
+
+        async def read(drive: DriveId) -> None:
+            own = calls.SliceRequest(drive, request.partition, request.after, request.bucket_id)
+            try:
+                slices[drive] = await self._nodes.call(drive, calls.READ_SLICE, own)
+            except ObjstoreError as error:
+                self.note_unverified(drive, f"{survey.files[drive].path}: {error.message}")
+
+        for attempt in range(_ATTEMPTS):
+            if attempt:
+                await self._throttle.wait(_CATCH_UP_S)
+            slices.clear()
+            await asyncio.gather(*map(read, survey.holders(request.partition)))
+            await self._throttle.step(max((s.inline_bytes for s in slices.values()), default=0))
+            intact = [one for one in slices.values() if not one.faults]
+            if len({one.digest for one in intact}) < 2 or len({one.applied for one in intact}) < 2:
+                break
+        return slices
+
+    async def _patch(
+        self, partition: PartitionId, slices: Mapping[DriveId, RowSlice]
+    ) -> list[tuple[DriveId, RowPosition]]:
+        """Overwrite damaged rows with intact ones of other replicas. Return the rows that were written."""
+        patched = []
+        for drive, one in slices.items():
+            for fault in one.faults:
+                if fault.position is None:
+                    continue
+                target = calls.RowAddress(drive, partition, fault.position)
+                with suppress(ObjstoreError):  # The row then stays damaged, and the file is marked.
+                    if await self._copy_row(target, [other for other in slices if other != drive]):
+                        _log.warning("scrub_found", drive=drive, cause=fault.cause)
+                        patched.append((drive, fault.position))
+                await self._throttle.step()
+        return patched
+
+    async def _copy_row(self, target: calls.RowAddress, sources: Sequence[DriveId]) -> bool:
+        for source in sources:
+            address = calls.RowAddress(source, target.partition, target.position)
+            row = await self._nodes.call(source, calls.READ_ROW, address)
+            if not row.columns:
+                continue
+            if await self._nodes.call(target.drive, calls.WRITE_ROW, calls.RowPatch(target, row)):
+                return True
+        return False
+
+    async def _classify(
+        self, survey: Survey, partition: PartitionId, slices: Mapping[DriveId, RowSlice]
+    ) -> None:
+        """List the faults that every replica has as unrecoverable, and mark the files with any other fault."""
+        has_all = slices.keys() >= set(survey.homes(partition))
+        common = set.intersection(*({_identity(f) for f in s.faults} for s in slices.values()))
+        lost: dict[object, RowFault] = {}
+        for drive, one in slices.items():
+            for fault in one.faults:
+                if has_all and _identity(fault) in common:
+                    lost[_identity(fault)] = fault
+                else:
+                    self._mark(survey, drive, partition, fault.cause)
+        for fault in lost.values():
+            self._record.found += 1
+            if partition not in self._record.lost_partitions:
+                self._record.lost_partitions.append(partition)
+            if fault.hides_rows:
+                self._record.skip(f"some objects were not verified: {fault.cause}")
+            await self._report.add(partition, fault.subject, fault.cause, row=fault.position)
+
+    def _mark(self, survey: Survey, drive: DriveId, partition: PartitionId, cause: str) -> None:
+        """Record that a file has damage which only its replacement can repair."""
+        partitions = self._record.damaged.setdefault(drive, [])
+        if partition not in partitions:
+            partitions.append(partition)
+            self._record.found += 1
+            path = survey.files[drive].path
+            _log.warning("scrub_found", file=path, partition=partition, cause=cause)
+
+
+def _identity(fault: RowFault) -> object:
+    """Return a value that is equal for faults of the same row in different replicas."""
+    if fault.subject.key or fault.subject.upload_id:
+        return fault.subject
+    return fault.position or (fault.subject, fault.cause)

@@ -1,0 +1,108 @@
+"""The bookkeeping of a pass for the list of unrecoverable objects: adding entries, naming parts, and clearing healed entries."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+import msgspec
+import structlog
+
+from objstore.integrity.scrub.calls import RowPosition, Subject
+from objstore.integrity.scrub.findings import FINDINGS_MAX, Finding, Findings, finding_id
+from objstore.integrity.scrub.parts import ScrubParts
+from objstore.integrity.scrub.state import PassRecord
+from objstore.model.names import PartitionId
+from objstore.model.objects import BucketRecord, Extent
+
+__all__ = ["Report"]
+
+_CAUSE_CHARS_MAX: Final = 300
+_log = structlog.get_logger("objstore.scrub")
+
+
+class Report:
+    """Call `load` first."""
+
+    def __init__(self, parts: ScrubParts, record: PassRecord) -> None:
+        self._parts = parts
+        self._record = record
+        self._findings = Findings(parts.control)
+        self._known: dict[str, Finding] = {}
+        self._buckets: dict[bytes, BucketRecord] = {}
+
+    async def load(self) -> None:
+        self._known = dict(await self._findings.page())
+
+    async def bucket(self, bucket_id: bytes) -> BucketRecord | None:
+        """Return None if the bucket has been deleted."""
+        if bucket_id and bucket_id not in self._buckets:
+            buckets = await self._parts.registry.list(prefix="", after="", limit=0)
+            self._buckets = {bucket.bucket_id: bucket for bucket in buckets}
+        return self._buckets.get(bucket_id)
+
+    async def add(
+        self,
+        partition: PartitionId,
+        subject: Subject,
+        cause: str,
+        *,
+        data_id: bytes = b"",
+        row: RowPosition | None = None,
+    ) -> None:
+        """List an object as unrecoverable."""
+        record, cause = self._record, cause[:_CAUSE_CHARS_MAX]
+        name = finding_id(subject, cause)
+        known = self._known.get(name)
+        if known is not None and known.pass_number == record.number:
+            return
+        record.unrecoverable += 1
+        bucket = await self.bucket(subject.bucket_id)
+        found = self._parts.clock.now() if known is None else known.found
+        bucket_name = "" if bucket is None else bucket.name
+        finding = Finding(
+            subject, bucket_name, cause, found, record.number, partition, data_id, row
+        )
+        _log_finding(finding)
+        if known is not None or len(self._known) < FINDINGS_MAX:
+            await self._findings.put(name, finding)
+            self._known[name] = finding
+
+    async def name_parts(self, owners: Iterable[Subject]) -> None:
+        """Add the key and the version ID to the entries of damaged parts."""
+        for owner in owners if self._known else ():
+            finding = self._known.get(name := finding_id(owner))
+            if finding is None or finding.pass_number != self._record.number:
+                continue
+            named = msgspec.structs.replace(owner, part=finding.subject.part)
+            if named != finding.subject:
+                finding.subject = named
+                _log_finding(finding)
+                await self._findings.put(name, finding)
+
+    async def note_intact(self, subject: Subject, extent: Extent) -> None:
+        """Clear the entry of an extent that can be read again."""
+        finding = self._known.get(name := finding_id(subject)) if self._known else None
+        if finding is not None and finding.data_id == extent.data_id:
+            await self._findings.remove(name)
+            del self._known[name]
+
+    async def clear_unconfirmed(self) -> None:
+        """After a complete pass, clear the entries in its scope that it did not find again."""
+        record = self._record
+        for name, finding in self._known.items():
+            is_in_scope = record.bucket_id in {b"", finding.subject.bucket_id}
+            if is_in_scope and finding.pass_number != record.number:
+                await self._findings.remove(name)
+
+
+def _log_finding(finding: Finding) -> None:
+    subject = finding.subject
+    _log.error(
+        "scrub_unrecoverable",
+        bucket=finding.bucket,
+        key=subject.key.decode(errors="backslashreplace"),
+        version_id=subject.version_id,
+        upload_id=subject.upload_id,
+        cause=finding.cause,
+    )

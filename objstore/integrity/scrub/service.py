@@ -1,0 +1,210 @@
+"""The scrub as the rest of a node sees it: its two jobs, its RPC handlers, the operator's commands and its metrics.
+
+A server starts with this module only. The code that verifies and repairs is imported when the first pass needs it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from functools import cached_property, partial
+from time import monotonic
+from typing import TYPE_CHECKING, Any, Final
+
+from objstore.integrity.scrub import calls
+from objstore.integrity.scrub.findings import Finding, Findings
+from objstore.integrity.scrub.parts import ScrubParts
+from objstore.integrity.scrub.state import PassRecord, ScrubState, change_state, read_state
+from objstore.jobs.job import Job, JobState, JobStatus, Scope
+from objstore.model.instant import MS_PER_SECOND, Instant
+from objstore.model.plural import counted
+from objstore.observability.metrics import Gauge, Totals
+from objstore.rpc.router import Router
+
+if TYPE_CHECKING:
+    from objstore.integrity.scrub.local import LocalScrub
+    from objstore.integrity.scrub.nodes import Nodes
+
+__all__ = ["Scrub"]
+
+_FIRST_PASS_S: Final = 600.0
+"""No scheduled pass starts this soon after the node, so short-lived servers never scrub."""
+_PRUNE_BATCH: Final = 100
+
+
+class Scrub:
+    """The scrub of one node."""
+
+    def __init__(self, parts: ScrubParts) -> None:
+        self.parts = parts
+        self.state = ScrubState()
+        """As of the last `refresh`."""
+        self.unrecoverable_count = 0
+        self.wake = asyncio.Event()
+        self.jobs = (_Scrubber(self), _ScrubStatus(self))
+        self._findings = Findings(parts.control)
+        self._first_pass_s = monotonic() + min(_FIRST_PASS_S, parts.settings.scrub_interval_s)
+
+    def register(self, router: Router) -> None:
+        method: Any
+        for method in calls.METHODS:
+            router.register(method, partial(self._serve, method.name))
+
+    async def command(self, change: Callable[[ScrubState], None]) -> None:
+        """Change the state on behalf of an operator."""
+        self.state = await change_state(self.parts.control, change)
+        self.wake.set()
+
+    async def refresh(self) -> None:
+        """Read the state, then count the list, so that the count includes everything that a finished pass found."""
+        state = await read_state(self.parts.control)
+        self.state, self.unrecoverable_count = state, await self._findings.count()
+
+    async def unrecoverable(
+        self, after: str = "", limit: int = _PRUNE_BATCH
+    ) -> tuple[list[tuple[str, Finding]], str | None]:
+        """Return a page of the list and the marker of the next one. Entries of deleted objects are removed on the way."""
+        entries = await self._findings.page(after, limit)
+        if not entries:
+            return [], None
+        from objstore.integrity.scrub.pruning import prune  # noqa: PLC0415 - see the module docstring
+
+        kept = await prune(self.parts, self.connect(), entries)
+        self.unrecoverable_count = await self._findings.count()
+        return kept, entries[-1][0] if len(entries) == limit else None
+
+    def next_pass(self, state: ScrubState, now: Instant) -> Instant | None:
+        due = state.due(now, self.parts.settings.scrub_interval_s)
+        wait_ms = int((self._first_pass_s - monotonic()) * MS_PER_SECOND)
+        return None if due is None else Instant(max(due, now + wait_ms))
+
+    def notice(self) -> str:
+        """Return the problem for the store's status. It is served without authentication, so it names no object."""
+        if not self.unrecoverable_count:
+            return ""
+        count = counted(self.unrecoverable_count, "damaged object")
+        return f"{count} cannot be repaired; `objstore-node scrub list` shows which"
+
+    def connect(self) -> Nodes:
+        from objstore.integrity.scrub.nodes import Nodes  # noqa: PLC0415 - see the module docstring
+
+        return Nodes(self.parts.control, self.parts.peers, self._serve)
+
+    async def _serve(self, method: str, request: Any) -> Any:
+        return await self._local.handlers[method](request)
+
+    @cached_property
+    def _local(self) -> LocalScrub:
+        from objstore.integrity.scrub.local import ClientLoad, LocalScrub  # noqa: PLC0415 - see the module docstring
+
+        parts = self.parts
+        return LocalScrub(parts.sites, parts.host, ClientLoad(self._totals, parts.is_streaming))
+
+    async def _totals(self) -> Totals:
+        if self.parts.gather is not None:
+            await self.parts.gather()
+        return self.parts.metrics.totals()
+
+
+class _Scrubber(Job):
+    """Starts scheduled passes, and runs the current one."""
+
+    name = "scrubber"
+    title = "scrub"
+    scope = Scope.COORDINATOR
+    interval_s = 2.0
+
+    def __init__(self, scrub: Scrub) -> None:
+        super().__init__()
+        self._scrub = scrub
+
+    async def work(self) -> JobState:
+        scrub = self._scrub
+        scrub.wake.clear()
+        state = await change_state(scrub.parts.control, self._start_if_due)
+        if state.current is not None and not state.is_paused:
+            from objstore.integrity.scrub.run import ScrubPass  # noqa: PLC0415 - see the module docstring
+
+            await ScrubPass(scrub.parts, scrub.connect(), state.current).run()
+            await scrub.refresh()
+        return JobState.IDLE
+
+    async def wait_for_work(self) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(self.interval_s):
+                await self._scrub.wake.wait()
+
+    async def status(self) -> JobStatus | None:
+        state = self._scrub.state
+        record = state.current or state.last
+        if record is None:
+            return None
+        is_running = state.current is not None and not state.is_paused
+        return JobStatus(is_running=is_running, done=record.objects, ended=state.last_complete)
+
+    def _start_if_due(self, state: ScrubState) -> None:
+        now = self._scrub.parts.clock.now()
+        if self._scrub.next_pass(state, now) == now:
+            state.start(now)
+
+
+class _ScrubStatus(Job):
+    """Keeps the status and the metrics of every node current. On the coordinator it also prunes the list, a page at a time."""
+
+    name = "scrub-status"
+    scope = Scope.NODE
+    interval_s = 10.0
+
+    def __init__(self, scrub: Scrub) -> None:
+        super().__init__()
+        self._scrub = scrub
+        self._after = ""
+
+    async def work(self) -> JobState:
+        scrub = self._scrub
+        await scrub.refresh()
+        if scrub.unrecoverable_count and scrub.parts.is_coordinator():
+            self._after = (await scrub.unrecoverable(self._after))[1] or ""
+        return JobState.IDLE
+
+    def gauges(self) -> Iterator[Gauge]:
+        scrub = self._scrub
+        clock, settings = scrub.parts.clock, scrub.parts.settings
+
+        def latest() -> PassRecord:
+            return scrub.state.current or scrub.state.last or PassRecord(0, Instant(0))
+
+        rows: dict[str, tuple[str, Callable[[], float]]] = {
+            "running": (
+                "1 while a scrub pass is running.",
+                lambda: scrub.state.current is not None and not scrub.state.is_paused,
+            ),
+            "paused": ("1 while the scrub is paused.", lambda: scrub.state.is_paused),
+            "progress_ratio": (
+                "Progress of the current or the last scrub pass, from 0 to 1.",
+                lambda: latest().percent / 100,
+            ),
+            "overdue": (
+                "1 if scrub passes are scheduled, but none has been complete for two intervals and one day.",
+                lambda: scrub.state.is_overdue(clock.now(), settings.scrub_interval_s),
+            ),
+            "last_complete_seconds": (
+                "Unix time at which the last complete scrub of the whole store ended; 0 before the first.",
+                lambda: scrub.state.last_complete / MS_PER_SECOND,
+            ),
+            "found": (
+                "Damaged shards, rows and catalog replicas that the current or the last scrub pass found.",
+                lambda: latest().found,
+            ),
+            "repaired": (
+                "Damaged shards, rows and catalog replicas that the current or the last scrub pass repaired.",
+                lambda: latest().repaired,
+            ),
+            "unrecoverable_objects": (
+                "Damaged objects that the scrub cannot repair.",
+                lambda: scrub.unrecoverable_count,
+            ),
+        }
+        for name, (meaning, read) in rows.items():
+            yield Gauge(f"objstore_scrub_{name}", meaning, read)

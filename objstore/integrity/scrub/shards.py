@@ -1,0 +1,258 @@
+"""Shard verification and repair.
+
+Shards are verified on the node that holds them, so only results cross the network. A fault counts as damage only if the
+partition's leader still has the same extent afterwards: a delete or a move changes the record before it touches the shards.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple
+
+import structlog
+
+from objstore.integrity.scrub.calls import Subject
+from objstore.integrity.scrub.parts import ScrubParts
+from objstore.integrity.scrub.report import Report
+from objstore.integrity.scrub.state import PassRecord
+from objstore.integrity.scrub.throttle import Throttle
+from objstore.metadata.sqlite.reference_walk import ReferencePosition
+from objstore.metadata.state_machine.records import RepairItem
+from objstore.model.errors import (
+    Corrupt,
+    DriveUnavailable,
+    NotFound,
+    ObjstoreError,
+    UnknownFormat,
+    UnreadableData,
+)
+from objstore.model.limits import MIB
+from objstore.model.names import BucketId, DriveId, ObjectKey, PartitionId, UploadId, VersionId
+from objstore.model.objects import BucketRecord, Extent, ExtentBody
+from objstore.replication.coding import shard_bytes
+from objstore.replication.locations import located, shard_ids
+from objstore.storage import ShardId
+from objstore.storage.format import PREFIX_BYTES
+
+__all__ = ["ShardScrub", "current_extent"]
+
+_STEP_BYTES: Final = 4 * MIB
+_STEP_SHARDS: Final = 16
+"""A step ends when one drive has reached either limit."""
+_READS_PER_DRIVE: Final = 4
+"""Half of a drive's threads, so that a client's read never waits for one."""
+_TIMEOUT_S: Final = 60.0
+_PARTS_TABLE: Final = 1
+"""`ReferencePosition.table` of the parts."""
+
+_log = structlog.get_logger("objstore.scrub")
+
+
+class _Shard(NamedTuple):
+    extent: Extent
+    shard_id: ShardId
+    slot: DriveId | None
+    """None if the record lists the shard as missing. The repair queue then has it."""
+
+    @property
+    def file_bytes(self) -> int:
+        extent = self.extent
+        block_bytes = min(extent.block_size, extent.size - self.shard_id.block * extent.block_size)
+        return PREFIX_BYTES + shard_bytes(extent.scheme, block_bytes)
+
+
+class _Faults:
+    """The shards of one extent that are not intact."""
+
+    def __init__(self) -> None:
+        self.damaged: dict[_Shard, Corrupt] = {}
+        self.absent: Counter[int] = Counter()
+        """By block: shards that the record lists as missing."""
+        self.is_partial = False
+        """Some shards could not be read because their drive is offline."""
+
+    def blocks(self, extent: Extent) -> list[int]:
+        """Return the blocks that need a repair. One that only waits in the repair queue needs none, unless it is lost."""
+        lost = (block for block, count in self.absent.items() if count > extent.scheme.m)
+        return sorted({*lost, *(shard.shard_id.block for shard in self.damaged)})
+
+
+async def current_extent(
+    parts: ScrubParts, partition: PartitionId, bucket: BucketRecord | None, subject: Subject
+) -> Extent | None:
+    """Return the extent that the leader now has for a version or part, or None if there is none."""
+    if bucket is None:
+        return None
+    if subject.upload_id:
+        before = ReferencePosition(
+            _PARTS_TABLE, subject.bucket_id, subject.upload_id, subject.part - 1
+        )
+        found, _ = await parts.catalog.readable(partition, before, limit=1)
+        wanted = subject.upload_id, subject.part
+        return next((r.extent for r in found if (r.upload_id, r.extent.part) == wanted), None)
+    try:
+        key, version_id = ObjectKey(subject.key), VersionId(subject.version_id)
+        version = (await parts.catalog.find(bucket, key, version_id)).version
+    except NotFound:
+        return None
+    return version.body.extent if version and isinstance(version.body, ExtentBody) else None
+
+
+class ShardScrub:
+    """The shard work of one pass."""
+
+    def __init__(
+        self, parts: ScrubParts, record: PassRecord, report: Report, throttle: Throttle
+    ) -> None:
+        self._parts = parts
+        self._record = record
+        self._report = report
+        self._throttle = throttle
+
+    async def scrub(
+        self, partition: PartitionId, extents: Sequence[tuple[Subject, Extent]]
+    ) -> None:
+        """Verify every shard of the extents, and repair or report those that are damaged."""
+        faults = await self._verify([extent for _, extent in extents])
+        for subject, extent in extents:
+            try:
+                await self._settle(partition, subject, extent, faults[extent])
+            except ObjstoreError as error:
+                self._record.skip(f"damaged shards were not repaired: {error.message}")
+
+    async def _settle(
+        self, partition: PartitionId, subject: Subject, extent: Extent, faults: _Faults
+    ) -> None:
+        # An extent can be moved or repaired meanwhile. Then the result for the new record counts.
+        for _ in range(3):
+            if not faults.blocks(extent):
+                if not faults.is_partial:
+                    await self._report.note_intact(subject, extent)
+                return
+            current = await self._current(partition, subject)
+            if current is None:
+                return
+            if current == extent:
+                await self._repair(partition, subject, extent, faults)
+                return
+            extent, faults = current, (await self._verify([current]))[current]
+        self._record.skip("an object was being moved while it was verified")
+
+    async def _repair(
+        self, partition: PartitionId, subject: Subject, extent: Extent, faults: _Faults
+    ) -> None:
+        record, lost = self._record, ""
+        for block in faults.blocks(extent):
+            damaged = {s: e for s, e in faults.damaged.items() if s.shard_id.block == block}
+            for shard, error in damaged.items():
+                _log.warning(
+                    "scrub_found", shard=shard.shard_id.name, drive=shard.slot, cause=error.message
+                )
+            try:
+                extent = await self._parts.repairer.repair_now(
+                    partition, self._item(subject, extent), block
+                )
+            except UnreadableData as error:
+                if await self._current(partition, subject) != extent:
+                    return
+                first = next(iter(damaged.values()), error)
+                lost = lost or f"block {block}: {error.message} ({first.message})"
+            except ObjstoreError as error:
+                record.skip(f"damaged shards were not repaired: {error.message}")
+            else:
+                await self._confirm(extent, block, [shard.shard_id for shard in damaged])
+            record.found += len(damaged)
+            await self._throttle.step(extent.block_size // extent.scheme.k)
+        if lost:
+            cause = f"part {subject.part}, {lost}" if subject.upload_id else lost
+            await self._report.add(partition, subject, cause, data_id=extent.data_id)
+        else:
+            await self._report.note_intact(subject, extent)
+
+    async def _confirm(self, extent: Extent, block: int, repaired: Sequence[ShardId]) -> None:
+        """Read the repaired shards back from where the record now has them."""
+        for shard in self._shards(extent, block):
+            if shard.shard_id in repaired:
+                if shard.slot is not None and await self._read(shard) is None:
+                    self._record.repaired += 1
+                else:
+                    self._record.skip("a damaged shard could not be rewritten; repair will retry")
+
+    async def _current(self, partition: PartitionId, subject: Subject) -> Extent | None:
+        bucket = await self._report.bucket(subject.bucket_id)
+        return await current_extent(self._parts, partition, bucket, subject)
+
+    def _item(self, subject: Subject, extent: Extent) -> RepairItem:
+        return RepairItem(
+            self._parts.clock.now(),
+            BucketId(subject.bucket_id),
+            ObjectKey(subject.key),
+            VersionId(subject.version_id) if subject.version_id else None,
+            UploadId(subject.upload_id) if subject.upload_id else None,
+            extent,
+        )
+
+    async def _verify(self, extents: Sequence[Extent]) -> dict[Extent, _Faults]:
+        faults = {extent: _Faults() for extent in extents}
+        for version in {extent.ring_version for extent in extents}:
+            await self._parts.locations.catch_up(version)
+        for step, drive_bytes in self._steps(extents):
+            await asyncio.gather(
+                *(
+                    self._read_each(shards[first::_READS_PER_DRIVE], faults)
+                    for shards in step.values()
+                    for first in range(min(len(shards), _READS_PER_DRIVE))
+                )
+            )
+            await self._throttle.step(drive_bytes)
+        return faults
+
+    def _steps(
+        self, extents: Sequence[Extent]
+    ) -> Iterator[tuple[dict[DriveId | None, list[_Shard]], int]]:
+        """Yield the shards of each step by drive, and the most bytes that one drive reads."""
+        step: dict[DriveId | None, list[_Shard]] = defaultdict(list)
+        sizes: Counter[DriveId | None] = Counter()
+        for extent in extents:
+            for block in range(extent.blocks_count):
+                for shard in self._shards(extent, block):
+                    step[shard.slot].append(shard)
+                    sizes[shard.slot] += shard.file_bytes
+                most_bytes = max(sizes.values())
+                if most_bytes >= _STEP_BYTES or max(map(len, step.values())) >= _STEP_SHARDS:
+                    yield step, most_bytes
+                    step, sizes = defaultdict(list), Counter()
+        if step:
+            yield step, max(sizes.values())
+
+    def _shards(self, extent: Extent, block: int) -> list[_Shard]:
+        slots = located(self._parts.locations, extent, block)
+        return [_Shard(extent, *pair) for pair in zip(shard_ids(extent, block), slots, strict=True)]
+
+    async def _read_each(self, shards: Sequence[_Shard], faults: dict[Extent, _Faults]) -> None:
+        for shard in shards:
+            found = faults[shard.extent]
+            if shard.slot is None:
+                found.absent[shard.shard_id.block] += 1
+            elif (error := await self._read(shard)) is None:
+                continue
+            elif isinstance(error, Corrupt) and not isinstance(error, UnknownFormat):
+                found.damaged[shard] = error
+            else:
+                found.is_partial = True
+                self._record.skip(f"shards on drive {shard.slot} were not read: {error.message}")
+
+    async def _read(self, shard: _Shard) -> ObjstoreError | None:
+        drive = None if shard.slot is None else self._parts.drives.get(shard.slot)
+        if drive is None:
+            return DriveUnavailable("the drive is offline")
+        try:
+            async with asyncio.timeout(_TIMEOUT_S):
+                await drive.verify(shard.shard_id)
+        except TimeoutError:
+            return DriveUnavailable("the drive does not respond")
+        except ObjstoreError as error:
+            return error
+        return None

@@ -1,0 +1,179 @@
+"""The scrub's state: one item of the control store, which holds the operator's commands and the checkpoint of the current pass.
+
+Any node changes it on behalf of an operator while the coordinator saves its progress, so every change is a compare-and-set.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from enum import IntEnum
+from typing import Final, Literal, TypeAlias
+
+from msgspec import Struct
+
+from objstore.cluster.control.store import ControlStore
+from objstore.model.errors import Corrupt, OperationAborted
+from objstore.model.instant import MS_PER_SECOND, Instant
+from objstore.model.names import DriveId
+from objstore.model.objects import BucketRecord
+from objstore.model.versioned import RecordCodec
+
+__all__ = ["PassRecord", "Phase", "Result", "ScrubState", "change_state", "read_state"]
+
+_KEY: Final = "scrub/state"
+_SKIPPED_MAX: Final = 20
+_REASON_CHARS_MAX: Final = 300
+_OBJECT_WEIGHT_BYTES: Final = 256 * 1024
+"""For the progress estimate, an object costs as much time as reading this many bytes."""
+_RETRY_S: Final = 24 * 3600.0
+"""An incomplete pass is repeated after this time, unless the interval is shorter."""
+
+Result: TypeAlias = Literal["running", "complete", "incomplete", "cancelled"]
+
+
+class Phase(IntEnum):
+    """The steps of a pass, in order."""
+
+    FILES = 0
+    """Read each catalog file from its drive and check its structure."""
+    OBJECTS = 1
+    """Verify the catalog rows and the shards that they refer to."""
+    OTHER_ROWS = 2
+    """Verify the rows of all buckets, before a pass over one bucket replaces a catalog file."""
+    REPLACE = 3
+    """Replace the catalog files that are still damaged."""
+    DONE = 4
+
+
+class PassRecord(Struct, array_like=True):
+    """The scope, position and counters of one pass."""
+
+    number: int
+    started: Instant
+    bucket: str = ""
+    """Empty for the whole store."""
+    bucket_id: bytes = b""
+    ended: Instant = Instant(0)
+    result: Result = "running"
+    phase: Phase = Phase.FILES
+    files_done: list[DriveId] = []
+    partition: int = 0
+    position: bytes = b""
+    objects: int = 0
+    objects_total: int = 0
+    size_bytes: int = 0
+    size_bytes_total: int = 0
+    found: int = 0
+    repaired: int = 0
+    unrecoverable: int = 0
+    skipped: list[str] = []
+    """Why the pass is incomplete."""
+    unverified: list[DriveId] = []
+    """Drives whose catalog was not read in full."""
+    damaged: dict[DriveId, list[int]] = {}
+    """Catalog files that need replacing, with their damaged partitions. -1 stands for the file's structure."""
+    lost_partitions: list[int] = []
+    """Partitions with a row that is damaged in every replica. They cannot be copied to a new replica."""
+
+    @property
+    def percent(self) -> float:
+        """The estimated progress. The totals are those at the start, so only the end of the pass reports 100."""
+        if self.result in {"complete", "incomplete"}:
+            return 100.0
+        done = self.size_bytes + self.objects * _OBJECT_WEIGHT_BYTES
+        total = self.size_bytes_total + self.objects_total * _OBJECT_WEIGHT_BYTES
+        return min(99.9, round(100 * done / max(1, total), 1))
+
+    def skip(self, reason: str) -> None:
+        """Record that something could not be verified or repaired."""
+        reason = reason[:_REASON_CHARS_MAX]
+        if reason not in self.skipped and len(self.skipped) < _SKIPPED_MAX:
+            self.skipped.append(reason)
+
+
+class ScrubState(Struct, array_like=True):
+    """The current pass, the previous one, and the times from which the next one is scheduled."""
+
+    is_paused: bool = False
+    current: PassRecord | None = None
+    last: PassRecord | None = None
+    last_started: Instant = Instant(0)
+    """The start of the last pass over the whole store, whatever its result."""
+    last_complete: Instant = Instant(0)
+    """The end of the last complete pass over the whole store."""
+    retry_after: Instant = Instant(0)
+    """The end of the last pass over the whole store if it was incomplete, otherwise 0."""
+    first_started: Instant = Instant(0)
+
+    def start(self, now: Instant, bucket: BucketRecord | None = None) -> None:
+        """Start a pass, or continue the current one if it has the same scope. Raises `OperationAborted` if it has another."""
+        name, bucket_id = ("", b"") if bucket is None else (bucket.name, bucket.bucket_id)
+        if self.current is None:
+            number = 1 if self.last is None else self.last.number + 1
+            self.current = PassRecord(number, now, name, bucket_id)
+        elif self.current.bucket_id != bucket_id:
+            scope = f"bucket {self.current.bucket}" if self.current.bucket else "the whole store"
+            raise OperationAborted(
+                f"A scrub of {scope} is in progress. Wait for it, or stop it with `objstore-node scrub cancel`."
+            )
+        self.is_paused = False
+        self.first_started = self.first_started or now
+
+    def finish(self, now: Instant, result: Result) -> None:
+        """End the current pass, if there is one."""
+        record = self.current
+        if record is None:
+            return
+        record.ended, record.result = now, result
+        self.current, self.last = None, record
+        if not record.bucket:
+            self.last_started = record.started
+            self.retry_after = now if result == "incomplete" else Instant(0)
+            if result == "complete":
+                self.last_complete = now
+
+    def due(self, now: Instant, interval_s: float) -> Instant | None:
+        """Return when the next scheduled pass starts, or None if none is scheduled."""
+        if not interval_s or self.is_paused or self.current is not None:
+            return None
+        interval_ms = int(interval_s * MS_PER_SECOND)
+        if not self.last_started or self.last_started > now + interval_ms:
+            return now  # The first pass, or the last one ran while the clock was far ahead.
+        due = self.last_started + interval_ms
+        if self.retry_after:
+            due = min(due, self.retry_after + int(_RETRY_S * MS_PER_SECOND))
+        return Instant(max(now, due))
+
+    def is_overdue(self, now: Instant, interval_s: float) -> bool:
+        since = self.last_complete or self.first_started
+        return (
+            bool(interval_s and since) and now - since > (2 * interval_s + _RETRY_S) * MS_PER_SECOND
+        )
+
+
+_CODEC: Final = RecordCodec(ScrubState, version=1)
+
+
+async def read_state(control: ControlStore) -> ScrubState:
+    return (await _read(control))[0]
+
+
+async def change_state(control: ControlStore, change: Callable[[ScrubState], None]) -> ScrubState:
+    """Apply a change to the latest state and return the result. `change` runs again after a conflict."""
+    while True:
+        state, revision = await _read(control)
+        before = _CODEC.encode(state)
+        change(state)
+        value = _CODEC.encode(state)
+        if value == before or await control.put(_KEY, value, expected_revision=revision):
+            return state
+
+
+async def _read(control: ControlStore) -> tuple[ScrubState, int]:
+    item = await control.get(_KEY)
+    if item is None:
+        return ScrubState(), 0
+    try:
+        return _CODEC.decode(item.value), item.revision
+    except Corrupt:
+        return ScrubState(), item.revision  # Only the schedule and the position are lost.

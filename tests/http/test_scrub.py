@@ -1,0 +1,313 @@
+"""The scrub of a whole node: its commands, its schedule, and what it reports."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+from random import Random
+
+import anyio
+import pytest
+
+from objstore.integrity.scrub import replacement, report, rows, run, service, throttle
+from objstore.model.errors import StorageFull
+from objstore.storage.format import CHUNK_BYTES, PREFIX_BYTES
+from objstore.storage.posix_drive import PosixDrive
+from tests.kit.clients.scrub import ScrubClient
+from tests.kit.machines import corruptions as damage
+from tests.kit.s3_twin.arena import quick_directory
+
+BODY = Random(1).randbytes(200_000)
+CODED = Random(2).randbytes(600_000)
+DAY_MS = 86_400_000
+
+
+@pytest.fixture(autouse=True)
+def _unthrottled(monkeypatch):
+    monkeypatch.setattr(throttle, "_BUSY_PERCENT", 100)
+    monkeypatch.setattr(throttle, "_POLL_S", 0.01)
+    monkeypatch.setattr(replacement, "_POLL_S", 0.1)
+    monkeypatch.setattr(service._Scrubber, "interval_s", 0.02)
+
+
+@pytest.fixture
+def store(opener):
+    """Return a function that runs a story on a store, and the store's directories. The store persists between stories."""
+    with quick_directory() as folder:
+
+        def make(count):
+            directories = [folder / f"d{number}" for number in range(count)]
+
+            def play(story, **storage):
+                async def main():
+                    async with opener(*directories, **storage) as web:
+                        return await story(web, ScrubClient(web))
+
+                return anyio.run(main)
+
+            return play, directories
+
+        yield make
+
+
+@pytest.fixture
+def on_verify(monkeypatch):
+    """Give a list of coroutine functions, of which each verification of a shard first runs one."""
+    hooks, verify = [], PosixDrive.verify
+
+    async def hooked(self, shard_id):
+        if hooks:
+            await hooks.pop(0)()
+        return await verify(self, shard_id)
+
+    monkeypatch.setattr(PosixDrive, "verify", hooked)
+    return hooks
+
+
+def counts(result):
+    return result["result"], result["found"], result["repaired"], result["unrecoverable"]
+
+
+def row_of(directory, key):
+    return next(r for r in damage.catalog_rows(directory) if r.values.get("key") == key.encode())
+
+
+def test_unrecoverable_objects_are_named_until_they_are_deleted_overwritten_or_healed(store):
+    play, directories = store(1)
+    keys = ["deleted", "healed", "overwritten"]
+
+    async def write(_web, client):
+        for key in keys:
+            await client.put(key, BODY)
+        await client.put("inline", b"small")
+        await client.put("intact", BODY)
+        return await client.upload("open", BODY, is_open=True), await client.upload("done", BODY)
+
+    open_upload, _ = play(write)
+    intact = row_of(directories[0], "intact").data_id
+    (healed,) = damage.shard_files(directories, row_of(directories[0], "healed").data_id)
+    for path in damage.shard_files(directories):
+        if not path.name.startswith(intact):
+            damage.flip(path, PREFIX_BYTES)
+    damage.damage_row(directories[0], row_of(directories[0], "inline"), Random(1), "data")
+
+    async def find(web, client):
+        assert counts(await client.run()) == ("complete", 6, 0, 6)
+        for key in ("deleted", "inline"):
+            response = await web.ask("GET", f"/box/{key}")
+            assert (response.status, response.code) == (500, "InternalError")
+            assert "damaged and cannot be reconstructed" in response.element("Message")
+
+    async def clear(web, client):
+        listed = {one["key"]: one for one in await client.unrecoverable()}
+        assert sorted(listed) == ["deleted", "done", "healed", "inline", "open", "overwritten"]
+        assert (listed["open"]["version_id"], listed["open"]["upload_id"]) == ("", open_upload)
+        assert (listed["done"]["bucket"], listed["done"]["version_id"]) == ("box", "null")
+        assert "inline data does not match" in listed["inline"]["cause"]
+        assert "6 damaged objects" in (await client.call("GET", "cluster"))["problems"]["scrub"]
+        assert b"objstore_scrub_unrecoverable_objects 6.0" in web.node.metrics.exposition()[0]
+        await web.ask("DELETE", "/box/deleted")
+        await web.ask("DELETE", "/box/done")
+        await web.ask("DELETE", "/box/open", [("uploadId", open_upload)])
+        await client.put("overwritten", BODY)
+        await client.put("inline", b"again")
+        assert [one["key"] for one in await client.unrecoverable()] == ["healed"]
+        damage.flip(healed, PREFIX_BYTES)
+        assert counts(await client.run()) == ("complete", 0, 0, 0)
+        assert await client.unrecoverable() == []
+        assert (await client.call("GET", "cluster"))["problems"] == {}
+
+    play(find)
+    play(clear)
+
+
+def test_the_list_is_bounded_and_a_damaged_page_makes_the_pass_incomplete(store, monkeypatch):
+    play, directories = store(1)
+    monkeypatch.setattr(report, "FINDINGS_MAX", 2)
+
+    async def overflow(web, client):
+        for number in range(3):
+            await client.put(str(number), BODY)
+        for path in damage.shard_files(directories):
+            path.unlink()
+        assert counts(await client.run()) == ("complete", 3, 0, 3)
+        assert len(await client.unrecoverable()) == 2
+        for number in range(3):
+            await web.ask("DELETE", f"/box/{number}")
+        assert await client.unrecoverable() == []
+        await client.put("key-on-the-page", b"small")
+
+    async def unreadable(_web, client):
+        result = await client.run()
+        assert result["result"] == "incomplete"
+        assert "the table objects cannot be read" in result["skipped"][0]
+        assert {one["bucket"] for one in await client.unrecoverable()} == {"", "box"}
+
+    play(overflow)
+    catalog = directories[0] / "catalog.sqlite"
+    damage.flip(catalog, catalog.read_bytes().index(b"key-on-the-page") // 4096 * 4096, bit=7)
+    play(unreadable)
+
+
+def test_shards_are_repaired_and_faults_of_drives_are_not_damage(store, on_verify, monkeypatch):
+    play, directories = store(4)
+
+    async def story(web, client):
+        await client.put("coded", CODED)
+        paths = damage.shard_files(directories)
+        before = [path.read_bytes() for path in paths]
+
+        # One missing and one corrupt shard; then a bit flip in a different chunk of every shard.
+        paths[0].unlink()
+        damage.flip(paths[3], PREFIX_BYTES)
+        assert counts(await client.run()) == ("complete", 2, 2, 0)
+        for number, path in enumerate(paths):
+            damage.flip(path, PREFIX_BYTES + number * CHUNK_BYTES)
+        assert counts(await client.run()) == ("complete", 4, 4, 0)
+        assert [path.read_bytes() for path in paths] == before
+
+        async def full(_self, _shards):
+            raise StorageFull("drive is full")
+
+        # A shard that no drive accepts goes to the durable repair queue.
+        paths[1].unlink()
+        with monkeypatch.context() as patch:
+            patch.setattr(PosixDrive, "write", full)
+            assert counts(await client.run()) == ("incomplete", 1, 0, 0)
+            assert (await client.call("GET", "activity"))["jobs"][0]["left"] == 1
+
+        async def overwrite():
+            await client.put("coded", b"small")
+            for path in paths:
+                path.unlink(missing_ok=True)
+
+        on_verify.append(overwrite)
+        assert counts(await client.run()) == ("complete", 0, 0, 0)
+        assert not on_verify
+
+        await client.put("coded", CODED)
+        complete = (await client.call("GET", "scrub"))["last_complete"]
+        web.clock.at += 1000
+        directories[0].rename(directories[0].with_name("unmounted"))
+        result = await client.run()
+        assert counts(result) == ("incomplete", 0, 0, 0)
+        assert any("were not read" in reason for reason in result["skipped"])
+        assert (await client.call("GET", "scrub"))["last_complete"] == complete
+
+    play(story)
+
+
+def test_replicas_that_are_all_damaged_repair_each_other(store):
+    play, directories = store(3)
+    keys = ["a", "b", "c", "lost"]
+
+    async def write(web, client):
+        await web.ask("PUT", "/other")
+        for key in keys:
+            await client.put(key, key.encode() * 100)
+        await client.replicated(directories)
+
+    async def by_rows(web, client):
+        assert counts(await client.run()) == ("complete", 4, 3, 1)
+        assert [one["key"] for one in await client.unrecoverable()] == ["lost"]
+        for key in keys[:3]:
+            assert (await web.ask("GET", f"/box/{key}")).body == key.encode() * 100
+        await web.ask("DELETE", "/box/lost")
+        await client.replicated(directories)
+        assert await client.unrecoverable() == []
+
+    async def by_files(web, client):
+        assert counts(await client.run(bucket="other")) == ("complete", 0, 0, 0)
+        assert counts(await client.run(bucket="box")) == ("complete", 2, 2, 0)
+        assert counts(await client.run()) == ("complete", 0, 0, 0)
+        assert (await web.ask("GET", "/box")).body.count(b"<Key>") == 3
+
+    play(write)
+    for directory, key, column in zip(directories, keys, ("data", "record", "size"), strict=False):
+        damage.damage_row(directory, row_of(directory, key), Random(1), column)
+        damage.damage_row(directory, row_of(directory, "lost"), Random(2), "data")
+    play(by_rows)
+    for directory in directories[:2]:
+        damage.damage_file(directory, "key flipped", Random(directory.name))
+    play(by_files)
+
+
+def test_a_pass_can_be_paused_resumed_after_a_restart_and_cancelled(store, on_verify, monkeypatch):
+    play, _ = store(1)
+    monkeypatch.setattr(rows, "_ROWS_MAX", 1)
+    monkeypatch.setattr(run, "_CHECKPOINT_S", 0.0)
+    monkeypatch.setattr(throttle, "_POLL_S", 1e-9)
+    monkeypatch.setattr(throttle, "pause_after", lambda *_, **__: 0.0)
+    verified = []
+
+    async def count():
+        verified.append(1)
+
+    async def interrupt(web, client):
+        await web.ask("PUT", "/other")
+        for number in range(6):
+            await client.put(str(number), BODY)
+        on_verify.extend([count, count, count, lambda: client.command("pause")])
+        await client.command("start")
+        status = await client.until(lambda status: status["state"] == "paused")
+        current = status["current"]
+        assert (current["objects"], current["objects_total"], current["percent"]) == (3, 6, 50)
+        assert (await client.command("start", bucket="other"))["code"] == "OperationAborted"
+
+    async def resume(_web, client):
+        assert (await client.call("GET", "scrub"))["state"] == "paused"
+        on_verify.extend([count] * 6)
+        await client.command("resume")
+        last = (await client.until(lambda status: status["state"] == "idle"))["last"]
+        assert (last["result"], last["objects"], last["bytes"]) == ("complete", 6, 6 * len(BODY))
+        assert len(verified) == 6
+        on_verify[:] = [lambda: client.command("cancel")]
+        assert (await client.run())["result"] == "cancelled"
+        assert (await client.run(bucket="other"))["objects"] == 0
+
+    play(interrupt)
+    play(resume)
+
+
+def test_passes_follow_the_schedule_but_not_in_a_short_lived_server(store, monkeypatch):
+    play, directories = store(1)
+
+    async def no_pass(_web, client):
+        await asyncio.sleep(0.1)
+        status = await client.call("GET", "scrub")
+        assert (status["state"], status["last"]) == ("idle", None)
+        return status["next"]
+
+    async def scheduled(web, client):
+        first = await client.until(lambda status: status["last_complete"])
+        assert first["next"] == "2025-06-29T15:06:40.000Z"
+        web.clock.at += 14 * DAY_MS
+        await client.until(lambda status: status["last"]["number"] == 2)
+
+    assert play(no_pass) is not None
+    monkeypatch.setattr(service, "_FIRST_PASS_S", 0.0)
+    assert play(no_pass, scrub_interval_s=0) is None
+    shutil.rmtree(directories[0])
+    play(scheduled)
+
+
+def test_bad_commands_change_nothing(store):
+    async def story(web, client):
+        for body, code in (
+            ({"action": "start", "bucket": "missing"}, "NoSuchBucket"),
+            ({"action": "start", "bucket": "\u00e9/\0"}, "NoSuchBucket"),
+            ({"action": "pause", "bucket": "box"}, "InvalidParameter"),
+            ({"action": "faster"}, "InvalidParameter"),
+            ({}, "InvalidParameter"),
+        ):
+            assert (await client.call("POST", "scrub", body))["code"] == code
+        for query in ({"limit": "0"}, {"after": os.sep}):
+            assert "code" in await client.call("GET", "scrub/unrecoverable", **query)
+        other = ScrubClient(web.as_user("ann-key", "ann-secret-0123"))
+        assert (await other.command("pause"))["code"] == "AccessDenied"
+        assert (await other.call("GET", "scrub/unrecoverable"))["code"] == "AccessDenied"
+        status = await client.command("cancel")
+        assert (status["state"], status["last"]) == ("idle", None)
+
+    store(1)[0](story)
