@@ -225,6 +225,28 @@ groups:
           summary: Repair is not finishing.
           description: "The repair queue of {{ $labels.job }} has not been empty for 6 hours."
           runbook: docs/runbook.md#objstorerepairbacklog
+      - alert: ObjstoreDataUnrecoverable
+        expr: max by (namespace, job) (objstore_scrub_unrecoverable_objects) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: Objects are damaged beyond repair.
+          description: "The scrub cannot repair {{ $value }} objects of {{ $labels.job }}."
+          runbook: docs/runbook.md#objstoredataunrecoverable
+      - alert: ObjstoreScrubFoundDamage
+        expr: max by (namespace, job) (objstore_scrub_found > (objstore_scrub_found offset 6h or 0 * objstore_scrub_found))
+        labels: {severity: warning}
+        annotations:
+          summary: The scrub has found damaged data.
+          description: "The scrub has found {{ $value }} damaged shards or catalog entries in {{ $labels.job }}."
+          runbook: docs/runbook.md#objstorescrubfounddamage
+      - alert: ObjstoreScrubOverdue
+        expr: max by (namespace, job) (objstore_scrub_overdue) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: The scrub is not completing.
+          description: "{{ $labels.job }} has had no complete scrub for two intervals."
+          runbook: docs/runbook.md#objstorescruboverdue
       - alert: ObjstoreJobFailing
         expr: increase(objstore_job_errors[15m]) > 0
         for: 30m

@@ -121,6 +121,7 @@ _ELSEWHERE = {
     "cluster": "objstore.cli.cluster.commands",
     "lifecycle": "objstore.cli.admin.lifecycle",
     "master-keys": "objstore.cli.master_keys",
+    "scrub": "objstore.cli.scrub",
     "server": "objstore.cli.server",
 }
 """Commands that stand in modules of their own, and in which: `serve` starts without loading them."""

@@ -412,6 +412,18 @@ class StorageSettings:
         default=6 * 3_600.0,
         danger="A sweep lists every file and reads the whole catalog, at a throttled rate.",
     )
+    scrub_interval_s: float = _setting(
+        Kind.SECONDS,
+        "Interval between the starts of two scrub passes, which verify all data and repair it. 0 turns scheduled passes off.",
+        default=14.0 * _DAY_S,
+        danger="Without the scrub, damage in data that no client reads can accumulate until it cannot be repaired.",
+    )
+    scrub_rate_bytes: int = _setting(
+        Kind.BYTES,
+        "Maximum number of bytes per second that the scrub reads from each drive.",
+        default=64 * MIB,
+        danger="At a low rate, a pass can take longer than the interval.",
+    )
     reserve_bytes: int = _setting(
         Kind.BYTES,
         "Free space to keep on each drive. Below it, writes are rejected and deletes still work. 0 selects 2% of the "

@@ -141,9 +141,10 @@ def _limits(settings: Settings) -> Iterator[str]:
     delays = {
         "drain_delay_s": listen.drain_delay_s,
         "abort_idle_uploads_s": storage.abort_idle_uploads_s,
+        "scrub_interval_s": storage.scrub_interval_s,
     }
     yield from (f"{name}: must not be negative" for name, value in delays.items() if value < 0)
-    for name in ("sweep_age_s", "sweep_every_s"):
+    for name in ("sweep_age_s", "sweep_every_s", "scrub_rate_bytes"):
         if getattr(storage, name) <= 0:
             yield f"{_documented(name)}: must be greater than 0"
     if listen.connections_max < 1:

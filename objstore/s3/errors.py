@@ -1,7 +1,7 @@
 """S3 error responses: maps the store's errors to code, status, message, document and headers.
 
 There is one row for each leaf class of `objstore.model.errors`. A leaf without a row falls back to its family, but a test
-requires the row. Server faults (corruption, bugs, missing quorums) return S3's standard message and no internal details. The
+requires the row. Server faults (corruption, bugs, missing quorums) return a fixed message and no internal details. The
 drive, node and bytes concerned go only to the log.
 
 An error's details become child elements of the document, with Pascal-case names. Details whose names start with `header_` become
@@ -51,6 +51,12 @@ def _unavailable(code: str, message: str) -> S3ErrorCode:
 
 _BUSY: Final = _unavailable("SlowDown", "Please reduce your request rate.")
 _AWAY: Final = _unavailable("ServiceUnavailable", "Please try again.")
+_DAMAGED: Final = S3ErrorCode(
+    "InternalError",
+    500,
+    "The stored data is damaged and cannot be reconstructed. Restore it from a backup or upload it again.",
+    is_internal=True,
+)
 
 _BAD_REQUESTS: Final[dict[type[ObjstoreError], tuple[str, str]]] = {
     model.InvalidRequest: ("InvalidRequest", "Invalid Request"),
@@ -387,11 +393,11 @@ ERROR_CODES: Final[dict[type[ObjstoreError], S3ErrorCode]] = {
     ),
     # --- damage, gaps, bugs
     model.Corrupt: _internal(),
-    model.CorruptRecord: _internal(),
+    model.CorruptRecord: _DAMAGED,
     model.CorruptShard: _internal(),
     model.ShardMissing: _internal(),
     model.UnknownFormat: _internal(),
-    model.UnreadableData: _internal(),
+    model.UnreadableData: _DAMAGED,
     model.InvariantError: _internal(),
     model.Unsupported: S3ErrorCode("NotImplemented", 501, "This is not implemented."),
     model.NotImplementedByStore: S3ErrorCode(

@@ -18,6 +18,7 @@ from objstore.cluster.ring_builder import PlacementError
 from objstore.config.root_keys import RootKeys
 from objstore.config.settings import Settings
 from objstore.drives.ephemeral import ephemeral_directories
+from objstore.integrity.scrub.service import Scrub
 from objstore.jobs.activity import JobActivity
 from objstore.jobs.clock_guard import TRUSTED_TIME, ClockGuard
 from objstore.jobs.job import Job
@@ -40,6 +41,7 @@ from objstore.server.http.listener import AsgiApp
 from objstore.server.initial_buckets import BucketDirectories, create_configured_buckets
 from objstore.server.jobs import node_jobs
 from objstore.server.request_path import Process, RequestPath, new_ids, open_request_path
+from objstore.server.scrub import open_scrub
 
 if TYPE_CHECKING:
     from objstore.server.workers.group import WorkerGroup
@@ -109,19 +111,19 @@ async def open_node(
             metrics, clock, backend.control, backend.directories.node_id, gather=gather
         )
         jobs = node_jobs(backend, path, repairer, started_at=started_at, trusted_now=guard.earliest)
+        jobs.append(_key_monitor(process, path))
+        scrub = open_scrub(backend, path, repairer, readiness, gather)
         runner = JobRunner(
-            [*jobs, _key_monitor(process, path), guard, history, *([folders] if folders else [])],
+            [*jobs, *scrub.jobs, guard, history, *([folders] if folders else [])],
             None if backend.peers is None else backend.is_coordinator,
         )
         metrics.add(*runner.gauges())
-        activity = JobActivity(runner, () if backend.peers is None else backend.peers.others)
-        if backend.peers is not None:
-            activity.register(backend.peers.router)
+        activity = _job_activity(runner, backend)
         await process.start(runner.run)
 
         app = path.gateway.application(backend.settings, endpoints)
         console.make = partial(
-            _make_console, backend, path, app, readiness, activity, history, guard
+            _make_console, backend, path, app, readiness, activity, history, guard, scrub
         )
         readiness.become_ready()
         notices = tuple(_notices(backend, folders))
@@ -220,6 +222,13 @@ async def _open_endpoints(
     return endpoints, workers
 
 
+def _job_activity(runner: JobRunner, backend: Backend) -> JobActivity:
+    activity = JobActivity(runner, () if backend.peers is None else backend.peers.others)
+    if backend.peers is not None:
+        activity.register(backend.peers.router)
+    return activity
+
+
 def _process_gauges(fast_path: FastPath | None, workers: WorkerGroup | None) -> Iterator[Gauge]:
     yield Gauge(
         "objstore_requests_recognised",
@@ -241,11 +250,14 @@ def _make_console(  # noqa: PLR0913, PLR0917 - the sources of the admin API
     activity: JobActivity,
     history: History,
     guard: ClockGuard,
+    scrub: Scrub,
 ) -> ConsoleApps:
+    from objstore.console.admin.scrub import ScrubView
     from objstore.server.admin_operations import store_operations
     from objstore.server.console.mount import mount_console
 
     operations = list(store_operations(backend, path, readiness, activity, history, guard))
+    operations += ScrubView(scrub).operations()
     apps = mount_console(path.parts, path.gateway, app, operations)
     wrap = path.gateway.instruments.wrap
     return apps._replace(console=wrap(apps.console, "console"), api=wrap(apps.api, "admin"))

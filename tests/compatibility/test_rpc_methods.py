@@ -40,6 +40,18 @@ RECOVERY = RECOVERED | {
     "lost_nodes": ["b:1"],
     "obstacle": "",
 }
+ROW_ADDRESS = {"drive": "d", "partition": 7, "position": [b"bucket", 3, [b"key", -5]]}
+ROW_COPY = {"applied": 9, "is_damaged": False, "columns": {"size": 1}, "inline": b"x"}
+ROW_SLICE = {
+    "applied": 9,
+    "digest": b"digest",
+    "end": [b"bucket", 2, [b"key"]],
+    "faults": [{"cause": "c", "subject": {"key": b"key"}, "position": None, "hides_rows": False}],
+    "extents": [[{"upload_id": "u", "part": 1}, [b"data", 1, 5, 4, [1, 2], 1, []]]],
+    "multipart": [{"bucket_id": b"bucket", "key": b"key", "version_id": "null", "upload_id": "u"}],
+    "objects": 1,
+    "inline_bytes": 0,
+}
 ADDED = {
     "clock.accept": (Method, [b""], [b""]),
     "clock.estimate": (Method, [b""], [pack(1_800_000_000_000)]),
@@ -101,6 +113,29 @@ ADDED = {
     ),
     "replicas.acknowledged": (Method, [pack(["r"])], [pack({"r": {0: 7}})]),
     "replicas.availability": (Method, [b""], [pack([[0, 7], 2])]),
+    "scrub.is_busy": (SizedMethod, [b""], [pack(True)]),
+    "scrub.survey": (
+        SizedMethod,
+        [pack({"bucket_id": b"bucket"})],
+        [pack({"d": {"path": "/a", "partitions": {7: [9, True, 1, 5]}, "damage": ""}})],
+    ),
+    "scrub.check_file": (
+        SizedMethod,
+        [pack({"drive": "d", "offset": 0})],
+        [pack({"read_bytes": 1, "is_last": True, "damage": ""})],
+    ),
+    "scrub.read_slice": (
+        SizedMethod,
+        [pack({"drive": "d", "partition": 7, "after": [b"", 0, []], "bucket_id": b""})],
+        [pack(ROW_SLICE)],
+    ),
+    "scrub.read_row": (SizedMethod, [pack(ROW_ADDRESS)], [pack(ROW_COPY)]),
+    "scrub.write_row": (
+        SizedMethod,
+        [pack({"address": ROW_ADDRESS, "row": ROW_COPY})],
+        [pack(True)],
+    ),
+    "scrub.replace_file": (SizedMethod, [pack("d")], [b""]),
     "steward.relay": (
         Method,
         [pack(["n", ["r"], {0: 1}, {}, ["m"], {}, {}, 1, [2], 3])],

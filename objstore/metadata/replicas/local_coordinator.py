@@ -102,7 +102,7 @@ class LocalCoordinator(ReplicaHost):
 
     def _missing_leaders(self) -> dict[PartitionId, ReplicaId]:
         """Choose leaders for the partitions whose leader is not usable, or did not begin to serve in time."""
-        usable, answering, now = self._usable(), self._answering(), monotonic()
+        usable, answering, now = self._may_lead(), self._answering(), monotonic()
         full = {store.replica for store in self.stores if store.is_full}
         leading = {store.replica for store in self._serving.values()}
         is_settled = len(self._serving) == len(self._voters) and leading <= usable
@@ -191,7 +191,7 @@ class LocalCoordinator(ReplicaHost):
 
     async def _level(self) -> None:
         """Let drives lead evenly again, once everything else is in order."""
-        well = self._usable()
+        well = self._may_lead()
         now = monotonic()
         self.balance.observe(well - self._low.replicas, now)
         handed_over, self._handed_over = self._handed_over, {}

@@ -304,6 +304,10 @@ class ReplicaStore:
         await done.wait()
         return found[0]
 
+    async def between_rounds(self, change: Callable[[apsw.Connection], T]) -> T:
+        """Call `change` with the writer's connection, on its thread and outside any transaction. Waits like `survey`."""
+        return await self.survey(lambda _logs: change(self._connection))
+
     def post(self, event: Event) -> None:
         """Queue an event; from any thread."""
         self._queue.put(event)

@@ -45,6 +45,7 @@ from objstore.membership.restored_buckets import RestoredBuckets
 from objstore.membership.root_keys import record_root_key, shared_root_keys
 from objstore.membership.standalone_migration import forget_control
 from objstore.metadata.nodes.node import CatalogNode
+from objstore.metadata.replicas.host import ReplicaHost
 from objstore.metadata.replicas.statistics import ReplicaStatistics
 from objstore.model.limits import INLINE_BYTES_REPLICATED
 from objstore.model.names import BucketId
@@ -95,6 +96,9 @@ class ClusterBackend(Backend):
 
     def catalog_writers(self) -> Iterable[CatalogStats]:
         return [store.stats for store in self.node.host.stores]
+
+    def replica_host(self) -> ReplicaHost:
+        return self.node.host
 
     def replica_statistics(self) -> ReplicaStatistics:
         return self.node.host.statistics(set(map(ReplicaId, self.drives.remote_in_service())))

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from objstore.cluster.peers.peers import Peers
     from objstore.console.admin.operation import Operation
     from objstore.drives.published import PublishedDirectory
+    from objstore.metadata.replicas.host import ReplicaHost
     from objstore.rpc.shared_page import SharedPage
     from objstore.server.workers.messages import NodePlace
 
@@ -70,6 +71,10 @@ class Backend(Stores, ABC):
 
     def is_control_store_up(self) -> bool:
         return True
+
+    def replica_host(self) -> ReplicaHost | None:
+        """Return None if the catalog has no replicas."""
+        return None
 
     def replica_statistics(self) -> ReplicaStatistics:
         return NO_REPLICAS

@@ -44,6 +44,9 @@ class MultidriveBackend(Backend):
     def catalog_writers(self) -> Iterable[CatalogStats]:
         return [store.stats for store in self.host.stores]
 
+    def replica_host(self) -> LocalCoordinator:
+        return self.host
+
     def replica_statistics(self) -> ReplicaStatistics:
         return self.host.statistics()
 

@@ -12,7 +12,7 @@ from objstore.jobs.gc import GarbageCollector, TrashPurger
 from objstore.jobs.job import JobState
 from objstore.jobs.repair import Repairer
 from objstore.metadata.state_machine.commands import ForgetGarbage
-from objstore.model.errors import CorruptShard, DriveUnavailable, QuorumNotReached, UnreadableData
+from objstore.model.errors import CorruptShard, DriveUnavailable, QuorumNotReached
 from objstore.model.instant import Instant
 from objstore.model.names import DriveId, ObjectKey
 from objstore.model.objects import Misplaced, Scheme
@@ -521,7 +521,7 @@ def test_only_damage_is_noted_and_not_without_bound(run, monkeypatch):
 
 
 def test_hopeless_damage_does_not_stay_in_the_way(run):
-    """Too little is left to rebuild it: the job fails, backs off, and goes on with the rest."""
+    """Too little is left to rebuild it: the job logs that, and goes on with the rest at once."""
 
     async def story(world):
         bucket = await world.bucket()
@@ -538,13 +538,7 @@ def test_hopeless_damage_does_not_stay_in_the_way(run):
         repairer = repairer_of(world)
         repairer.report_damage(hurt, 0, 0, CorruptShard("bad"))
         repairer.report_damage(lost, 0, 0, CorruptShard("bad"))
-        failures = 0
-        for _ in range(2):
-            try:
-                await repairer.work()
-            except UnreadableData:
-                failures += 1
-        assert failures == 1
+        await repairer.work()
         assert name in world.drives[0].files
 
     run(story, drives_count=3)
