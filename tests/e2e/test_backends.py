@@ -463,7 +463,15 @@ def check_lifecycle(store):
             "Transitions": [{"Date": past, "StorageClass": "REDUCED_REDUNDANCY"}],
         },
     ]
+    rules.append({"ID": "later", "Filter": {"Prefix": "1/"}, "Expiration": {"Days": 9}})
     configuration = {"Rules": [{"Status": "Enabled", **rule} for rule in rules]}
+    everything = (
+        "<LifecycleConfiguration><Rule><Filter/><Status>Enabled</Status><Expiration><Days>1</Days></Expiration></Rule>"
+        "</LifecycleConfiguration>"
+    )
+    request = {"bucket": "spread", "rules": everything, "prefix": "0/", "at": "2099-01-01"}
+    (predicted,) = store.admin(store.nodes[-1], "lifecycle-preview", "POST", request)["results"]
+    assert (predicted["action"], predicted["count"]) == ("add_delete_marker", 7)
     s3.put_bucket_lifecycle_configuration(**target, LifecycleConfiguration=configuration)
     version = s3.head_object(**target, Key="1/1")["VersionId"]
     s3.delete_object(**target, Key="1/1", VersionId=version)  # The bucket is at its quota.
@@ -481,6 +489,7 @@ def check_lifecycle(store):
     found = s3.get_object(**target, Key="1/large")
     assert (found["StorageClass"], found["Body"].read()) == ("REDUCED_REDUNDANCY", body)
     assert (found["ETag"], found["VersionId"]) == (written["ETag"], written["VersionId"])
+    assert found["Expiration"] == written["Expiration"]
     assert jobs(store, 0)["lifecycle"]["done"] == 7
 
 
