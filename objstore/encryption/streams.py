@@ -1,13 +1,15 @@
 """Streaming encryption of bodies and decryption of ranges, in constant memory.
 
-The cipher runs on the event loop and writes directly into the buffer that goes to the drives or to the client. One step covers at
-most one piece of input, which takes about a millisecond.
+The cipher writes directly into the buffer that goes to the drives or to the client. Encryption runs on the event loop, in batches
+that take less than a millisecond, while threads compute the much slower MD5. A download has no such slower step, so a thread
+decrypts the next piece while the event loop sends the previous one.
 """
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable
-from contextlib import aclosing
+from concurrent.futures import Executor
 from typing import Final
 
 from objstore.encryption.cipher import ChunkCipher
@@ -20,11 +22,16 @@ from objstore.model.encryption import (
     stored_size,
 )
 from objstore.model.errors import UnreadableData
+from objstore.model.limits import KIB, MIB
+from objstore.storage.aligned import AlignedBuffers
 
 __all__ = ["EncryptingReader", "RangeDecryptor"]
 
 _BATCH_BYTES: Final = 8 * CHUNK_BYTES
 _EMPTY: Final = memoryview(b"")
+_LARGE_BYTES_MIN: Final = 256 * KIB
+"""For less than this, a thread switch or a pooled buffer costs more than it saves."""
+_BUFFERS: Final = AlignedBuffers(kept_bytes_max=8 * MIB)
 
 
 class EncryptingReader:
@@ -105,17 +112,34 @@ class RangeDecryptor:
         self._finish()
         return plain
 
-    async def stream(self, stored: AsyncGenerator[Buffer, None]) -> AsyncGenerator[Buffer, None]:
+    async def stream(
+        self, stored: AsyncGenerator[Buffer, None], pool: Executor
+    ) -> AsyncGenerator[Buffer, None]:
         """Yield the range, given its stored bytes in pieces of any size. Only authenticated bytes are yielded."""
-        async with aclosing(stored):
+        loop = asyncio.get_running_loop()
+        job: asyncio.Future[memoryview] | None = None
+        try:
             async for piece in stored:
-                if plain := self._feed(piece):
+                previous = _EMPTY if job is None else await job
+                job = None
+                if len(piece) >= _LARGE_BYTES_MIN:
+                    job = loop.run_in_executor(pool, self._feed, piece)
+                if previous:
+                    yield previous
+                if job is None and (plain := self._feed(piece)):
                     yield plain
+            if job is not None:
+                yield await job
+        finally:
+            if job is not None:
+                job.cancel()
+            await stored.aclose()
         self._finish()
 
     def _feed(self, piece: Buffer) -> memoryview:
         chunks = self._complete_chunks(memoryview(piece))
-        plain = memoryview(bytearray(sum(len(chunk) - TAG_BYTES for chunk in chunks)))
+        size = sum(len(chunk) - TAG_BYTES for chunk in chunks)
+        plain = _BUFFERS.take(size) if size >= _LARGE_BYTES_MIN else memoryview(bytearray(size))
         filled = 0
         for chunk in chunks:
             target = plain[filled : filled + len(chunk) - TAG_BYTES]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import io
 import random
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from hypothesis import given, settings
@@ -53,7 +54,8 @@ async def decrypt(stored, decryptor, piece):
         for start in range(0, len(wanted), piece):
             yield wanted[start : start + piece]
 
-    return b"".join([plain async for plain in decryptor.stream(pieces())])
+    with ThreadPoolExecutor(1) as pool:
+        return b"".join([plain async for plain in decryptor.stream(pieces(), pool)])
 
 
 @settings(max_examples=120, deadline=None)
@@ -80,12 +82,12 @@ def test_every_range_decrypts(size, piece, is_announced, data):
 
 
 @settings(max_examples=60, deadline=None)
-@given(SIZES, st.data())
-def test_a_flipped_bit_is_detected(size, data):
+@given(SIZES, PIECES, st.data())
+def test_a_flipped_bit_is_detected(size, piece, data):
     stored = bytearray(asyncio.run(encrypt(DATA[:size], KEY.chunks())))
     stored[data.draw(st.integers(0, len(stored) - 1))] ^= 1 << data.draw(st.integers(0, 7))
     with pytest.raises(UnreadableData):
-        RangeDecryptor(KEY.chunks(), size, 0, size).decrypt(stored)
+        asyncio.run(decrypt(stored, RangeDecryptor(KEY.chunks(), size, 0, size), piece))
 
 
 def test_chunks_cannot_be_moved_dropped_or_appended():
