@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import io
 import itertools
 import json
 import random
 import zlib
 from contextlib import nullcontext
+from urllib.parse import parse_qsl, urlsplit
 
 import pytest
 from botocore.exceptions import ClientError
@@ -25,6 +27,7 @@ from objstore.s3.request import RawRequest
 from objstore.s3.target import parse_target
 from objstore.service.configurations import ConfigurationService
 from objstore.testing.raw_client import RawCall
+from tests.kit.clients.browser import Browser
 from tests.kit.clients.in_process import in_process
 from tests.kit.machines.plaintext import files_with
 
@@ -64,6 +67,14 @@ def node(tmp_path, opener):
 @pytest.fixture
 def s3(node):
     return node.s3
+
+
+class Unseekable(io.RawIOBase):
+    def __init__(self, data):
+        self.readinto = io.BytesIO(data).readinto
+
+    def readable(self):
+        return True
 
 
 def b64(data):
@@ -255,6 +266,9 @@ def test_forms_presigned_urls_and_unknown_sizes(node, s3):
     assert node.send("PUT", url, {SSE: "AES256", "content-length": "3"}, b"abc").status_code == 200
     got = node.send("GET", s3.generate_presigned_url("get_object", AT))
     assert (got.headers[SSE], got.content) == ("AES256", b"abc")
+    stream = io.BufferedReader(Unseekable(DATA[:size]))  # aws-chunked, without a decoded length
+    s3.put_object(Bucket="box", Key="stream", Body=stream, **MODES["s3"])
+    assert s3.get_object(Bucket="box", Key="stream")["Body"].read() == DATA[:size]
     wrong = {"ContentMD5": b64(hashlib.md5(b"").digest())}
     for size in (5, 300_000):
         refused = error_of(s3.put_object, **AT, Body=DATA[:size], **wrong, **MODES["s3"])
@@ -464,3 +478,19 @@ def test_auto_encryption(run):
         assert (got.headers[SSE], got.body) == ("AES256", b"x")
 
     run(story, kms=KmsSettings(auto_encryption=True))
+
+
+def test_the_console_and_share_links_decrypt(run):
+    async def story(web):
+        body, browser = DATA[:300_000], Browser(web)
+        await web.ask("PUT", "/box/k", headers=[(SSE, "aws:kms")], body=body)
+        await browser.sign_in()
+        assert (await browser.ask("GET", "/s3/box/k")).body == body
+        _, share = await browser.api(
+            "POST", "shares", {"bucket": "box", "key": "k", "expires_s": 60}
+        )
+        url = urlsplit(share["url"])
+        link = RawCall("GET", url.path, tuple(parse_qsl(url.query)), (("host", url.netloc),))
+        assert (await web.send(link)).body == body
+
+    run(story)
