@@ -259,7 +259,7 @@ def test_rule_22_boto3_reads_who_may(s3, bucket):
     for answer in (s3.get_bucket_acl(Bucket=bucket), s3.get_object_acl(Bucket=bucket, Key="k")):
         (grant,) = answer["Grants"]
         assert grant["Permission"] == "FULL_CONTROL"
-        assert grant["Grantee"] == {"ID": answer["Owner"]["ID"], "Type": "CanonicalUser"}
+        assert grant["Grantee"] == {**answer["Owner"], "Type": "CanonicalUser"}
     assert s3.get_bucket_policy_status(Bucket=bucket)["PolicyStatus"] == {"IsPublic": False}
     assert s3.get_bucket_request_payment(Bucket=bucket)["Payer"] == "BucketOwner"
     assert s3.list_bucket_metrics_configurations(Bucket=bucket)["IsTruncated"] is False

@@ -17,8 +17,8 @@ import pytest
 HERE = Path(__file__).resolve().parent
 CORPUS = HERE / "corpus"
 PARSERS = (
-    "authorization", "aws_chunked", "checksums", "copy_source", "dates", "document", "form", "forwarded", "headers", "key_file",
-    "lifecycle", "metadata",
+    "authorization", "aws_chunked", "checksums", "ciphertext", "copy_source", "dates", "document", "form", "forwarded",
+    "headers", "key_file", "lifecycle", "metadata",
     "minio_body", "minio_policy", "object_lock", "presigned", "ranges", "tagging", "target", "tokens", "xml",
 )  # fmt: skip
 SEARCH_S = 1
