@@ -34,7 +34,8 @@ from objstore.service.ports import Ids
 
 __all__ = ["DueCatalog", "DueItem", "LifecycleContext", "LifecycleJob", "lifecycle_gauges"]
 
-_IDLE_POLL_S: Final = 5.0
+_IDLE_POLL_S: Final = 8.0
+"""A poll of a replicated catalog takes up to 1.2 ms of CPU time, and an idle node may spend 1 second per hour."""
 _ACTIVE_POLL_S: Final = 1.0
 _ACTIVE_FOR_S: Final = 60.0
 """The jobs poll more often for this long after one of them found work."""

@@ -26,7 +26,7 @@ from objstore.model.objects import Extent
 __all__ = ["TransitionJob"]
 
 _Replacements = list[tuple[DataId, Extent]]
-_POLL_S: Final = 30.0
+_POLL_S: Final = 40.0
 _BLOCKED_S: Final = 60.0
 _NO_PLACE: Final = "a drive that the new storage class needs is offline or full"
 

@@ -397,7 +397,7 @@ def test_idle_jobs_poll_rarely_until_one_finds_work(play):
                 found.append((world.at - before) / 1000)
             return found
 
-        assert await waits() == [5, 30]
+        assert await waits() == [8, 40]
         await world.bucket(1, EXPIRE)
         await world.run()
         assert await waits() == [1, 1]
