@@ -103,7 +103,7 @@ clients: $(patsubst requirements/%.lock,.venv-%/.objstore-stamp,$(wildcard requi
 client-programs: ## Install the non-Python S3 clients for the system tests (as root, some through apt-get)
 	@$(PYTHON) -I tools/client_programs.py
 
-clients-all: clients $(patsubst requirements/%.lock,.venv-%/.objstore-stamp,$(wildcard requirements/more-clients*.lock)) ## Install all test clients, including large Python packages and slow builds (rclone, restic, Litestream)
+clients-all: clients $(patsubst requirements/%.lock,.venv-%/.objstore-stamp,$(wildcard requirements/more-clients*.lock)) ## Install all test clients, including large Python packages and slow builds (rclone, restic, Litestream, OpenTofu)
 	@$(PYTHON) -I tools/client_programs.py all
 
 etcd: setup ## Download etcd into .tools/ unless it is installed

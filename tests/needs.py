@@ -262,6 +262,11 @@ NEEDS = {
     "litestream": Need(
         "Litestream as a client", programs("litestream"), "run `make clients-all` (needs Go)"
     ),
+    "opentofu": Need(
+        "OpenTofu with the AWS provider",
+        built("opentofu"),
+        "run `make clients-all` (needs micromamba)",
+    ),
     "mc": Need("the MinIO client", _why_no_mc, GET_CONDA),
     "vault": Need("master keys in Vault", programs("vault"), GET_CONDA),
     "helm": Need("the Helm chart", programs("helm"), GET_CONDA),

@@ -2,7 +2,7 @@
 """Installer of the third-party programs that the system tests use. The server needs none of them.
 
     python3 tools/client_programs.py
-    python3 tools/client_programs.py all   also the programs that take many minutes to compile
+    python3 tools/client_programs.py all   also the programs that are large or take many minutes to compile
 
 It installs Debian packages (as root), conda-forge packages (with micromamba), and the JavaScript, Go and Java clients of
 tests/clients, in parallel and with a time limit for each. All but the Debian packages go to `~/.cache/objstore-clients/`
@@ -21,6 +21,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -57,6 +58,8 @@ CONDA_PACKAGES = (
     "vault",
 )
 """Packages from conda-forge, for programs that Debian lacks."""
+OPENTOFU_PACKAGES = ("opentofu", "terraform-provider-aws")
+"""Installed only with `all`, because the provider takes 1.3 GB."""
 GO_COMMANDS = {
     "litestream": "github.com/benbjohnson/litestream/cmd/litestream@v0.5.18",
     "rclone": "github.com/rclone/rclone@v1.75.1",
@@ -77,7 +80,7 @@ def main(arguments: list[str]) -> int:
         return 1
     jobs: dict[str, Callable[[], str]] = {
         "packages": lambda: install_packages(PACKAGES),
-        "conda": lambda: build("conda", install_conda_packages),
+        "conda": lambda: build("conda", partial(install_conda, CONDA_PACKAGES)),
         "javascript": lambda: build("javascript", build_javascript),
         "go": lambda: build("go", build_go),
         "java": lambda: build("java", build_java),
@@ -88,8 +91,10 @@ def main(arguments: list[str]) -> int:
         thread.start()
     for thread in threads:
         thread.join()
-    for name in GO_COMMANDS if arguments else ():
-        _report(name, lambda name=name: compile_command(name))
+    if arguments:
+        _report("opentofu", lambda: build("opentofu", partial(install_conda, OPENTOFU_PACKAGES)))
+        for name in GO_COMMANDS:
+            _report(name, partial(compile_command, name))
     return 0
 
 
@@ -127,12 +132,12 @@ def build(language: str, builder: Callable[[Path, Path], None]) -> str:
     return "built"
 
 
-def install_conda_packages(_sources: Path, folder: Path) -> None:
-    """Create a conda environment with CONDA_PACKAGES."""
+def install_conda(packages: tuple[str, ...], _sources: Path, folder: Path) -> None:
+    """Create a conda environment with packages from conda-forge."""
     _need("micromamba")
     folder.rmdir()
     create = ["micromamba", "create", "--quiet", "--yes", "--prefix", str(folder)]
-    _run([*create, "--override-channels", "--channel", "conda-forge", *CONDA_PACKAGES], CACHE)
+    _run([*create, "--override-channels", "--channel", "conda-forge", *packages], CACHE)
 
 
 def build_javascript(sources: Path, folder: Path) -> None:
