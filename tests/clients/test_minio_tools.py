@@ -95,6 +95,26 @@ class Mc:
 
 
 @pytest.mark.system
+def test_mc_with_signature_version_2(tmp_path):
+    needs.require("mc")
+    with S3Server(arguments=("--signature-v2",), syncs=False) as server:
+        mc = Mc(tmp_path, server.endpoint_url, server.access_key, server.secret_key)
+        mc(
+            f"alias set old {server.endpoint_url} {server.access_key} {server.secret_key} --api S3v2"
+        )
+        mc("mb --with-lock old/box")
+        mc("encrypt set sse-s3 old/box")
+        mc("cp --tags a=b read.json 'old/box/day=3/a b'")
+        mc("legalhold set 'old/box/day=3/a b'")
+        mc("retention set governance 1d 'old/box/day=3/a b'")
+        mc("ilm rule add --expire-days 3 old/box")
+        assert json.loads(mc("cat 'old/box/day=3/a b'")) == READ_BOX
+        assert "a b" in mc("ls --recursive --versions old/box")
+        head = server.client().head_object(Bucket="box", Key="day=3/a b")
+        assert (head["ObjectLockLegalHoldStatus"], head["ObjectLockMode"]) == ("ON", "GOVERNANCE")
+
+
+@pytest.mark.system
 def test_mc_with_workers(tmp_path):
     needs.require("mc")
     with S3Server(buckets=("box", "minio"), arguments=("--workers", "2"), syncs=False) as server:

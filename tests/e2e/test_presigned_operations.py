@@ -23,6 +23,10 @@ LIFECYCLE = (
     b"<LifecycleConfiguration><Rule><Filter/><Status>Enabled</Status><Expiration><Days>9</Days></Expiration></Rule>"
     b"</LifecycleConfiguration>"
 )
+ENCRYPTION = (
+    b"<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm>"
+    b"</ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>"
+)
 DELETE = b"<Delete><Object><Key>p</Key></Object></Delete>"
 VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
 PAYER = b"<RequestPaymentConfiguration><Payer>BucketOwner</Payer></RequestPaymentConfiguration>"
@@ -51,6 +55,9 @@ STEPS = [
     ("put_bucket_lifecycle_configuration", {}, LIFECYCLE, 200),
     ("get_bucket_lifecycle_configuration", {}, b"", 200),
     ("delete_bucket_lifecycle", {}, b"", 204),
+    ("put_bucket_encryption", {"ServerSideEncryptionConfiguration": {"Rules": []}}, ENCRYPTION, 200),
+    ("get_bucket_encryption", {}, b"", 200),
+    ("delete_bucket_encryption", {}, b"", 204),
     ("put_bucket_policy", {"Policy": "{}"}, POLICY, 204),
     ("get_bucket_policy", {}, b"", 200),
     ("get_bucket_policy_status", {}, b"", 200),
@@ -99,7 +106,7 @@ STEPS = [
 ONLY_VERSION_4 = {
     "get_object_attributes", "get_bucket_policy_status", "put_public_access_block", "get_public_access_block",
     "delete_public_access_block", "put_bucket_ownership_controls", "get_bucket_ownership_controls",
-    "delete_bucket_ownership_controls",
+    "delete_bucket_ownership_controls", "put_bucket_encryption", "get_bucket_encryption", "delete_bucket_encryption",
 }  # fmt: skip
 """Version 2 does not sign the names of newer sub-resources, so that anybody could append them to a link."""
 
@@ -173,4 +180,5 @@ def test_no_operation_is_missing():
         "PostObject",
         "PreflightRequest",
         "RestoreObject",
+        "UpdateObjectEncryption",
     }

@@ -84,6 +84,7 @@ def test_the_date_is_signed_and_checked(store):
         ("", {}, "AccessDenied"),
     ]:
         assert f"<Code>{code}</Code>" in signed_get(store, "/old/", lines, headers)[1]
+    assert signed_get(store, "/old?location", now, {"Date": now}, sent="/old?location=")[0] == 200
     assert signed_get(store, "/old/", now, {"Date": now}, sent="/old/?acl")[0] == 403
 
 

@@ -225,13 +225,16 @@ def _string_to_sign(
 
 
 def _resources(parts: SignedParts, terms: _Terms, names: frozenset[bytes]) -> list[bytes]:
-    """Return the canonical resource (s3 rule 2.5.2), for a bucket also as it was sent: signers differ in the last slash."""
+    """Return the forms of the canonical resource (s3 rule 2.5.2).
+
+    Signers differ in the slash after a bucket, and in whether they sign the `=` of an empty value that they send.
+    """
     path = parts.raw_path
     if parts.bucket_of_host:
         path = b"/" + parts.bucket_of_host + path
+    paths = [path + b"/", path] if path.count(b"/") == 1 and path != b"/" else [path]
     signed = sorted((term for term in terms if term[0] in names), key=lambda term: term[0])
-    written = [name if value is None else name + b"=" + value for name, value in signed]
-    query = b"?" + b"&".join(written) if written else b""
-    if path.count(b"/") == 1 and path != b"/":
-        return [path + b"/" + query, path + query]
-    return [path + query]
+    as_sent = b"&".join(name if value is None else name + b"=" + value for name, value in signed)
+    bare = b"&".join(name + b"=" + value if value else name for name, value in signed)
+    queries = dict.fromkeys((as_sent, bare))
+    return [one + b"?" + query if query else one for one in paths for query in queries]

@@ -18,6 +18,8 @@ MOMENT = Instant(784_111_777_000)
     [
         b"Sun, 06 Nov 1994 08:49:37 GMT",
         b"Sun, 6 Nov 1994 08:49:37 +0000",
+        b"Sun, 06 Nov 1994 05:19:37 -0330",
+        b"Sun Nov  6 08:49:37 1994",
         b"Sunday, 06-Nov-94 08:49:37 GMT",
         b"19941106T084937Z",
     ],
@@ -32,6 +34,7 @@ def test_forms_of_the_date_header(text):
     [
         b"",
         b"now",
+        b"Fri, 31 Dec 9999 23:59:59 -0100",
         b"Sun, 06 Foo 1994 08:49:37 GMT",
         b"Sun, 32 Nov 1994 08:49:37 GMT",
         b"Sun, 06 Nov 1994 25:49:37 GMT",
