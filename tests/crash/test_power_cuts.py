@@ -15,9 +15,7 @@ import os
 import random
 import re
 import shutil
-import subprocess
 import time
-from pathlib import Path
 
 import pytest
 
@@ -29,10 +27,8 @@ from tests.kit.machines.power_cut import Disk, lasting_points, read_events
 from tests.kit.machines.store_look import Question, StoreLook, digest_of
 from tests.kit.machines.warm_server import SMALL, WarmServer
 from tests.kit.s3_twin.arena import quick_directory
-from tests.needs import require
 
 BUCKET = "power"
-SOURCE = Path(__file__).with_name("recorded_calls.c")
 IMAGES = int(os.environ.get("OBJSTORE_IMAGES", "0"))
 """So many at random moments; else one for each kind of moment from which something is durable."""
 SEED = int(os.environ.get("OBJSTORE_SEED", "0"))
@@ -61,16 +57,6 @@ FAULTS = 10
 LITTLE, LARGE = 300, 300_000
 
 pytestmark = pytest.mark.timeout(600 + IMAGES)
-
-
-@pytest.fixture(scope="session")
-def library(tmp_path_factory):
-    """The library, compiled."""
-    require("cc")
-    path = tmp_path_factory.mktemp("calls") / "recorded_calls.so"
-    command = ["cc", "-O1", "-shared", "-fPIC", "-o", str(path), str(SOURCE), "-ldl"]
-    subprocess.run(command, check=True)
-    return path
 
 
 class Session:
@@ -234,7 +220,7 @@ def damage(store, rng):
     return {path: content}
 
 
-def record_session(base, library, session):
+def record_session(base, recorder, session):
     """Play a session on the store that is there; return the disk as it was before."""
     store = base / "store"
     session.record.write_bytes(b"")
@@ -247,7 +233,7 @@ def record_session(base, library, session):
         "tuned": RECORDED,
         "arguments": BUSY,
     }
-    with WarmServer(sorted(store.iterdir()), preload=library, **options) as server:
+    with WarmServer(sorted(store.iterdir()), preload=recorder, **options) as server:
         session.connect(server)
         session.settle()
         session.play()
@@ -306,14 +292,14 @@ def cut_power(base, session, disk, look):
     return following
 
 
-def play(library, count, seed, look):
+def play(recorder, count, seed, look):
     """Let the power fail during a first start and a session, and then during the start after that, and so on."""
     with quick_directory() as base:
         for name in "abcdef"[:count]:
             (base / "store" / name).mkdir(parents=True)
         session = Session(base / "record", random.Random(seed))
         for _ in range(ROUNDS):
-            disk = record_session(base, library, session)
+            disk = record_session(base, recorder, session)
             session = yield from cut_power(base, session, disk, look)
 
 
@@ -324,13 +310,13 @@ def tell(what):
 
 @pytest.mark.system(long=True)
 @pytest.mark.parametrize("count", [1, 3] if IMAGES < SEED_IMAGES else [1, 2, 3, 4])
-def test_a_power_failure_takes_nothing_that_was_acknowledged(library, count):
+def test_a_power_failure_takes_nothing_that_was_acknowledged(recorder, count):
     """A drive that lies in no way, but was not asked to sync, costs users their objects."""
     faults = []
     with StoreLook(tuned=SEEN) as look:
         for seed in range(SEED, SEED + max(1, IMAGES // SEED_IMAGES)):
             tell(f"OBJSTORE_SEED={seed}, {count} directories, {len(faults)} faults before")
-            for fault in play(library, count, seed, look):
+            for fault in play(recorder, count, seed, look):
                 faults.append(f"OBJSTORE_SEED={seed}, {fault}")
                 tell(faults[-1])
             if len(faults) >= FAULTS:
@@ -338,14 +324,14 @@ def test_a_power_failure_takes_nothing_that_was_acknowledged(library, count):
     assert not faults, "\n".join(faults)
 
 
-def test_the_recording_is_complete(library):
+def test_the_recording_is_complete(recorder):
     """A call that is not recorded would be missing in every image, and nobody would know what was tried."""
     with quick_directory() as base:
         store = base / "store"
         for name in "abc":
             (store / name).mkdir(parents=True)
         session = Session(base / "record", random.Random(0))
-        disk = record_session(base, library, session)
+        disk = record_session(base, recorder, session)
         for event in read_events(session.record):
             disk.apply(event)
         files = {
