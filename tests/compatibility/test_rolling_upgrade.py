@@ -9,6 +9,7 @@ import threading
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from functools import partial
 
 import pytest
 from botocore.exceptions import ClientError
@@ -18,6 +19,7 @@ from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster, http_get, wa
 from tests.needs import require
 
 BUCKET = "upgrade"
+SERVICES = "services"
 OPTIONS = {0: (), 1: ("--workers", "2"), 2: ()}
 SIZES = {"inline": 1_000, "extent": 300_000, "multipart": 200_000}
 PART_BYTES_MIN = 5 * 2**20
@@ -200,9 +202,84 @@ def commands_pass(cluster, node, code):
     return not problems
 
 
+def data_service_requests(s3, bucket):
+    """Return requests that need feature level 2. `bucket` exists, and the first request creates `bucket`-locked."""
+    rule = {"Status": "Enabled", "Filter": {"Prefix": "old/"}, "Expiration": {"Date": "2020-01-01"}}
+    default = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}
+    return (
+        partial(s3.create_bucket, Bucket=f"{bucket}-locked", ObjectLockEnabledForBucket=True),
+        partial(
+            s3.put_bucket_lifecycle_configuration,
+            Bucket=bucket,
+            LifecycleConfiguration={"Rules": [rule]},
+        ),
+        partial(
+            s3.put_bucket_encryption,
+            Bucket=bucket,
+            ServerSideEncryptionConfiguration={"Rules": [default]},
+        ),
+        partial(
+            s3.put_object,
+            Bucket=bucket,
+            Key="encrypted",
+            Body=b"secret",
+            ServerSideEncryption="AES256",
+        ),
+        partial(
+            s3.create_multipart_upload, Bucket=bucket, Key="parts", ServerSideEncryption="AES256"
+        ),
+    )
+
+
+def outdated_nodes(cluster):
+    status = json.loads(cluster.cluster_command(0, "status", "--json").stdout)
+    return [node["node_id"] for node in status["feature_level"]["outdated"]]
+
+
+def check_data_services_refused(cluster, s3):
+    """Each refusal names all outdated nodes, and stores nothing."""
+    outdated = outdated_nodes(cluster)
+    assert len(outdated) == sum(code != CURRENT for code in cluster.code.values())
+    for request in data_service_requests(s3, SERVICES):
+        with pytest.raises(ClientError, match="UpgradeIncomplete") as refusal:
+            request()
+        assert [node for node in outdated if node not in str(refusal.value)] == []
+    assert {bucket["Name"] for bucket in s3.list_buckets()["Buckets"]} == {BUCKET, SERVICES}
+    assert s3.list_objects_v2(Bucket=SERVICES, Prefix="encrypted")["KeyCount"] == 0
+
+
+def check_data_services_work(first, second, third):
+    """Use the features through one node, on a bucket and an object of the release, and see their effects through the others."""
+    for request in data_service_requests(first, SERVICES):
+        request()
+    second.put_object(Bucket=SERVICES, Key="default", Body=b"secret")
+    for key in ("encrypted", "default"):
+        found = third.get_object(Bucket=SERVICES, Key=key)
+        assert (found["ServerSideEncryption"], found["Body"].read()) == ("AES256", b"secret")
+    locked = {"Bucket": f"{SERVICES}-locked", "Key": "key"}
+    version = second.put_object(**locked, Body=b"held", ObjectLockLegalHoldStatus="ON")
+    with pytest.raises(ClientError, match="AccessDenied"):
+        third.delete_object(**locked, VersionId=version["VersionId"])
+    wait_until(
+        lambda: third.list_objects_v2(Bucket=SERVICES, Prefix="old/")["KeyCount"] == 0, "expiry"
+    )
+
+
+def check_release_refuses_to_start(cluster, release):
+    """The release first joins etcd, so the other nodes have to run."""
+    cluster.stop(0)
+    cluster.start(0, release)
+    with pytest.raises(RuntimeError, match="newer version"):
+        cluster.wait_ready(0)
+    cluster.processes.pop(0)
+
+
 @pytest.mark.system(long=True)
 def test_rolling_upgrade_serves_requests_and_keeps_all_data(release, tmp_path):
-    """Every mix of versions serves S3, IAM, admin views and cluster commands, and no acknowledged write is lost."""
+    """Every mix of versions serves S3, IAM, admin views and cluster commands, and no acknowledged write is lost.
+
+    Object lock, lifecycle rules and encryption become available with the last node.
+    """
     require("etcd")
     with MixedCluster(tmp_path) as cluster:
         for node in cluster.nodes:
@@ -211,6 +288,8 @@ def test_rolling_upgrade_serves_requests_and_keeps_all_data(release, tmp_path):
             cluster.wait_ready(node)
         workload = Workload(cluster)
         workload.clients[0].create_bucket(Bucket=BUCKET)
+        workload.clients[0].create_bucket(Bucket=SERVICES)
+        workload.clients[0].put_object(Bucket=SERVICES, Key="old/key", Body=b"expires")
         large = {f"large-{node}/multipart-of-two" for node in cluster.nodes}
         with workload.running():
             workload.wait_for_progress()
@@ -226,6 +305,10 @@ def test_rolling_upgrade_serves_requests_and_keeps_all_data(release, tmp_path):
                 check_iam(cluster, node, f"user-{node}", "0/extent")
                 check_commands(cluster, node, release)
                 check_commands(cluster, (node + 1) % len(cluster.nodes), CURRENT)
+                if node != cluster.nodes[-1]:
+                    check_data_services_refused(cluster, workload.clients[node])
+            check_data_services_work(*workload.clients.values())
+            workload.wait_for_progress()
 
         written = workload.acknowledged | large
         for s3 in workload.clients.values():
@@ -235,3 +318,4 @@ def test_rolling_upgrade_serves_requests_and_keeps_all_data(release, tmp_path):
         wait_until(lambda: cluster.cluster_command(0, "check").returncode == 0, "a clean check")
         for node in cluster.nodes:
             assert "Traceback" not in cluster.log(node)
+        check_release_refuses_to_start(cluster, release)
