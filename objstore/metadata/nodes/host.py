@@ -139,7 +139,7 @@ class NodeHost(ReplicaHost):
 
     @property
     def usable(self) -> tuple[ReplicaId, ...]:
-        """The stores here that may lead."""
+        """The stores of this node that are in service."""
         return tuple(sorted(self._usable()))
 
     def report(self) -> NodeReport:
@@ -148,7 +148,7 @@ class NodeHost(ReplicaHost):
         local, known, wanted = self._stores.keys(), self._voters, self._members.wanted
         return NodeReport(
             self._node_id,
-            self.usable,
+            tuple(sorted(self._may_lead())),
             {partition: names[partition].epoch for partition in self._serving},
             {p: epoch for p, epoch in self._spent.items() if epoch >= names[p].epoch},
             self.down,
