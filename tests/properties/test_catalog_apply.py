@@ -12,7 +12,9 @@ from hypothesis import strategies as st
 from objstore.metadata.sqlite.file import SETTINGS_FORMAT, open_catalog_writer
 from objstore.metadata.state_machine.apply import apply
 from objstore.metadata.state_machine.commands import (
+    AbortIdleUpload,
     AbortUpload,
+    ApplyLifecycle,
     ApplySettings,
     CloseShard,
     CompleteUpload,
@@ -22,14 +24,20 @@ from objstore.metadata.state_machine.commands import (
     ForgetGarbage,
     MoveShards,
     OpenShard,
+    PostponeDue,
     PutPart,
     PutVersion,
     RaiseFence,
     ReopenShard,
     ReplaceExtent,
+    RewrapKey,
+    SetLegalHold,
+    SetRetention,
     SetTags,
     SetVersioning,
+    WalkBucket,
 )
+from objstore.metadata.state_machine.due import VERSION
 from objstore.metadata.state_machine.records import (
     EXTENT_CODEC,
     PART_CODEC,
@@ -38,10 +46,12 @@ from objstore.metadata.state_machine.records import (
 )
 from objstore.metadata.unreplicated.transaction import Transactor
 from objstore.model.bucket_settings import BucketSettings
+from objstore.model.encryption import Encryption, EncryptionMode, WrappedKey
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Instant
+from objstore.model.lifecycle import Expiration, Lifecycle, NoncurrentAction, Rule
 from objstore.model.names import BucketId, PartitionId, UploadId, VersionId
-from objstore.model.object_lock import LockConfiguration
+from objstore.model.object_lock import LockConfiguration, Retention, RetentionMode
 from objstore.model.objects import ExtentBody, InlineBody, Usage, Versioning
 from objstore.observability.catalog_stats import CatalogStats
 from tests.kit.catalogues.commands import CommandKit, md5_of
@@ -57,9 +67,14 @@ KINDS = (
     ["put"] * 4 + ["put_extent"] * 4 + ["delete"] * 3 + ["delete_version"] * 3 + ["create"] * 3
     + ["part"] * 6 + ["inline_part"] * 2 + ["complete"] * 3 + ["abort"] + ["versioning"] * 2
     + ["tags", "fence", "forget", "move", "move", "clock", "replace", "replace", "settings"]
+    + ["retention", "hold", "put_encrypted", "rewrap", "lifecycle", "walk", "postpone", "abort_idle"]
     + ["close", "reopen", "reopen", "drop", "open"]
 )  # fmt: skip
 step = st.tuples(st.sampled_from(KINDS), st.integers(0, 2), st.integers(0, 5))
+
+
+def encryption(version):
+    return Encryption(EncryptionMode.S3, WrappedKey("key", version, b"wrapped"))
 
 
 class History:
@@ -111,8 +126,8 @@ class History:
     def make_versioning(self, _key, number):
         return self.kit.make(SetVersioning, versioning=list(Versioning)[number % 3])
 
-    def make_create(self, key, _number):
-        command = self.kit.create_upload(key)
+    def make_create(self, key, number):
+        command = self.kit.create_upload(key, encryption=encryption(0) if number > 3 else None)
         self.uploads.append(command.upload)
         return command
 
@@ -187,8 +202,71 @@ class History:
 
     def make_settings(self, _key, number):
         self.revision += number % 3  # 0 repeats a revision with other settings
-        lock = LockConfiguration() if number == 5 else None
-        return self.kit.make(ApplySettings, settings=BucketSettings(self.revision, lock))
+        lock = LockConfiguration() if number >= 4 else None
+        rule = Rule("rule", expiration=Expiration(1), noncurrent_expiration=NoncurrentAction(1))
+        lifecycle = Lifecycle((rule,), day_ms=1000) if number % 2 else None
+        return self.kit.make(
+            ApplySettings, settings=BucketSettings(self.revision, lock, lifecycle=lifecycle)
+        )
+
+    def last_version(self, key, number):
+        return {"key": key, "version_id": self.pick_version(key, -1 - number % 2)}
+
+    def make_retention(self, key, number):
+        retention = Retention(list(RetentionMode)[number % 2], self.kit.at + 1000 * number)
+        return self.kit.make(
+            SetRetention,
+            **self.last_version(key, number),
+            retention=retention,
+            trusted_at=self.kit.at,
+        )
+
+    def make_hold(self, key, number):
+        return self.kit.make(SetLegalHold, **self.last_version(key, number), is_on=number < 3)
+
+    def make_put_encrypted(self, key, _number):
+        version = self.kit.version(key, b"ciphertext", encryption=encryption(0))
+        return self.note(self.kit.make(PutVersion, version=version))
+
+    def make_rewrap(self, key, number):
+        upload = self.pick_upload(key) if number % 2 else None
+        return self.kit.make(
+            RewrapKey,
+            key=key if upload is None else upload.key,
+            version_id=None,
+            upload_id=upload and upload.upload_id,
+            expected=encryption(number // 4).key,
+            encryption=encryption(number // 4 + 1),
+        )
+
+    def due_entry(self, key, number):
+        return {"key": key, "entry_kind": VERSION, "entry_id": self.pick_version(key, number)}
+
+    def make_lifecycle(self, key, number):
+        marker_id = self.kit.next_id().hex()
+        return self.kit.make(
+            ApplyLifecycle,
+            **self.due_entry(key, number),
+            now=self.kit.at + 5000,
+            marker_id=marker_id,
+        )
+
+    def make_walk(self, _key, _number):
+        return self.kit.make(WalkBucket, now=self.kit.at)
+
+    def make_postpone(self, key, number):
+        return self.kit.make(
+            PostponeDue, **self.due_entry(key, number), sequence=number, until=self.kit.at + 9000
+        )
+
+    def make_abort_idle(self, key, number):
+        upload = self.pick_upload(key)
+        return self.kit.make(
+            AbortIdleUpload,
+            key=upload.key,
+            upload_id=upload.upload_id,
+            idle_since=self.kit.at - number % 2,
+        )
 
     def make_clock(self, key, number):
         self.kit.at = Instant(self.kit.at + (number - 2) * 10_000)
@@ -348,7 +426,7 @@ def test_replay_changes_nothing(steps, cut):
 
 
 JOB_COMMANDS = (ReplaceExtent, ForgetGarbage, RaiseFence, ApplySettings)
-"""Jobs may repeat these at any later time."""
+"""Jobs may repeat these at any later time. Lifecycle commands evaluate the present rows: see `test_lifecycle_histories.py`."""
 
 
 def is_replayable(command, rows):

@@ -156,7 +156,12 @@ def contents_of(client):
         }
         for name in (bucket["Name"] for bucket in client.list_buckets()["Buckets"])
     }
-    return json.loads(json.dumps(read, default=str))
+    return json.loads(json.dumps(read, default=str), object_hook=_without_display_name)
+
+
+def _without_display_name(fields):
+    """Display names are not stored, and the releases that wrote the samples returned none."""
+    return {name: value for name, value in fields.items() if name != "DisplayName"}
 
 
 def versions_in(client, bucket):

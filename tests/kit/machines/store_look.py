@@ -26,14 +26,14 @@ import xxhash
 
 from objstore.testing.raw_client import RawCall, RawClient
 
-__all__ = ["Question", "Seen", "StoreLook", "digest_of"]
+__all__ = ["Question", "Seen", "StoreLook", "digest_of", "probe_query"]
 
 ROOT = Path(__file__).resolve().parents[3]
 KEYS = "test-access-key", "test-secret-key-0123456789"
 COUNTERS = """
-SELECT number, objects, size_bytes, count(size), ifnull(sum(size), 0) FROM shards
-LEFT JOIN (SELECT shard, size FROM objects) ON shard = number GROUP BY number HAVING objects <> count(size)
-OR size_bytes <> ifnull(sum(size), 0)
+SELECT number, objects, size_bytes, count(current), ifnull(sum(size), 0) FROM shards
+LEFT JOIN (SELECT shard, size, 1 AS current FROM objects UNION ALL SELECT shard, size, NULL FROM versions) ON shard = number
+GROUP BY number HAVING objects <> count(current) OR size_bytes <> ifnull(sum(size), 0)
 """
 
 
@@ -44,7 +44,7 @@ class Question:
     directories: Sequence[Path]
     bucket: str
     paths: Sequence[str]
-    """Buckets and objects."""
+    """Buckets and objects, or other GET requests as `path?name` or `path?name=value`."""
     uploads: Sequence[tuple[str, str, bytes]] = ()
     """Path, id and end of uploads that may be open: they are completed."""
 
@@ -63,6 +63,13 @@ class Seen:
 def digest_of(body: bytes) -> bytes:
     """Return what stands for a body."""
     return xxhash.xxh3_128_digest(body)
+
+
+def probe_query(probe: str) -> tuple[str, tuple[tuple[str, str], ...]]:
+    """Split an entry of `Question.paths` into its path and its query."""
+    path, _, query = probe.partition("?")
+    name, _, value = query.partition("=")
+    return path, ((name, value),) if name else ()
 
 
 class StoreLook:
@@ -173,8 +180,9 @@ async def _look(question: Question, seen: Seen) -> None:
 
 async def _read(app: Any, path: str) -> bytes | None:
     """Return the digest of an object, of nothing for a bucket, and None for what is not there."""
-    is_bucket = path.count("/") == 1
-    status, body = await _ask(app, "GET", path, *([("location", "")] if is_bucket else []))
+    path, query = probe_query(path)
+    is_bucket = path.count("/") == 1 and not query
+    status, body = await _ask(app, "GET", path, *([("location", "")] if is_bucket else query))
     if status == 404:
         return None
     if status != 200:
