@@ -147,6 +147,10 @@ class LifecycleJob(Job):
         error = self._failure if self._monotonic_s() < self._failure_until_s else ""
         return JobStatus(is_running=left > 0, left=left, done=self.done, error=error)
 
+    async def next_due(self, until: Instant) -> Instant:
+        """Return the time of the earliest entry, or `until` if there is none before it."""
+        return min((item.entry.at for item in await self._due(until, 1)), default=until)
+
     async def process(self, item: DueItem) -> CommandResult:
         """Submit the command for one entry."""
         context, entry = self._context, item.entry

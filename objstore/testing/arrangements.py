@@ -100,6 +100,7 @@ class Arrangements(ABC):
     ) -> None:
         """Move the server's clock forward until `calm`, and return when every lifecycle action that is due has been carried out.
 
+        Each action runs at its own time, so one long advance has the same result as many short ones.
         Retention periods end by the new time, and new objects are dated by it. Clients keep signing with the real time.
         Without arguments, this only waits for the actions that are due already.
         """
@@ -107,9 +108,10 @@ class Arrangements(ABC):
         total = self._advanced + step
         if step < timedelta(0) or total > _ADVANCE_MAX:
             raise ValueError("time can only advance, by at most 1,000 years; calm() resets it")
-        self.ask("advance", total_ms=total // _MILLISECOND)
+        total_ms = total // _MILLISECOND
+        self.ask("prepare_advance", start_ms=self._advanced // _MILLISECOND, total_ms=total_ms)
         self._advanced = total
-        self.ask("lifecycle")
+        self.ask("advance", total_ms=total_ms)
 
     def now(self) -> datetime:
         """Return the server's time in UTC. Use it to compute retention dates after `advance_time`."""

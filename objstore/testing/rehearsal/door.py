@@ -32,8 +32,8 @@ class Door:
             "calm": self._calm,
             "requests": self._requests,
             "time": self._time,
-            "advance": self._advance,
-            "lifecycle": stage.run_lifecycle,
+            "prepare_advance": self._prepare_advance,
+            "advance": stage.advance,
             "now": self._now,
         }
 
@@ -78,11 +78,12 @@ class Door:
         else:
             self._clock.stand_still(None if at is None else Instant(at))
 
-    async def _advance(self, *, total_ms: int) -> None:
+    async def _prepare_advance(self, *, start_ms: int, total_ms: int) -> None:
+        """Validate an advance. A restarted server jumps to `start_ms`, because that time has passed already."""
         if total_ms and self._stage.workers is not None:
             raise ValueError("time cannot be advanced with --workers")
         ignore_advances_in_signatures(self._clock)
-        self._clock.advanced_ms = total_ms
+        self._clock.advanced_ms = start_ms
 
     async def _now(self) -> Instant:
         return self._clock.now()

@@ -20,7 +20,7 @@ from objstore.config.settings import Settings
 from objstore.observability.health import Readiness
 from objstore.observability.metrics import Metrics
 from objstore.server.node import Node, open_node
-from objstore.testing.rehearsal.due_actions import run_due_actions
+from objstore.testing.rehearsal.due_actions import advance_in_steps
 from objstore.testing.rehearsal.stage_app import StageApp, StageConsole, StageFastPath
 from objstore.testing.rehearsal.stage_clock import StageClock
 from objstore.testing.rehearsal.unsynced import is_unsynced
@@ -155,10 +155,11 @@ class Stage:
         await self._reopen(lambda: self._copy_in(kept))
         self.app.has_people = True  # as far as is known
 
-    async def run_lifecycle(self) -> None:
-        """Return when no lifecycle action is due. Raises `ValueError` if one failed."""
+    async def advance(self, *, total_ms: int) -> None:
+        """Advance the clock, and return when no lifecycle action is due. Raises `ValueError` if one failed."""
         async with self._changing:
-            await run_due_actions(await self.opened())
+            day_s = self._settings.s3.lifecycle_day_s
+            await advance_in_steps(await self.opened(), self._clock, total_ms, day_s=day_s)
 
     def _empty(self) -> None:
         for directory in self._settings.storage.dirs:

@@ -40,6 +40,22 @@ def test_advances_add_up_and_survive_a_restart():
         client.close()
 
 
+@pytest.mark.parametrize(("days", "left"), [(59, (1, 1)), (70, (0, 0)), (36_500, (0, 0))])
+def test_one_advance_includes_follow_up_actions(s3_server, s3_client, s3_bucket, days, left):
+    box = {"Bucket": s3_bucket}
+    rule = {**RULES["Rules"][0], "NoncurrentVersionExpiration": {"NoncurrentDays": 30}}
+    s3_client.put_bucket_versioning(**box, VersioningConfiguration={"Status": "Enabled"})
+    s3_client.put_object(**box, Key="k")
+    s3_client.put_bucket_lifecycle_configuration(**box, LifecycleConfiguration={"Rules": [rule]})
+    start = s3_server.now()
+    s3_server.advance_time(days=days)
+    assert (s3_server.now() - start).days == days
+    listed = s3_client.list_object_versions(**box)
+    markers = listed.get("DeleteMarkers", ())
+    assert (len(listed.get("Versions", ())), len(markers)) == left
+    assert all((marker["LastModified"] - start).days in {30, 31} for marker in markers)
+
+
 def test_clients_keep_signing_with_the_real_time(s3_server, s3_client, s3_bucket):
     s3_server.advance_time(days=400)
     form = s3_client.generate_presigned_post(s3_bucket, "k")
