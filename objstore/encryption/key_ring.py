@@ -65,6 +65,8 @@ class KeyRing:
         self._settings = settings
         self._secrets: dict[bytes, bytes] = {}
         self._opened: dict[bytes, bytes] = {}
+        self.requested_seals: set[bytes] = set()
+        """The seals of the versions that this process has tried to open."""
 
     @property
     def has_secret_key(self) -> bool:
@@ -85,7 +87,9 @@ class KeyRing:
                     f"The key ring lacks the master key version {version.hex()}. "
                     "An administrator must restore the store from a backup that contains it."
                 )
-            self._opened[version] = await self._unsealed(version, decode_version(item.value))
+            stored = decode_version(item.value)
+            self.requested_seals.add(stored.seal)
+            self._opened[version] = await self._unsealed(version, stored)
         return self._opened[version]
 
     async def add_version(self) -> bytes:

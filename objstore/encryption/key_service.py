@@ -10,7 +10,6 @@ import asyncio
 import os
 from collections.abc import Awaitable, Callable
 from functools import cached_property
-from time import monotonic
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -39,8 +38,6 @@ if TYPE_CHECKING:
 __all__ = ["NAMES", "KeyService", "MasterKeyRecord", "decode_key"]
 
 NAMES: Final = f"{PREFIX}names/"
-_VERIFIED_S: Final = 30.0
-"""How long a key in Vault counts as the recorded one after a check."""
 _DEFAULTS: Final = KmsSettings()
 
 _log = structlog.get_logger("objstore.keys")
@@ -82,7 +79,6 @@ class KeyService:
         self._control = control
         self._clock = clock or SystemClock()
         self._creating = asyncio.Lock()
-        self._verified_s: dict[bytes, float] = {}
 
     @cached_property
     def transit(self) -> Transit | None:
@@ -106,8 +102,12 @@ class KeyService:
             key_id = self.default_key_id if key_id else self.settings.kms_default_key
         key = await self._resolve(key_id)
         if key.vault_check:
-            transit = await self._verified_transit(key)
-            return WrappedKey(key_id, *await transit.wrap(key.name, data_key, context))
+            transit = self._transit_for(key.name)
+            wrapped = WrappedKey(key_id, *await transit.wrap(key.name, data_key, context))
+            # Vault's response does not identify its key. If another key has taken the name, restoring the original would
+            # make this object unreadable, so the check follows every wrap and is never cached.
+            await transit.verify(key.name, key.vault_check)
+            return wrapped
         ciphertext = await self.ring.wrap(key.versions[-1], data_key, context)
         return WrappedKey(key_id, len(key.versions), ciphertext)
 
@@ -233,14 +233,6 @@ class KeyService:
     async def _with_check(self, key: MasterKeyRecord) -> MasterKeyRecord:
         _, ciphertext = await self._transit_for(key.name).wrap(key.name, os.urandom(8), b"")
         return replace(key, vault_check=ciphertext)
-
-    async def _verified_transit(self, key: MasterKeyRecord) -> Transit:
-        """A different key of the same name would wrap data keys that other nodes and backups cannot unwrap."""
-        transit = self._transit_for(key.name)
-        if self._verified_s.get(key.vault_check, 0.0) <= monotonic():
-            await transit.verify(key.name, key.vault_check)
-            self._verified_s[key.vault_check] = monotonic() + _VERIFIED_S
-        return transit
 
     def _transit_for(self, name: str) -> Transit:
         if self.transit is None:

@@ -37,8 +37,10 @@ async def key_status(keys: KeyService) -> KeyStatus:
     )
     is_beside_data = has_local and b"" in seals if records else status.protection == "none"
     status = status._replace(is_beside_data=is_beside_data)
+    # After a move to Vault, the ring's secret key matters only if an object turns out to need it.
+    needed = seals & keys.ring.requested_seals if records and not has_local else seals
     try:
-        for seal in seals - {b""}:
+        for seal in needed - {b""}:
             await keys.ring.require_secret(seal)
         if keys.ring.has_secret_key and seals - {await keys.ring.configured_seal()}:
             status = status._replace(needs_protect=True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 import socket
 from contextlib import AsyncExitStack, closing
 from dataclasses import replace
@@ -12,6 +13,7 @@ import pytest
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.config.settings import KmsSettings, Secret
 from objstore.encryption.key_service import KeyService
+from objstore.encryption.key_status import key_status
 from objstore.encryption.vault_client import VaultClient
 from objstore.model.errors import (
     CorruptRecord,
@@ -92,7 +94,8 @@ async def a_lost_key_is_not_replaced(vault, service, _):
             await keys.check("")
     assert await running.transit.latest_version("lost") is None
     vault.call("transit/keys/lost")
-    for attempt in (service(**options).check(""), running.unwrap(wrapped, b""), running.rotate("")):
+    writes = (service(**options).check(""), running.wrap(DATA_KEY, "", b""))
+    for attempt in (*writes, running.unwrap(wrapped, b""), running.rotate("")):
         with pytest.raises(MasterKeyUnavailable, match="not the key that this store has used"):
             await attempt
     without = service(kms_default_key="lost", vault_address="")
@@ -107,6 +110,18 @@ async def local_keys_move_to_vault(_vault, service, _):
     await keys.protect()
     assert (await keys.wrap(DATA_KEY, "", b"")).ciphertext.startswith(b"vault:")
     assert await keys.unwrap(before, b"") == DATA_KEY
+
+
+async def the_secret_key_is_optional_after_a_move(_vault, service, _):
+    secret = Secret(base64.b64encode(DATA_KEY).decode())
+    missed = await service(vault_address="", kms_secret_key=secret).wrap(DATA_KEY, "", b"")
+    keys = service()
+    assert "has none" in (await key_status(keys)).key_error
+    await service(kms_secret_key=secret).protect()
+    assert (await key_status(keys)).key_error == ""
+    with pytest.raises(MasterKeyUnavailable):
+        await keys.unwrap(missed, b"")
+    assert "has none" in (await key_status(keys)).key_error
 
 
 async def tokens_are_renewed_and_replaced(vault, service, tmp_path):
@@ -160,6 +175,7 @@ def test_transit(tmp_path, vault):
         clients_create_no_keys,
         a_lost_key_is_not_replaced,
         local_keys_move_to_vault,
+        the_secret_key_is_optional_after_a_move,
         tokens_are_renewed_and_replaced,
         approle_logs_in,
         outages_are_retryable,
