@@ -308,6 +308,12 @@ class S3Settings:
         "as MinIO does. An explicit Deny still applies. AWS rejects the request.",
         default=False,
     )
+    allow_lock_without_checksum: bool = _setting(
+        Kind.FLAG,
+        "Accept an upload that object lock will protect although it has neither `Content-MD5` nor a checksum, as MinIO does. "
+        "AWS rejects the request.",
+        default=False,
+    )
     allow_sse_c_over_http: bool = _setting(
         Kind.FLAG,
         "Accept SSE-C requests over plain HTTP from any client, for example in a service mesh that encrypts connections. By "

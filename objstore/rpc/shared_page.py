@@ -42,8 +42,9 @@ class SharedPage:
         self._words[index] = value
 
     def close(self) -> None:
-        """Give the page up; children keep theirs."""
-        self._words.release()
+        """Unmap the page; children keep theirs. Tasks that stop later may still write, which reaches no reader."""
+        shared, self._words = self._words, memoryview(bytearray(self._map)).cast("Q")
+        shared.release()
         self._map.close()
         os.close(self.descriptor)
 

@@ -52,7 +52,10 @@ class ObjectLockService:
         catalog: Catalog,
         configurations: ConfigurationService,
         ids: Ids,
+        *,
+        requires_checksums: bool,
     ) -> None:
+        self._requires_checksums = requires_checksums
         self._registry = registry
         self._catalog = catalog
         self._configurations = configurations
@@ -130,11 +133,11 @@ class ObjectLockService:
     async def _check_put(self, call: Call, request: PutObjectInput) -> None:
         if request.new.lock is not None:
             await _check_new(call, request.new)
-        if _lacks_checksum(call):
+        if self._requires_checksums and _lacks_checksum(call):
             await self._reject_if_locked(call, request.new.lock, "Put Object")
 
     async def _check_part(self, call: Call, request: UploadPartInput) -> None:
-        if _lacks_checksum(call):
+        if self._requires_checksums and _lacks_checksum(call):
             upload = await self._catalog.find_upload(call.bucket, request.key, request.upload_id)
             await self._reject_if_locked(call, upload.lock, "Put Part")
 

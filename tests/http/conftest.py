@@ -142,6 +142,7 @@ def settings_for(*directories, workers=1, **storage):
         s3=S3Settings(
             buckets=storage.pop("buckets", ("box",)),
             default_storage_class=storage.pop("default_storage_class", "STANDARD"),
+            allow_lock_without_checksum=storage.pop("allow_lock_without_checksum", False),
         ),
         access=AccessSettings(
             issuer_secrets_file=storage.pop("issuer_secrets_file", None),

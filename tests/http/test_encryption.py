@@ -256,6 +256,18 @@ def test_every_copy(s3):
         assert (mode_of(got), got["Body"].read()) == (target, body)
 
 
+def test_a_presigned_url_can_require_sse_c_without_the_key(node, s3):
+    target = AT | {"SSECustomerAlgorithm": "AES256"}
+    headers = customer_headers() | {"content-length": "3"}
+    url = s3.generate_presigned_url("put_object", target)
+    assert node.send("PUT", url, headers, b"abc").status_code == 200
+    assert node.send("PUT", url, headers | {"x-amz-meta-a": "b"}, b"abc").status_code == 403
+    url = s3.generate_presigned_url("get_object", target)
+    assert node.send("GET", url, customer_headers()).content == b"abc"
+    url = s3.generate_presigned_url("put_object", AT)
+    assert node.send("PUT", url, headers, b"abc").status_code == 403
+
+
 def test_forms_presigned_urls_and_unknown_sizes(node, s3):
     for size in (0, 9, 8 * CHUNK_BYTES, 2**20 + 1):
         assert post(node, customer_headers(), DATA[:size]).status_code == 204

@@ -302,7 +302,8 @@ def test_conditions_see_the_lock_of_headers_and_documents(run):
     run(story, buckets=())
 
 
-def test_a_locked_upload_needs_a_checksum(run):
+@pytest.mark.parametrize(("is_allowed", "status"), [(False, 400), (True, 200)])
+def test_a_locked_upload_needs_a_checksum(run, is_allowed, status):
     async def story(web):
         box = await locked_box(web)
 
@@ -315,13 +316,13 @@ def test_a_locked_upload_needs_a_checksum(run):
             ]
 
         assert await statuses() == [200, 200]
-        assert await statuses(lock("GOVERNANCE", 1)) == [400, 400]
+        assert await statuses(lock("GOVERNANCE", 1)) == [status, status]
         await box.configure("<Mode>GOVERNANCE</Mode><Days>1</Days>")
-        assert await statuses() == [400, 400]
+        assert await statuses() == [status, status]
         crc = [("x-amz-checksum-crc32", "rfPzYw==")]
         assert (await web.ask("PUT", "/box/k", (), crc, b"data")).status == 200
 
-    run(story, buckets=())
+    run(story, buckets=(), allow_lock_without_checksum=is_allowed)
 
 
 def test_far_dates_are_kept_and_bad_input_stores_nothing(run):

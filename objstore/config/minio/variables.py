@@ -131,6 +131,7 @@ class MinioVariables:
             "signature_v2": True,
             "ignore_canned_acls": True,
             "list_accessible_buckets": True,
+            "allow_lock_without_checksum": True,
             "ignore_unknown_roles": True,
             "bucket_directories": True,
             **{name: value for name, value in optional.items() if value},

@@ -59,6 +59,10 @@ _PARAMETERS: Final = frozenset(_REQUIRED + _OPTIONAL)
 PRESIGNED_MARKERS: Final = frozenset((b"x-amz-algorithm", b"x-amz-credential", b"x-amz-signature"))
 """Any of these names, in any case, makes a request a presigned one."""
 
+_SSE_C: Final = b"x-amz-server-side-encryption-customer-"
+_UNSIGNED: Final = (b"x-amz-content-sha256",)
+_UNSIGNED_WITH_SSE_C: Final = (*_UNSIGNED, _SSE_C + b"key", _SSE_C + b"key-md5")
+"""A signer can require SSE-C without knowing the key (s3 rule 2.3.7)."""
 _SIGNED_HEADERS: Final = re.compile(rb"[!-~]+")
 _EXPIRES: Final = re.compile(rb"-?[0-9]+")
 _EXPIRES_DIGITS_MAX: Final = 12
@@ -91,7 +95,8 @@ def authenticate_presigned(
     if _SIGNED_HEADERS.fullmatch(signed_text) is None:
         raise AuthorizationQueryParametersError("X-Amz-SignedHeaders is not a list of header names")
     signed_names = signed_names_of(signed_text)
-    check_all_signed(headers, signed_names, tolerated=b"x-amz-content-sha256")
+    tolerated = _UNSIGNED_WITH_SSE_C if _SSE_C + b"algorithm" in signed_names else _UNSIGNED
+    check_all_signed(headers, signed_names, tolerated=tolerated)
     payload_line, payload = _payload(parameters, headers, signed_names)
     payload_line = digest or payload_line
     query = canonical_query(

@@ -99,10 +99,10 @@ _known_names = lru_cache(maxsize=512)(_names)
 
 
 def check_all_signed(
-    headers: dict[bytes, bytes], signed_names: tuple[bytes, ...], *, tolerated: bytes = b""
+    headers: dict[bytes, bytes], signed_names: tuple[bytes, ...], *, tolerated: Iterable[bytes] = ()
 ) -> None:
     """Raise `AccessDenied` for an unsigned `host` or `x-amz-*` header (2.2.6, 2.2.7, 2.3.7)."""
-    signed = {tolerated, *signed_names}
+    signed = {*tolerated, *signed_names}
     unsigned = [name for name in headers if name[:6] == b"x-amz-" and name not in signed]
     if b"host" not in signed:
         unsigned.insert(0, b"host")

@@ -72,7 +72,13 @@ class Services:
         self.configurations = ConfigurationService(registry, control, ids)
         data_keys = DataKeys(keys, self.configurations, metrics)
         sources = CopySources(registry, catalog, reader, hash_pool, data_keys)
-        self._locks = ObjectLockService(registry, catalog, self.configurations, ids)
+        self._locks = ObjectLockService(
+            registry,
+            catalog,
+            self.configurations,
+            ids,
+            requires_checksums=not settings.s3.allow_lock_without_checksum,
+        )
         self.buckets = BucketService(
             registry,
             catalog,

@@ -48,3 +48,11 @@ def test_words_of_an_owner_that_is_gone_count_for_nothing() -> None:
         reader[3]
     reader.close()
     page.close()
+
+
+def test_a_task_that_stops_late_can_write_to_a_closed_page():
+    page = SharedPage()
+    page[0] = 1
+    page.close()
+    page[1] = 2
+    assert (page[0], page[1]) == (1, 2)
