@@ -30,7 +30,10 @@ def console():
     require("browser")
     require("playwright")
     port = free_port()
-    environment = {"OBJSTORE_CONSOLE_ADDRESS": f"127.0.0.1:{port}"}
+    environment = {
+        "OBJSTORE_CONSOLE_ADDRESS": f"127.0.0.1:{port}",
+        "OBJSTORE_SCRUB_INTERVAL_S": "0",
+    }
     with S3Server(environment=environment, syncs=False) as server:
         server.console_url = f"http://127.0.0.1:{port}/"
         yield server

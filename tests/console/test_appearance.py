@@ -23,6 +23,8 @@ PLACES = (
     "refused",
     "cluster",
     "activity",
+    "scrub",
+    "master-keys",
     "metrics",
 )
 FIRST_PAGE_BYTES_MAX = 100_000

@@ -1,7 +1,4 @@
-"""Object workflows in the browser: moves, bulk operations, previews, share links and expired sessions.
-
-Controls are found by their text keys, so rewording the console does not affect these tests.
-"""
+"""Object workflows in the browser: moves, bulk operations, previews, share links and expired sessions."""
 
 from __future__ import annotations
 
@@ -12,12 +9,11 @@ from concurrent.futures import ThreadPoolExecutor
 from http.client import HTTPConnection
 from urllib.parse import urlsplit
 
-from objstore.console import WEB
 from tests.console.conftest import watched
+from tests.console.controls import TEXTS, control, submit, text, wait_for_toast
 from tests.kit.clients.actor import S3, allow, deny, policy
 from tests.kit.clients.issuer import running_issuer
 
-TEXTS = json.loads((WEB / "texts" / "en.json").read_text(encoding="utf-8"))
 CLIPBOARD = ["clipboard-read", "clipboard-write"]
 GIF = bytes.fromhex("47494638396101000100800000000000ffffff2c00000000010001000002024401003b")
 ATTRIBUTES = {
@@ -28,35 +24,6 @@ ATTRIBUTES = {
     "Metadata": {"city": "Bern"},
     "Tagging": "a=b",
 }
-
-
-def text(key, **values):
-    """Return a pattern for a text. Placeholders without a value match anything."""
-    parts = re.split(r"\{([^}]*)\}", TEXTS[key])
-    parts[::2] = map(re.escape, parts[::2])
-    parts[1::2] = (re.escape(str(values[name])) if name in values else ".*" for name in parts[1::2])
-    return re.compile("".join(parts).replace("/", r"\/"))
-
-
-def control(page, key, **values):
-    """Return the button, link, menu item or checkbox with a text."""
-    name = re.compile(f"^{text(key, **values).pattern}$")
-    found = page.get_by_role("button", name=name)
-    for role in ("link", "menuitem", "checkbox"):
-        found = found.or_(page.get_by_role(role, name=name))
-    return found.last
-
-
-def wait_for_toast(page, key, **values):
-    """Wait for a notification. Dialogs can contain similar words."""
-    page.locator(".toast").get_by_text(text(key, **values)).wait_for()
-
-
-def submit(page, label, value):
-    """Fill in a field of the open dialog and submit it."""
-    field = page.get_by_role("dialog").get_by_label(text(label))
-    field.fill(value)
-    field.press("Enter")
 
 
 def put(s3, bucket, *keys):

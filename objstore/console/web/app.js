@@ -37,6 +37,8 @@ const PAGES = {
   shares: () => import("./pages/shares.js"),
   cluster: () => import("./pages/cluster.js"),
   activity: () => import("./pages/activity.js"),
+  scrub: () => import("./pages/scrub.js"),
+  "master-keys": () => import("./pages/master_keys.js"),
   metrics: () => import("./pages/metrics.js"),
   transfers: () => import("./pages/transfers.js"),
 };
@@ -54,8 +56,10 @@ const MENU = [
   { page: "people", icon: "users", text: "nav.people", also: ["person", "group"], action: "iam:ListUsers" },
   { page: "policies", icon: "policy", text: "nav.policies", action: "iam:ListPolicies" },
   { page: "refused", icon: "deny", text: "nav.refused", action: "iam:ListRefusedRequests" },
+  { page: "master-keys", icon: "lock", text: "nav.master-keys", action: "objstore:ListMasterKeys" },
   { page: "cluster", icon: "cluster", text: "nav.cluster", ofSeveral: "nav.nodes", action: "objstore:GetCluster" },
   { page: "activity", icon: "activity", text: "nav.activity", action: "objstore:GetActivity" },
+  { page: "scrub", icon: "search", text: "nav.scrub", action: "objstore:GetActivity" },
   { page: "metrics", icon: "metrics", text: "nav.metrics", action: "objstore:GetMetrics" },
 ];
 

@@ -57,8 +57,12 @@ export function downloadCommand(bucket, key, isFolder = key.endsWith("/")) {
  * Return the command that makes a bucket.
  *
  * @param {string} bucket
+ * @param {boolean} hasLock
  */
-export const createBucketCommand = (bucket) => aws("s3", "mb", `s3://${bucket}`);
+export const createBucketCommand = (bucket, hasLock) =>
+  hasLock
+    ? aws("s3api", "create-bucket", "--bucket", bucket, "--object-lock-enabled-for-bucket")
+    : aws("s3", "mb", `s3://${bucket}`);
 
 /**
  * @param {string} bucket

@@ -7,7 +7,13 @@ import { t } from "./texts.js";
 
 /** @typedef {{bucket: string, key: string, version?: string}} Location */
 
-const KEPT_HEADERS = ["x-amz-storage-class", "x-amz-website-redirect-location"];
+const KEPT_HEADERS = [
+  "x-amz-storage-class",
+  "x-amz-website-redirect-location",
+  "x-amz-server-side-encryption",
+  "x-amz-server-side-encryption-aws-kms-key-id",
+  "x-amz-server-side-encryption-bucket-key-enabled",
+];
 
 /**
  * Copy an object or one of its versions. The ACL is kept only within a bucket, and only if the user may read it.

@@ -3,6 +3,7 @@
 import { search } from "./admin.js";
 import { quoted } from "./format.js";
 import { explain } from "./parts/failure.js";
+import { isLocked } from "./request.js";
 import { BATCH_KEYS, deleteObjects, listObjects, listVersions } from "./s3.js";
 import { t } from "./texts.js";
 
@@ -63,10 +64,11 @@ async function* matches(bucket, prefix, contains) {
  *
  * @param {string} bucket
  * @param {Selection} selection
- * @param {{isForGood?: boolean, onProgress: (count: number) => void}} how for good: with all versions
+ * @param {{isForGood?: boolean, bypassesGovernance?: boolean, onProgress?: (count: number) => void}} how
+ *   `isForGood` deletes all versions
  * @returns {Promise<{count: number, markers: Target[]}>} the delete markers, whose deletion takes it back
  */
-export async function deleteSelection(bucket, selection, { isForGood = false, onProgress }) {
+export async function deleteSelection(bucket, selection, { isForGood = false, bypassesGovernance, onProgress }) {
   let count = 0;
   /** @type {Target[]} */
   const markers = [];
@@ -75,11 +77,11 @@ export async function deleteSelection(bucket, selection, { isForGood = false, on
   const done = () => t(isForGood ? "deleted.versions" : "deleted", { count });
   try {
     for await (const targets of targetsOf(bucket, selection, isForGood)) {
-      const { deleted, failed } = await deleteObjects(bucket, targets);
+      const { deleted, failed } = await deleteObjects(bucket, targets, { bypassesGovernance });
       count += deleted.length;
       failures.push(...failed);
       for (const { key, marker } of deleted) if (marker) markers.push({ key, version: marker });
-      onProgress(count);
+      onProgress?.(count);
     }
   } catch (error) {
     throw new IncompleteError(done(), failures, error, markers);
@@ -97,13 +99,17 @@ export class IncompleteError extends Error {
    * @param {Target[]} [markers] delete markers that an undo removes
    */
   constructor(done, failures, cause, markers = []) {
-    const [first] = failures;
-    super(
-      cause
-        ? t("incomplete.stopped", { done, message: explain(cause) })
-        : t("incomplete", { done, count: failures.length, name: quoted(first.key), message: explain(first.error) }),
-    );
+    const locked = failures.filter(({ error }) => isLocked(error));
+    const others = failures.filter(({ error }) => !isLocked(error));
+    const summary = cause
+      ? t("incomplete.stopped", { done, message: explain(cause) })
+      : others.length
+        ? t("incomplete", { done, count: others.length, name: quoted(others[0].key), message: explain(others[0].error) })
+        : t("incomplete.done", { done });
+    const kept = locked.length ? ` ${t("incomplete.locked", { count: locked.length, name: quoted(locked[0].key) })}` : "";
+    super(summary + kept);
     this.markers = markers;
+    this.hasLocked = locked.length > 0;
   }
 }
 
@@ -112,10 +118,11 @@ export class IncompleteError extends Error {
  *
  * @param {string} bucket
  * @param {Target[]} targets
+ * @param {{bypassesGovernance?: boolean}} [how]
  */
-export async function deleteVersions(bucket, targets) {
+export async function deleteVersions(bucket, targets, how) {
   for (let at = 0; at < targets.length; at += BATCH_KEYS) {
-    const { failed } = await deleteObjects(bucket, targets.slice(at, at + BATCH_KEYS));
+    const { failed } = await deleteObjects(bucket, targets.slice(at, at + BATCH_KEYS), how);
     if (failed.length) throw failed[0].error;
   }
 }

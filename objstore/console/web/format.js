@@ -40,6 +40,20 @@ export function formatTime(time, now = new Date()) {
 export const formatFullTime = (time) => timeFormat({ dateStyle: "full", timeStyle: "medium" }).format(time);
 
 /**
+ * Format a time with its time zone, for moments at which data is released or deleted.
+ *
+ * @param {Date} time
+ */
+export const formatDeadline = (time) => timeFormat({ dateStyle: "long", timeStyle: "long" }).format(time);
+
+/**
+ * Return the value of a `datetime-local` field.
+ *
+ * @param {Date} time
+ */
+export const formatTimeField = (time) => new Date(time.getTime() - time.getTimezoneOffset() * 60_000).toISOString().slice(0, 19);
+
+/**
  * Return a duration in its two largest units: `2 min 5 s`.
  *
  * @param {number} seconds

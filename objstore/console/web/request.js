@@ -12,6 +12,7 @@ export class RequestError extends Error {
     this.code = code;
     this.status = status;
     this.requestId = requestId;
+    this.needs = "";
   }
 
   /** Whether the same request may work later, without anybody's doing. */
@@ -28,11 +29,28 @@ export class RequestError extends Error {
 export const isDenial = (error) => error instanceof RequestError && !error.isPassing && error.code !== "SessionEnded";
 
 /**
+ * Return whether Object Lock caused an error. S3 uses the same code as for a missing permission.
+ *
+ * @param {unknown} error
+ */
+export const isLocked = (error) =>
+  error instanceof RequestError && error.code === "AccessDenied" && /object lock/i.test(error.message);
+
+/**
+ * Record the permissions that a request needs in its error, because S3's denial does not name them.
+ *
+ * @param {RequestError} error
+ * @param {string} [needs]
+ */
+export const withNeeds = (error, needs = "") => Object.assign(error, { needs });
+
+/**
  * @typedef {object} Asked
  * @property {string} method
  * @property {string} path relative to the page, encoded
  * @property {Record<string, string>} [headers]
  * @property {Blob | string | null} [body]
+ * @property {string} [needs] the permissions to name if the request is denied
  * @property {AbortSignal} [signal]
  * @property {(sent: number) => void} [onProgress] called with the bytes of the body that are on their way
  */
@@ -54,7 +72,7 @@ export const onSessionEnd = (listener) => void endListeners.add(listener);
  * @param {Asked} asked
  * @returns {Promise<XMLHttpRequest>}
  */
-export function send({ method, path, headers = {}, body = null, signal, onProgress }) {
+export function send({ method, path, headers = {}, body = null, needs, signal, onProgress }) {
   return new Promise((resolve, reject) => {
     const request = new XMLHttpRequest();
     const stop = () => request.abort();
@@ -64,7 +82,7 @@ export function send({ method, path, headers = {}, body = null, signal, onProgre
     if (onProgress) request.upload.onprogress = (event) => onProgress(event.loaded);
     // Copy and Complete may find out late that they fail, behind a status of 200 (S3 has it so).
     const isGood = () => request.status < 400 && xmlRoot(request)?.localName !== "Error";
-    request.onload = () => (isGood() ? resolve(request) : reject(errorOf(request)));
+    request.onload = () => (isGood() ? resolve(request) : reject(withNeeds(errorOf(request), needs)));
     request.onerror = () => reject(new RequestError("NoConnection", "no response from the server"));
     request.onabort = () => reject(new DOMException("aborted", "AbortError"));
     request.onloadend = () => signal?.removeEventListener("abort", stop);

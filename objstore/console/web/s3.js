@@ -1,11 +1,12 @@
 // The operations of S3 that the pages use. The session stands in place of a signature.
 
 import { textChecksum } from "./crc32c.js";
-import { isDenial, RequestError, send } from "./request.js";
+import { isDenial, RequestError, send, withNeeds } from "./request.js";
 
 export const XML_SPACE = "http://s3.amazonaws.com/doc/2006-03-01/";
 /** Keys of one DeleteObjects. */
 export const BATCH_KEYS = 1000;
+export const BYPASS_HEADERS = { "x-amz-bypass-governance-retention": "true" };
 
 /**
  * @typedef {object} Entry an object, an old version or a delete marker
@@ -61,8 +62,15 @@ function xmlOf(answer) {
   return answer.responseXML;
 }
 
-/** @param {string} name */
-export const createBucket = (name) => send({ method: "PUT", path: address(name) });
+/**
+ * @param {string} name
+ * @param {boolean} hasLock
+ */
+export function createBucket(name, hasLock) {
+  if (!hasLock) return send({ method: "PUT", path: address(name) });
+  const needs = "s3:CreateBucket, s3:PutBucketVersioning, s3:PutBucketObjectLockConfiguration";
+  return send({ method: "PUT", path: address(name), needs, headers: { "x-amz-bucket-object-lock-enabled": "true" } });
+}
 
 /** @param {string} name */
 export const deleteBucket = (name) => send({ method: "DELETE", path: address(name) });
@@ -125,23 +133,25 @@ function listingOf(xml, kinds) {
  *
  * @param {string} bucket
  * @param {Target[]} targets
+ * @param {{bypassesGovernance?: boolean}} [how]
  * @returns {Promise<{deleted: (Target & {marker?: string})[],
  *   failed: (Target & {error: RequestError})[]}>} with the delete markers that were made
  */
-export async function deleteObjects(bucket, targets) {
+export async function deleteObjects(bucket, targets, { bypassesGovernance = false } = {}) {
+  const headers = bypassesGovernance ? BYPASS_HEADERS : {};
   const together = targets.filter(({ key }) => !NOT_IN_XML.test(key));
-  const result = together.length ? await deleteTogether(bucket, together) : { deleted: [], failed: [] };
+  const result = together.length ? await deleteTogether(bucket, together, headers) : { deleted: [], failed: [] };
   for (const { key, version } of targets.filter(({ key }) => NOT_IN_XML.test(key))) {
     try {
-      result.deleted.push(await deleteObject(bucket, { key, version }));
+      result.deleted.push(await deleteObject(bucket, { key, version }, headers));
     } catch (error) {
       if (!isDenial(error)) throw error;
       result.failed.push({ key, version, error: /** @type {RequestError} */ (error) });
     }
   }
-  // S3's denial does not name the action. `explain` finds it in the message.
+  const bypass = bypassesGovernance ? ", s3:BypassGovernanceRetention" : "";
   for (const { version, error } of result.failed) {
-    if (error.code === "AccessDenied") error.message += version ? " (s3:DeleteObjectVersion)" : " (s3:DeleteObject)";
+    withNeeds(error, version ? `s3:DeleteObjectVersion${bypass}` : "s3:DeleteObject");
   }
   return result;
 }
@@ -149,9 +159,10 @@ export async function deleteObjects(bucket, targets) {
 /**
  * @param {string} bucket
  * @param {Target} target
+ * @param {Record<string, string>} headers
  */
-async function deleteObject(bucket, { key, version }) {
-  const answer = await send({ method: "DELETE", path: address(bucket, key, { versionId: version }) });
+async function deleteObject(bucket, { key, version }, headers) {
+  const answer = await send({ method: "DELETE", path: address(bucket, key, { versionId: version }), headers });
   const isMarker = answer.getResponseHeader("x-amz-delete-marker") === "true";
   return { key, version, marker: (isMarker && !version && answer.getResponseHeader("x-amz-version-id")) || undefined };
 }
@@ -159,14 +170,15 @@ async function deleteObject(bucket, { key, version }) {
 /**
  * @param {string} bucket
  * @param {Target[]} targets
+ * @param {Record<string, string>} extraHeaders
  */
-async function deleteTogether(bucket, targets) {
+async function deleteTogether(bucket, targets, extraHeaders) {
   const rows = targets.map(({ key, version }) => {
     const id = version ? `<VersionId>${escapeXml(version)}</VersionId>` : "";
     return `<Object><Key>${escapeXml(key)}</Key>${id}</Object>`;
   });
   const body = `<Delete xmlns="${XML_SPACE}">${rows.join("")}</Delete>`;
-  const headers = { "Content-Type": "application/xml", "x-amz-checksum-crc32c": textChecksum(body) };
+  const headers = { ...extraHeaders, "Content-Type": "application/xml", "x-amz-checksum-crc32c": textChecksum(body) };
   const xml = xmlOf(
     await send({ method: "POST", path: address(bucket, "", { delete: "", "encoding-type": "url" }), headers, body }),
   );
@@ -179,18 +191,35 @@ async function deleteTogether(bucket, targets) {
 }
 
 /**
+ * Send a HEAD request. Its errors have no body, so a GET fetches the cause of those whose status does not explain them.
+ * An object that is encrypted with a customer-provided key (SSE-C) gets the console's own code `CustomerKeyRequired`.
+ *
+ * @param {Omit<import("./request.js").Asked, "method">} request
+ */
+export async function head(request) {
+  try {
+    return await send({ ...request, method: "HEAD" });
+  } catch (error) {
+    if (!(error instanceof RequestError) || !/^Status(400|5..)$/.test(error.code)) throw error;
+    const cause = await send({ ...request, method: "GET", headers: { Range: "bytes=0-0" } }).catch((found) => found);
+    if (!(cause instanceof RequestError)) throw error;
+    const needsKey = cause.code === "InvalidRequest" && /Server Side Encryption/i.test(cause.message);
+    throw needsKey ? new RequestError("CustomerKeyRequired", cause.message, cause) : cause;
+  }
+}
+
+/** @param {unknown} error */
+export const needsCustomerKey = (error) => error instanceof RequestError && error.code === "CustomerKeyRequired";
+
+/**
  * @param {string} bucket
  * @param {string} key
  * @param {string} [version]
  * @param {AbortSignal} [signal]
  */
 export async function headObject(bucket, key, version, signal) {
-  const answer = await send({
-    method: "HEAD",
-    path: address(bucket, key, { versionId: version }),
-    headers: { "x-amz-checksum-mode": "ENABLED" },
-    signal,
-  });
+  const path = address(bucket, key, { versionId: version });
+  const answer = await head({ path, headers: { "x-amz-checksum-mode": "ENABLED" }, signal });
   const lines = answer.getAllResponseHeaders().trim().split("\r\n");
   return new Map(
     lines.map((line) => /** @type {[string, string]} */ ([line.slice(0, line.indexOf(":")), line.slice(line.indexOf(":") + 2)])),

@@ -20,8 +20,11 @@ function some(names) {
   return names.slice(0, NAMES_SHOWN).map(quoted).join(", ") + (rest > 0 ? ` ${t("transfers.more", { count: rest })}` : "");
 }
 
-/** @param {import("../admin.js").Cluster} cluster */
-export function* driveAlerts({ drives, problems }) {
+/**
+ * @param {import("../admin.js").Cluster} cluster
+ * @param {boolean} hasScrubAlerts the scrub's own alert replaces its entry in `problems`
+ */
+export function* driveAlerts({ drives, problems }, hasScrubAlerts) {
   const link = href("cluster");
   const offline = drives.filter((drive) => !drive.is_up);
   const online = drives.filter((drive) => drive.is_up && drive.size_bytes);
@@ -29,7 +32,9 @@ export function* driveAlerts({ drives, problems }) {
   const failing = online.filter((drive) => drive.errors);
   const about = (/** @type {typeof drives} */ found) => ({ count: found.length, names: some(found.map((one) => one.directory)) });
   if (offline.length) yield alert("bad", t("attention.offline", about(offline)), link);
-  for (const problem of Object.values(problems)) yield alert("bad", said(problem), link);
+  for (const [name, problem] of Object.entries(problems)) {
+    if (name !== "scrub" || !hasScrubAlerts) yield alert("bad", said(problem), name === "master-keys" ? href(name) : link);
+  }
   if (full.length) yield alert("warn", t("attention.full", about(full)), link);
   if (failing.length) yield alert("warn", t("attention.errors", about(failing)), link);
   if (drives.length === 1) yield alert("warn", t("drives.one"), link);
@@ -53,6 +58,13 @@ export function* jobAlerts(jobs) {
       yield alert("warn", `${job}: ${t("job.left", { count: left })}`, href("activity"));
     }
   }
+}
+
+/** @param {import("../scrub.js").Scrub} scrub */
+export function* scrubAlerts({ state, unrecoverable: count, last }) {
+  if (count) yield alert("bad", t("unrecoverable", { count }), href("scrub"));
+  if (state === "paused") yield alert("warn", t("attention.scrub-paused"), href("scrub"));
+  else if (last?.result === "incomplete") yield alert("warn", t("attention.scrub-incomplete"), href("scrub"));
 }
 
 /** @param {import("../admin.js").Point[]} points of the last hour */

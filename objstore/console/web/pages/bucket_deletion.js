@@ -8,31 +8,38 @@ import { say } from "../parts/toast.js";
 import { h, useState } from "../preact.js";
 import { abortUploads, deleteBucket } from "../s3.js";
 import { t } from "../texts.js";
+import { useBypass } from "./bypass.js";
 
 /** @typedef {import("../admin.js").BucketRow} BucketRow */
 
 /**
  * @param {BucketRow} bucket
- * @param {() => unknown} changed
+ * @param {(isDeleted: boolean) => unknown} changed
  */
 export const openBucketDeletion = (bucket, changed) => openDialog((close) => h(Question, { bucket, changed, close }));
 
-/** @param {{bucket: BucketRow, changed: () => unknown, close: () => void}} props */
+/** @param {{bucket: BucketRow, changed: (isDeleted: boolean) => unknown, close: () => void}} props */
 function Question({ bucket, changed, close }) {
   const { name } = bucket;
   const [objects, versions, bytes] = [bucket.objects ?? 0, bucket.versions ?? 0, bucket.bytes ?? 0];
   const [typed, setTyped] = useState("");
   const [done, setDone] = useState(0);
   const isEmpty = objects === 0 && versions === 0;
+  const bypass = useBypass(name);
+  const empty = () =>
+    bypass.attempt((how) => deleteSelection(name, { keys: [], folders: [""] }, { ...how, isForGood: true, onProgress: setDone }));
   const run = async () => {
     try {
-      if (!isEmpty) await deleteSelection(name, { keys: [], folders: [""] }, { isForGood: true, onProgress: setDone });
+      if (!isEmpty) await empty();
       await abortUploads(name);
       await deleteBucket(name);
-      say(t("bucket.deleted", { name: quoted(name) }));
-    } finally {
-      changed();
+    } catch (error) {
+      setDone(0);
+      changed(false);
+      throw error;
     }
+    say(t("bucket.deleted", { name: quoted(name) }));
+    changed(true);
   };
   return h(
     Dialog,
@@ -48,6 +55,7 @@ function Question({ bucket, changed, close }) {
       ? h("p", null, t("bucket.delete.empty"))
       : [
           h("p", null, t("bucket.delete.full", { count: objects, size: formatBytes(bytes) })),
+          bypass.controls,
           h(Field, { label: t("type-name", { name: quoted(name) }), value: typed, onInput: setTyped, autofocus: true }),
           done > 0 && h("p", { class: "quiet", role: "status" }, t("deleting.count", { count: done })),
         ],

@@ -6,7 +6,7 @@ import { formatBytes, formatNumber, formatTime, quoted, visible } from "../forma
 import { onRowKey } from "../keys.js";
 import { Button } from "../parts/button.js";
 import { Dialog, openDialog } from "../parts/dialog.js";
-import { Field } from "../parts/field.js";
+import { Field, Switch } from "../parts/field.js";
 import { Icon } from "../parts/icon.js";
 import { Menu } from "../parts/menu.js";
 import { Name } from "../parts/name.js";
@@ -191,14 +191,15 @@ function NoBuckets({ create }) {
 /** @param {{close: () => void}} props */
 function CreateBucket({ close }) {
   const [name, setName] = useState("");
+  const [hasLock, setLock] = useState(false);
   const isWrong = name.length > 2 && !NAME.test(name);
   const run = async () => {
     // S3 makes a bucket again for its owner, who would take old objects for new ones.
     const { buckets } = await listBuckets({ prefix: name, limit: 1 });
     if (buckets[0]?.name === name) throw new Error(t("error.BucketAlreadyOwnedByYou"));
     const { createBucket } = await import("../s3.js");
-    await createBucket(name);
-    say(t("bucket.created", { name: quoted(name) }), { action: copyCommand(createBucketCommand(name)) });
+    await createBucket(name, hasLock);
+    say(t("bucket.created", { name: quoted(name) }), { action: copyCommand(createBucketCommand(name, hasLock)) });
     go(href("browse", name));
   };
   return h(
@@ -212,6 +213,8 @@ function CreateBucket({ close }) {
       hint: t("bucket.name-rule"),
       problem: isWrong ? t("bucket.name-rule") : "",
     }),
+    h(Switch, { label: t("lock.enable"), hint: t("lock.create.about"), checked: hasLock, onChange: setLock }),
+    hasLock && h("p", { class: "note warn" }, t("lock.permanent")),
   );
 }
 

@@ -4,6 +4,7 @@ import { s3Uri } from "../commands.js";
 import { copyObject } from "../copying.js";
 import { IncompleteError, targetsOf } from "../deletion.js";
 import { baseName, quoted } from "../format.js";
+import { readLock } from "../object_lock.js";
 import { Dialog, openDialog } from "../parts/dialog.js";
 import { Choice, Field } from "../parts/field.js";
 import { say } from "../parts/toast.js";
@@ -90,9 +91,11 @@ async function carry(bucket, selection, { bucket: target, place, isMove, onProgr
 /** @param {{bucket: string, target: string}} props */
 function Effects({ bucket, target }) {
   const versioning = useLoaded((signal) => versioningOf(bucket, signal), [bucket]).data;
+  const lock = useLoaded((signal) => readLock(bucket, signal), [bucket]).data;
   return [
     h("p", { class: "quiet" }, t(target === bucket ? "move.keeps" : "move.keeps.no-acl")),
     versioning === "Suspended" && h("p", { class: "note" }, t("move.suspended")),
+    lock && h("p", { class: "note" }, t("move.locked")),
   ];
 }
 

@@ -1,15 +1,16 @@
 // One object: what it looks like, what is known about it, and all its versions.
 
 import { s3Uri } from "../commands.js";
-import { baseName, formatBytes, formatFullTime, quoted } from "../format.js";
+import { baseName, formatBytes, formatDeadline, formatFullTime, quoted } from "../format.js";
 import { Button, LinkButton } from "../parts/button.js";
 import { copy } from "../parts/clipboard.js";
+import { Icon } from "../parts/icon.js";
 import { Name } from "../parts/name.js";
 import { Heading, showCurrent, showLoaded } from "../parts/page.js";
 import { h } from "../preact.js";
 import { RequestError } from "../request.js";
 import { go, href } from "../router.js";
-import { address, headObject, readTags } from "../s3.js";
+import { address, headObject, needsCustomerKey, readTags } from "../s3.js";
 import { useLoaded } from "../state/loading.js";
 import { may, session } from "../state/session.js";
 import { useRights } from "../state/rights.js";
@@ -18,6 +19,7 @@ import { openRename } from "./move.js";
 import { removeObjects } from "./object_deletion.js";
 import { Path } from "./path.js";
 import { Preview } from "./preview.js";
+import { Protection } from "./retention.js";
 import { share } from "./share.js";
 import { Tags } from "./tags.js";
 import { Versions } from "./versions.js";
@@ -40,13 +42,26 @@ const IDS = /** @type {const} */ ([
   ["etag", "fact.etag"],
 ]);
 
+const SSE = "x-amz-server-side-encryption";
+const SSE_C = `${SSE}-customer-algorithm`;
+
+/**
+ * Return an object's headers. Without the key of an SSE-C object, S3 reveals nothing but the kind of encryption.
+ *
+ * @type {typeof headObject}
+ */
+const load = (...object) =>
+  headObject(...object).catch((error) => (needsCustomerKey(error) ? new Map([[SSE_C, "AES256"]]) : Promise.reject(error)));
+
 /** @param {{place: Place}} props */
 export function Page({ place: { bucket, key, query } }) {
   const { version } = query;
   const folder = key.slice(0, key.length - baseName(key).length);
-  const loaded = useLoaded((signal) => headObject(bucket, key, version, signal), [bucket, key, version]);
+  const loaded = useLoaded((signal) => load(bucket, key, version, signal), [bucket, key, version]);
   const { mayDelete } = useRights(bucket, { key });
   const isThere = !loaded.error || loaded.data !== undefined;
+  const isSealed = loaded.data?.has(SSE_C) ?? false;
+  const isReadable = isThere && !isSealed;
   const back = () => go(href("browse", bucket, folder));
   const name = baseName(key);
   const selection = { keys: [key], folders: [] };
@@ -57,19 +72,18 @@ export function Page({ place: { bucket, key, query } }) {
     h(Path, { bucket, folder, isComplete: true }),
     h(
       Heading,
-      { title: h(Name, null, name), name, about: loaded.data && aboutOf(loaded.data) },
-      isThere &&
+      { title: h(Name, null, name), name, about: loaded.data && !isSealed && aboutOf(loaded.data) },
+      isReadable &&
         h(
           LinkButton,
           { kind: "main", icon: "download", href: address(bucket, key, { versionId: version }), download: true },
           t("download"),
         ),
-      isThere &&
-        h(Button, { icon: "link", onClick: () => void share(bucket, key, version) }, t("copy-link")),
+      isReadable && h(Button, { icon: "link", onClick: () => void share(bucket, key, version) }, t("copy-link")),
       isThere &&
         !version &&
         mayDelete && [
-          h(Button, { onClick: rename }, t("rename")),
+          isReadable && h(Button, { onClick: rename }, t("rename")),
           h(Button, { icon: "trash", onClick: () => void removeObjects(bucket, selection, back) }, t("delete")),
         ],
     ),
@@ -79,14 +93,16 @@ export function Page({ place: { bucket, key, query } }) {
       "div",
       { class: "object" },
       showLoaded(loaded, (headers) => [
-        h(Preview, {
-          bucket,
-          name,
-          keyName: key,
-          version,
-          size: Number(headers.get("content-length")),
-          key: [bucket, key, version, headers.get("etag")].join("\n"),
-        }),
+        isSealed
+          ? h("div", { class: "preview none" }, h(Icon, { name: "lock" }), h("p", null, t("error.CustomerKeyRequired")))
+          : h(Preview, {
+              bucket,
+              name,
+              keyName: key,
+              version,
+              size: Number(headers.get("content-length")),
+              key: [bucket, key, version, headers.get("etag")].join("\n"),
+            }),
         h(Facts, { headers, bucket, keyName: key, version }),
       ]),
     ),
@@ -98,6 +114,23 @@ export function Page({ place: { bucket, key, query } }) {
 function aboutOf(headers) {
   const modified = new Date(headers.get("last-modified") ?? "");
   return `${formatBytes(Number(headers.get("content-length")))} · ${formatFullTime(modified)}`;
+}
+
+/**
+ * Return the rows for an object's encryption and its expiration.
+ *
+ * @param {Headers} headers
+ * @returns {[string, string][]}
+ */
+function managementRows(headers) {
+  const key = headers.get(`${SSE}-aws-kms-key-id`);
+  const kind = headers.has(SSE_C) ? "SSE-C" : key ? "SSE-KMS" : headers.has(SSE) ? "SSE-S3" : t("none");
+  /** @type {[string, string][]} */
+  const rows = [[t("fact.encryption"), kind]];
+  if (key) rows.push([t("master-key"), key]);
+  const [, date, rule] = headers.get("x-amz-expiration")?.match(/expiry-date="([^"]*)", rule-id="([^"]*)"/) ?? [];
+  if (date) rows.push([t("fact.expiration"), formatDeadline(new Date(date))], [t("fact.rule"), decodeURIComponent(rule)]);
+  return rows;
 }
 
 /**
@@ -148,6 +181,8 @@ function Facts({ headers, bucket, keyName, version }) {
   const metadata = all
     .filter(([name]) => name.startsWith(META))
     .map(([name, value]) => /** @type {const} */ ([name.slice(META.length), decodeWord(value)]));
+  // Only versioned buckets can have Object Lock. The ID keeps a change from reaching a version that was written meanwhile.
+  const versionId = headers.get("x-amz-version-id") ?? version;
   const tags = useLoaded((signal) => readTags(bucket, keyName, version, signal), [bucket, keyName, version]);
   return h(
     "div",
@@ -157,7 +192,7 @@ function Facts({ headers, bucket, keyName, version }) {
       null,
       h("h2", null, t("facts")),
       h(Addresses, { bucket, keyName, version }),
-      h(List, { rows: known(FACTS) }),
+      h(List, { rows: [...known(FACTS), ...managementRows(headers)] }),
       h(List, { rows: [...known(IDS), ...checksums], isCode: true }),
       !version &&
         may("objstore:ExplainObject") &&
@@ -167,6 +202,7 @@ function Facts({ headers, bucket, keyName, version }) {
           t("find-key.this"),
         ),
     ),
+    (versionId || headers.has(SSE_C)) && h(Protection, { location: { bucket, key: keyName, version: versionId } }),
     metadata.length > 0 && h("section", null, h("h2", null, t("metadata")), h(List, { rows: metadata })),
     !(tags.error instanceof RequestError && tags.error.code === "AccessDenied") &&
       h(

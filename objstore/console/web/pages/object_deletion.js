@@ -10,6 +10,7 @@ import { say } from "../parts/toast.js";
 import { h, useState } from "../preact.js";
 import { versioningOf } from "../s3.js";
 import { t } from "../texts.js";
+import { useBypass } from "./bypass.js";
 
 /** @typedef {import("../deletion.js").Selection} Selection */
 
@@ -95,11 +96,12 @@ async function sumOf(bucket, { keys, folders, contains }) {
 function Question({ bucket, selection, found, bytes = 0, versioning = "Off", changed, close }) {
   const [typed, setTyped] = useState("");
   const withVersions = found === undefined;
+  const bypass = useBypass(withVersions ? bucket : undefined);
   const isMany = withVersions ? selection.folders.length > 0 : found >= MANY_OBJECTS;
   const [only] = selection.keys;
   const run = async () => {
     try {
-      const { count } = await deleteSelection(bucket, selection, { isForGood: withVersions, onProgress: () => undefined });
+      const { count } = await bypass.attempt((how) => deleteSelection(bucket, selection, { ...how, isForGood: withVersions }));
       say(t(withVersions ? "deleted.versions" : "deleted", { count }));
     } finally {
       changed();
@@ -121,6 +123,7 @@ function Question({ bucket, selection, found, bytes = 0, versioning = "Off", cha
           h("p", null, t(isPermanent ? "delete.for-good" : "delete.what", { what: sized })),
           h("p", { class: isPermanent ? "quiet" : "note" }, t(`delete.${versioning}`)),
         ],
+    bypass.controls,
     isMany && h(Field, { label: t("type-name", { name: quoted(bucket) }), value: typed, onInput: setTyped, autofocus: true }),
   );
 }

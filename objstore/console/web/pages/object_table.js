@@ -16,6 +16,7 @@ import { href } from "../router.js";
 import { address } from "../s3.js";
 import { t } from "../texts.js";
 import { Count } from "./count.js";
+import { checkDownload, downloadAction } from "./download.js";
 import { openMove, openRename } from "./move.js";
 import { removeObjects } from "./object_deletion.js";
 import { share } from "./share.js";
@@ -226,7 +227,7 @@ const RowMenu = ({ bucket, id, entry, name, move, rename, remove }) =>
     label: t("actions-for", { name: visible(name) }),
     actions: [
       entry
-        ? { text: t("download"), icon: "download", href: address(bucket, id), download: true }
+        ? downloadAction(bucket, id)
         : { text: t("download.zip"), icon: "download", run: () => void downloadZip(bucket, id, { keys: [], folders: [id] }) },
       entry && { text: t("copy-link"), icon: "link", run: () => void share(bucket, id) },
       copyUri(bucket, id),
@@ -275,7 +276,14 @@ function SelectionBar({ bucket, folder, selected, selection, isAll, clear, exten
     isOne
       ? h(
           LinkButton,
-          { kind: "quiet", icon: "download", label: t("download"), href: address(bucket, only.id), download: true },
+          {
+            kind: "quiet",
+            icon: "download",
+            label: t("download"),
+            href: address(bucket, only.id),
+            download: true,
+            onClick: () => checkDownload(bucket, only.id),
+          },
           t("download"),
         )
       : h(

@@ -9,11 +9,12 @@ import { Icon } from "../parts/icon.js";
 import { Name } from "../parts/name.js";
 import { Heading, showLoaded, Waiting } from "../parts/page.js";
 import { h } from "../preact.js";
+import { readScrub } from "../scrub.js";
 import { useLoaded } from "../state/loading.js";
 import { useRepeated } from "../state/repeated.js";
 import { isCluster, may, useSession } from "../state/session.js";
 import { t } from "../texts.js";
-import { bucketAlerts, driveAlerts, jobAlerts, nodeAlerts, policyAlerts, trafficAlerts } from "./attention.js";
+import { bucketAlerts, driveAlerts, jobAlerts, nodeAlerts, policyAlerts, scrubAlerts, trafficAlerts } from "./attention.js";
 import { RequestsChart, TrafficChart } from "./charts.js";
 import { offlineNodes, schemeWords } from "./drive.js";
 
@@ -55,15 +56,17 @@ export function Page() {
   const cluster = useSource(isOperator, readCluster);
   const nodes = useSource(isOperator && isCluster(), readNodes);
   const activity = useSource(may("objstore:GetActivity"), readActivity);
+  const scrub = useSource(may("objstore:GetActivity"), readScrub);
   const metrics = useSource(may("objstore:GetMetrics"), (signal) => readMetrics("hour", signal));
   const capacity = useSource(isOperator, readCapacity, SLOW_REFRESH_MS);
   const buckets = useSource(true, listAllBuckets, SLOW_REFRESH_MS);
   const warnings = useSource(may("iam:ListPolicies"), listPolicyWarnings, SLOW_REFRESH_MS);
-  const sources = [cluster, nodes, activity, metrics, buckets, warnings];
+  const sources = [cluster, nodes, activity, scrub, metrics, buckets, warnings];
   const refresh = () => [...sources, capacity].forEach((source) => void source.reload());
   const alerts = [
+    ...(scrub.data ? scrubAlerts(scrub.data) : []),
     ...(nodes.data ? nodeAlerts(nodes.data) : []),
-    ...(cluster.data ? driveAlerts(cluster.data) : []),
+    ...(cluster.data ? driveAlerts(cluster.data, Boolean(scrub.data?.unrecoverable)) : []),
     ...(activity.data ? jobAlerts([...activity.data.jobs, ...activity.data.other_jobs]) : []),
     ...trafficAlerts(metrics.data?.points ?? []),
     ...bucketAlerts(buckets.data ?? []),

@@ -1,6 +1,6 @@
 // A folder as it was at a moment, from the versions that the bucket keeps, and the way back to it.
 
-import { baseName, formatBytes, formatFullTime, formatTime, quoted, visible } from "../format.js";
+import { baseName, formatBytes, formatFullTime, formatTime, formatTimeField, quoted, visible } from "../format.js";
 import { Button } from "../parts/button.js";
 import { Dialog, openDialog } from "../parts/dialog.js";
 import { explain } from "../parts/failure.js";
@@ -12,9 +12,10 @@ import { Name } from "../parts/name.js";
 import { say } from "../parts/toast.js";
 import { h, useState } from "../preact.js";
 import { go, href } from "../router.js";
-import { address, versioningOf } from "../s3.js";
+import { versioningOf } from "../s3.js";
 import { t } from "../texts.js";
 import { restoreFolder, restoreVersion } from "../past.js";
+import { downloadAction } from "./download.js";
 import { confirmRestore, RestoreEffect } from "./restore.js";
 
 /** @typedef {import("../s3.js").Entry} Entry */
@@ -27,12 +28,9 @@ import { confirmRestore, RestoreEffect } from "./restore.js";
  */
 export const openMoment = (place) => openDialog((close) => h(Moment, { place, close }));
 
-/** @param {Date} time the reader's own clock, as fields of forms have it */
-const fieldOf = (time) => new Date(time.getTime() - time.getTimezoneOffset() * 60_000).toISOString().slice(0, 19);
-
 /** @param {{place: Place, close: () => void}} props */
 function Moment({ place: { bucket, key, query }, close }) {
-  const [time, setTime] = useState(fieldOf(query.at ? new Date(query.at) : new Date()));
+  const [time, setTime] = useState(formatTimeField(query.at ? new Date(query.at) : new Date()));
   const moment = new Date(time);
   const run = () => go(href("browse", bucket, key, { at: moment.toISOString() }));
   return h(
@@ -150,7 +148,7 @@ const Row = ({ bucket, entry: { key, version, size, modified, isLatest }, restor
       h(Menu, {
         label: t("actions-for", { name: visible(baseName(key)) }),
         actions: [
-          { text: t("download"), icon: "download", href: address(bucket, key, { versionId: version }), download: true },
+          downloadAction(bucket, key, version),
           restore && !isLatest && { text: t("version.restore"), icon: "restore", run: restore },
         ],
       }),

@@ -5,7 +5,7 @@ import { Icon } from "../parts/icon.js";
 import { showLoaded } from "../parts/page.js";
 import { h, useState } from "../preact.js";
 import { RequestError, send } from "../request.js";
-import { address } from "../s3.js";
+import { address, head } from "../s3.js";
 import { useLoaded } from "../state/loading.js";
 import { t } from "../texts.js";
 
@@ -23,7 +23,7 @@ const HTML_BYTES_MAX = 2 * 1024 * 1024;
 async function load(path, size, signal) {
   if (size === 0) return { element: "" };
   try {
-    const type = (await send({ method: "HEAD", path, signal })).getResponseHeader("content-type")?.toLowerCase() ?? "";
+    const type = (await head({ path, signal })).getResponseHeader("content-type")?.toLowerCase() ?? "";
     const [family] = type.split("/");
     if (family === "image") return { element: "img" };
     if (family === "video" || family === "audio") return { element: family };

@@ -4,6 +4,7 @@ import { listBuckets } from "../admin.js";
 import { readCors, readQuota, writeQuota, writeVersioning } from "../bucket_settings.js";
 import { copyCommand, versioningCommand } from "../commands.js";
 import { formatBytes } from "../format.js";
+import { readLock } from "../object_lock.js";
 import { Button } from "../parts/button.js";
 import { Dialog, openDialog } from "../parts/dialog.js";
 import { explain } from "../parts/failure.js";
@@ -19,7 +20,10 @@ import { useSession } from "../state/session.js";
 import { t } from "../texts.js";
 import { Access } from "./bucket_access.js";
 import { openBucketDeletion } from "./bucket_deletion.js";
+import { BucketEncryption } from "./bucket_encryption.js";
+import { BucketLock } from "./bucket_lock.js";
 import { CorsEditor } from "./cors.js";
+import { Lifecycle } from "./lifecycle.js";
 import { removeObjects } from "./object_deletion.js";
 import { OpenUploads } from "./open_uploads.js";
 import { Path } from "./path.js";
@@ -38,7 +42,9 @@ export function Page({ place: { bucket } }) {
       "div",
       { class: "settings" },
       h(Section, { title: t("access") }, h(Access, { bucket })),
-      h(Versions, { bucket }),
+      h(VersionsAndLock, { bucket }),
+      h(Section, { title: t("lifecycle") }, h(Lifecycle, { bucket })),
+      h(Section, { title: t("encryption") }, h(BucketEncryption, { bucket })),
       h(QuotaSection, { bucket, mayChange: user?.is_root ?? false }),
       h(Cors, { bucket }),
       h(Contents, { bucket }),
@@ -67,9 +73,29 @@ async function change(action, done, reload, command) {
   await reload();
 }
 
-/** @param {{bucket: string}} props */
-function Versions({ bucket }) {
-  const loaded = useLoaded((signal) => readVersioning(bucket, signal), [bucket]);
+/**
+ * Object Lock requires versioning, so each of the two sections needs the other's state.
+ *
+ * @param {{bucket: string}} props
+ */
+function VersionsAndLock({ bucket }) {
+  const versioning = useLoaded((signal) => readVersioning(bucket, signal), [bucket]);
+  const loaded = useLoaded((signal) => readLock(bucket, signal), [bucket]);
+  return [
+    h(Versions, { bucket, loaded: versioning, hasLock: Boolean(loaded.data) }),
+    h(
+      Section,
+      { title: t("lock") },
+      showCurrent(loaded, (lock) => h(BucketLock, { bucket, lock, versioning: versioning.data, reload: loaded.reload })),
+    ),
+  ];
+}
+
+/**
+ * @param {{bucket: string, loaded: import("../state/loading.js").Loaded<"Off" | "Enabled" | "Suspended">,
+ *   hasLock: boolean}} props
+ */
+function Versions({ bucket, loaded, hasLock }) {
   return h(
     Section,
     { title: t("versioning") },
@@ -77,8 +103,10 @@ function Versions({ bucket }) {
       const isOn = status === "Enabled";
       const next = isOn ? "Suspended" : "Enabled";
       const set = () => writeVersioning(bucket, next);
+      const about = h("p", null, t(`versioning.${status}.about`));
+      if (hasLock) return [about, h("p", { class: "quiet" }, t("versioning.locked"))];
       return [
-        h("p", null, t(`versioning.${status}.about`)),
+        about,
         h(
           Button,
           {
@@ -184,6 +212,7 @@ function Contents({ bucket }) {
 function Deletion({ row, changed }) {
   const [objects, versions] = [row.objects ?? 0, row.versions ?? 0];
   const clear = () => removeObjects(row.name, { keys: [], folders: [""] }, changed, { withVersions: true });
+  const remove = () => openBucketDeletion(row, (isDeleted) => (isDeleted ? go(href("buckets")) : changed()));
   return [
     h(
       "p",
@@ -195,7 +224,7 @@ function Deletion({ row, changed }) {
       "div",
       { class: "actions" },
       objects + versions > 0 && h(Button, { onClick: () => void clear() }, t("bucket.clear")),
-      h(Button, { icon: "trash", onClick: () => openBucketDeletion(row, () => go(href("buckets"))) }, t("bucket.delete")),
+      h(Button, { icon: "trash", onClick: remove }, t("bucket.delete")),
     ),
   ];
 }

@@ -8,6 +8,7 @@ import { explain } from "../parts/failure.js";
 import { Choice } from "../parts/field.js";
 import { say } from "../parts/toast.js";
 import { h, useState } from "../preact.js";
+import { headObject, needsCustomerKey } from "../s3.js";
 import { t } from "../texts.js";
 
 const HOUR_S = 3600;
@@ -30,6 +31,8 @@ const SPANS = /** @type {const} */ ([
  */
 export async function share(bucket, key, version) {
   try {
+    // A link to an SSE-C object would not work. The server reports all other problems when it creates the link.
+    await headObject(bucket, key, version).catch((error) => (needsCustomerKey(error) ? Promise.reject(error) : undefined));
     await copyLink(await createShare({ bucket, key, expires_s: WEEK_S, version_id: version }));
   } catch (error) {
     say(explain(error), { isError: true });

@@ -1,5 +1,6 @@
 // The tags of an object, changed in place.
 
+import { isEqual } from "../documents.js";
 import { Button } from "../parts/button.js";
 import { Dialog, openDialog } from "../parts/dialog.js";
 import { Field } from "../parts/field.js";
@@ -41,25 +42,34 @@ export function Tags({ tags, bucket, keyName, version, changed }) {
 
 /** @param {{tags: Tag[], save: (tags: Tag[]) => Promise<void>, close: () => void}} props */
 function Editor({ tags, save, close }) {
+  const [edited, setEdited] = useState(tags);
+  return h(
+    Dialog,
+    { title: t("tags"), action: t("save"), close, isUnchanged: isEqual(edited, tags), run: () => save(edited) },
+    h("p", { class: "quiet" }, t("tags.about")),
+    h(TagFields, { tags, onChange: setEdited, autofocus: true }),
+  );
+}
+
+/**
+ * A row of fields for each tag, and an empty row for the next.
+ *
+ * @param {{tags: Tag[], onChange: (tags: Tag[]) => void, autofocus?: boolean}} props `tags` is the initial value
+ */
+export function TagFields({ tags, onChange, autofocus = false }) {
   const [rows, setRows] = useState(/** @type {Tag[]} */ ([...tags, ["", ""]]));
   const change = (/** @type {number} */ at, /** @type {Tag} */ row) => {
     const next = rows.with(at, row);
     const isFull = next.length >= TAGS_MAX || next[next.length - 1][0] === "";
     setRows(isFull ? next : [...next, ["", ""]]);
+    onChange(next.filter(([name]) => name));
   };
-  const named = rows.filter(([name]) => name);
-  const isUnchanged = JSON.stringify(named) === JSON.stringify(tags);
-  return h(
-    Dialog,
-    { title: t("tags"), action: t("save"), close, isUnchanged, run: () => save(named) },
-    h("p", { class: "quiet" }, t("tags.about")),
-    rows.map(([name, value], at) =>
-      h(
-        "div",
-        { class: "pair", key: at },
-        h(Field, { label: t("tags.name"), value: name, onInput: (next) => change(at, [next, value]), autofocus: at === 0 }),
-        h(Field, { label: t("tags.value"), value, onInput: (next) => change(at, [name, next]) }),
-      ),
+  return rows.map(([name, value], at) =>
+    h(
+      "div",
+      { class: "pair", key: at },
+      h(Field, { label: t("tags.name"), value: name, onInput: (next) => change(at, [next, value]), autofocus: autofocus && !at }),
+      h(Field, { label: t("tags.value"), value, onInput: (next) => change(at, [name, next]) }),
     ),
   );
 }

@@ -9,9 +9,11 @@ import { say } from "../parts/toast.js";
 import { h } from "../preact.js";
 import { restoreVersion } from "../past.js";
 import { href } from "../router.js";
-import { address, listVersions } from "../s3.js";
+import { listVersions } from "../s3.js";
 import { useLoaded } from "../state/loading.js";
 import { t } from "../texts.js";
+import { useBypass } from "./bypass.js";
+import { downloadAction } from "./download.js";
 import { confirmRestore } from "./restore.js";
 
 /** @typedef {import("../s3.js").Entry} Entry */
@@ -36,13 +38,14 @@ async function versionsOf(bucket, key, signal) {
 /** @param {{bucket: string, keyName: string, shown?: string, changed: () => Promise<void>}} props */
 export function Versions({ bucket, keyName, shown, changed }) {
   const { data = [], reload } = useLoaded((signal) => versionsOf(bucket, keyName, signal), [bucket, keyName]);
-  // One version says nothing that is not above; a bucket without versions has no more.
-  if (data.length < 2) return null;
+  // A single version is listed only on its own page, which has no other way to delete it.
+  if (data.length < (shown ? 1 : 2)) return null;
+  const refresh = () => Promise.all([reload(), changed()]);
   const act = async (/** @type {() => Promise<unknown>} */ action, /** @type {string} */ done) => {
     try {
       await action();
       say(done);
-      await Promise.all([reload(), changed()]);
+      await refresh();
     } catch (error) {
       say(explain(error), { isError: true });
     }
@@ -70,7 +73,7 @@ export function Versions({ bucket, keyName, shown, changed }) {
       h(
         "tbody",
         null,
-        data.map((entry) => h(Row, { bucket, entry, isShown: entry.version === shown, act, key: entry.version })),
+        data.map((entry) => h(Row, { bucket, entry, isShown: entry.version === shown, act, refresh, key: entry.version })),
       ),
     ),
   );
@@ -78,23 +81,16 @@ export function Versions({ bucket, keyName, shown, changed }) {
 
 /**
  * @param {{bucket: string, entry: Entry, isShown: boolean, act: (action: () => Promise<unknown>,
- *   done: string) => Promise<void>}} props
+ *   done: string) => Promise<void>, refresh: () => Promise<unknown>}} props
  */
-function Row({ bucket, entry, isShown, act }) {
+function Row({ bucket, entry, isShown, act, refresh }) {
   const { key, version = "", modified, size, isMarker, isLatest } = entry;
   const remove = () => deleteVersions(bucket, [{ key, version }]);
   const restored = t("restored", { name: quoted(key) });
   const restore = () =>
     isMarker ? act(remove, restored) : confirmRestore(bucket, key, () => act(() => restoreVersion(bucket, entry), restored));
   const time = formatTime(modified);
-  const askFirst = () =>
-    openDialog((close) =>
-      h(
-        Dialog,
-        { title: t("version.delete"), action: t("delete"), isDanger: true, close, run: () => act(remove, t("version.deleted")) },
-        h("p", null, t("delete.for-good", { what: `${quoted(key)}, ${time}` })),
-      ),
-    );
+  const askFirst = () => openDialog((close) => h(DeleteQuestion, { bucket, entry, refresh, close }));
   return h(
     "tr",
     { class: isShown ? "chosen" : "" },
@@ -115,12 +111,7 @@ function Row({ bucket, entry, isShown, act }) {
       h(Menu, {
         label: t("actions-for", { name: time }),
         actions: [
-          !isMarker && {
-            text: t("download"),
-            icon: "download",
-            href: address(bucket, key, { versionId: version }),
-            download: true,
-          },
+          !isMarker && downloadAction(bucket, key, version),
           isMarker === isLatest && {
             text: t("version.restore"),
             icon: "restore",
@@ -130,5 +121,21 @@ function Row({ bucket, entry, isShown, act }) {
         ],
       }),
     ),
+  );
+}
+
+/** @param {{bucket: string, entry: Entry, refresh: () => Promise<unknown>, close: () => void}} props */
+function DeleteQuestion({ bucket, entry: { key, version, modified }, refresh, close }) {
+  const bypass = useBypass();
+  const run = async () => {
+    await bypass.attempt((how) => deleteVersions(bucket, [{ key, version }], how));
+    say(t("version.deleted"));
+    await refresh();
+  };
+  return h(
+    Dialog,
+    { title: t("version.delete"), action: t("delete"), isDanger: true, close, run },
+    h("p", null, t("delete.for-good", { what: `${quoted(key)}, ${formatTime(modified)}` })),
+    bypass.controls,
   );
 }

@@ -39,13 +39,13 @@ export function Button({ children, icon, kind = "plain", label, onClick, disable
 
 /**
  * @param {{href: string, children?: import("../preact.js").ComponentChildren, icon?: import("./icon.js").IconName,
- *   kind?: "main" | "plain" | "quiet", label?: string, download?: boolean}} props
+ *   kind?: "main" | "plain" | "quiet", label?: string, download?: boolean, onClick?: () => void}} props
  */
-export function LinkButton({ href, children, icon, kind = "plain", label, download }) {
+export function LinkButton({ href, children, icon, kind = "plain", label, download, onClick }) {
   const name = children ? undefined : label;
   return h(
     "a",
-    { class: `button ${kind} ${children ? "" : "bare"}`, href, title: name, "aria-label": label, download },
+    { class: `button ${kind} ${children ? "" : "bare"}`, href, title: name, "aria-label": label, download, onClick },
     icon && h(Icon, { name: icon }),
     children && h("span", null, children),
   );

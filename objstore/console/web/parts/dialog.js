@@ -25,6 +25,9 @@ export function openDialog(draw) {
   opened.set((all) => [...all, { id, content: draw(close) }]);
 }
 
+/** A dialog's `run` returns this to keep the dialog open, for example behind a second one. */
+export const STAY_OPEN = Symbol("stay open");
+
 /** All dialogs that are open. */
 export const Dialogs = () => useStore(opened).map(({ id, content }) => h("div", { key: id }, content));
 
@@ -33,7 +36,7 @@ export const Dialogs = () => useStore(opened).map(({ id, content }) => h("div", 
  * An editor sets `isUnchanged` while it shows what was loaded: submitting then closes the dialog and sends nothing.
  *
  * @param {{title: string, close: () => void, action?: string, isDanger?: boolean, isReady?: boolean, isWide?: boolean,
- *   isUnchanged?: boolean, run?: () => Promise<unknown> | void, children?: Children}} props
+ *   isUnchanged?: boolean, run?: () => unknown, children?: Children}} props
  */
 export function Dialog({ title, close, action, isDanger = false, isReady = true, isWide = false, isUnchanged, run, children }) {
   const element = useRef(/** @type {HTMLDialogElement | null} */ (null));
@@ -51,8 +54,8 @@ export function Dialog({ title, close, action, isDanger = false, isReady = true,
     setRunning(true);
     setError("");
     try {
-      if (!isUnchanged) await run?.();
-      close();
+      if (!isUnchanged && (await run?.()) === STAY_OPEN) setRunning(false);
+      else close();
     } catch (failure) {
       if (!element.current?.isConnected) say(explain(failure), { isError: true }); // the user closed the dialog
       setError(explain(failure));

@@ -2,7 +2,7 @@
 
 import { formatTime } from "../format.js";
 import { h } from "../preact.js";
-import { RequestError } from "../request.js";
+import { isLocked, RequestError } from "../request.js";
 import { hasText, t } from "../texts.js";
 import { Button } from "./button.js";
 import { Icon } from "./icon.js";
@@ -16,7 +16,8 @@ import { Icon } from "./icon.js";
 export function explain(error) {
   if (!(error instanceof RequestError)) return error instanceof Error ? error.message : String(error);
   if (error.code === "Proxy") return t("error.Proxy", { status: error.status });
-  const action = error.code === "AccessDenied" && error.message.match(/\b(?:s3|iam|sts|objstore):[A-Z]\w+/)?.[0];
+  if (isLocked(error)) return t("error.locked");
+  const action = error.code === "AccessDenied" && (error.message.match(/\b(?:s3|iam|sts|objstore):[A-Z]\w+/)?.[0] ?? error.needs);
   if (action) return t("error.needs", { action });
   const known = `error.${error.code}`;
   return hasText(known) ? t(known, { message: error.message }) : error.message || t("error.other", { code: error.code });

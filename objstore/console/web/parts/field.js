@@ -66,10 +66,10 @@ export function Switch({ label, checked, onChange, hint }) {
 }
 
 /**
- * @param {{label: string, value: string, options: [string, string][], onChange: (value: any) => void}} props `onChange` gets the
- *   name of an option
+ * @param {{label: string, value: string, options: [string, string][], onChange: (value: any) => void, hint?: string}} props
+ *   `onChange` gets the name of an option
  */
-export function Choice({ label, value, options, onChange }) {
+export function Choice({ label, value, options, onChange, hint }) {
   const id = useId();
   return h(
     "div",
@@ -80,9 +80,11 @@ export function Choice({ label, value, options, onChange }) {
       {
         id,
         value,
+        "aria-describedby": hint ? `${id}-more` : undefined,
         onChange: (/** @type {Event} */ event) => onChange(/** @type {HTMLSelectElement} */ (event.target).value),
       },
       options.map(([name, text]) => h("option", { value: name, key: name }, text)),
     ),
+    hint && h("p", { id: `${id}-more`, class: "quiet" }, hint),
   );
 }

@@ -30,6 +30,7 @@ export function Menu({ label, icon = "more", text, kind = "quiet", actions, isUp
   const onKeyDown = (/** @type {KeyboardEvent} */ event) => {
     if (!isOpen) return;
     event.stopPropagation();
+    if (event.key === "Escape") event.preventDefault(); // keeps a surrounding dialog open
     if (event.key === "Escape" || event.key === "Tab") close();
     const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
     if (!step) return;
@@ -69,7 +70,7 @@ function Item({ icon, text, run, href, isDanger, download, isChosen, close }) {
   const inside = [h(Icon, { name: icon ?? "check", class: icon || isChosen ? "" : "hidden" }), h("span", null, text)];
   const shared = { class: `menu-item ${isDanger ? "danger" : ""}`, tabIndex: -1 };
   const role = isChosen === undefined ? "menuitem" : "menuitemradio";
-  if (href) return h("a", { ...shared, role, href, download, onClick: close }, inside);
+  if (href) return h("a", { ...shared, role, href, download, onClick: () => (close(), run?.()) }, inside);
   return h("button", { ...shared, role, type: "button", "aria-checked": isChosen, onClick: () => (close(), run?.()) }, inside);
 }
 

@@ -21,7 +21,7 @@ import { createStore, useStore } from "./store.js";
  * @property {string} [region]
  * @property {string} [s3_url]
  * @property {string[]} [operations] of S3, those that are built
- * @property {string[]} [lacks] actions that this server has nothing to say to
+ * @property {boolean} [is_cluster] absent from older nodes, which this page can reach only in a cluster
  */
 
 /**
@@ -81,4 +81,4 @@ export const may = (action) => session.get()?.may?.includes(action) ?? false;
 export const canServer = (operation) => session.get()?.server.operations?.includes(operation) ?? false;
 
 /** Tell whether the server is one node of several. */
-export const isCluster = () => !(session.get()?.server.lacks ?? []).includes("objstore:ChangeCluster");
+export const isCluster = () => session.get()?.server.is_cluster ?? true;

@@ -1,0 +1,39 @@
+"""Finds the console's controls by their text keys, so that rewording the console does not affect the tests."""
+
+from __future__ import annotations
+
+import json
+import re
+
+from objstore.console import WEB
+
+TEXTS = json.loads((WEB / "texts" / "en.json").read_text(encoding="utf-8"))
+
+
+def text(key, **values):
+    """Return a pattern for a text. Placeholders without a value match anything."""
+    parts = re.split(r"\{([^}]*)\}", TEXTS[key])
+    parts[::2] = map(re.escape, parts[::2])
+    parts[1::2] = (re.escape(str(values[name])) if name in values else ".*" for name in parts[1::2])
+    return re.compile("".join(parts).replace("/", r"\/"))
+
+
+def control(page, key, **values):
+    """Return the button, link, menu item or checkbox with a text."""
+    name = re.compile(f"^{text(key, **values).pattern}$")
+    found = page.get_by_role("button", name=name)
+    for role in ("link", "menuitem", "checkbox"):
+        found = found.or_(page.get_by_role(role, name=name))
+    return found.last
+
+
+def wait_for_toast(page, key, **values):
+    """Wait for a notification. Dialogs can contain similar words."""
+    page.locator(".toast").get_by_text(text(key, **values)).wait_for()
+
+
+def submit(page, label, value):
+    """Fill in a field of the open dialog and submit it."""
+    field = page.get_by_role("dialog").get_by_label(text(label))
+    field.fill(value)
+    field.press("Enter")
