@@ -7,7 +7,11 @@ import re
 
 from objstore.console import WEB
 
-TEXTS = json.loads((WEB / "texts" / "en.json").read_text(encoding="utf-8"))
+TEXTS = {
+    key: value
+    for path in (WEB / "texts").glob("en.*")
+    for key, value in json.loads(path.read_text(encoding="utf-8")).items()
+}
 
 
 def text(key, **values):

@@ -16,7 +16,7 @@ import { EndedSession, SignIn } from "./pages/sign_in.js";
 import { hasEnded, isCluster, may, readSession, signOut, useSession } from "./state/session.js";
 import { useStore } from "./state/store.js";
 import { applyTheme, theme } from "./state/theme.js";
-import { LANGUAGES, speak, t, useLanguage } from "./texts.js";
+import { LANGUAGES, loadPageTexts, speak, t, useLanguage } from "./texts.js";
 
 /** @typedef {import("./router.js").Place} Place */
 /** @typedef {(props: {place: Place}) => import("./preact.js").ComponentChildren} Page */
@@ -135,6 +135,24 @@ function Entry({ page, icon, text, ofSeveral = text, also = [], here }) {
   );
 }
 
+/** @type {Promise<unknown> | undefined} */
+let pageStyles;
+
+/**
+ * Load a page's module. Every page but the first also needs the remaining texts and styles.
+ *
+ * @param {string} name
+ */
+async function loadPage(name) {
+  if (name === "buckets") return PAGES[name]();
+  pageStyles ??= new Promise((onload, onerror) => {
+    const href = new URL("./style/pages.css", import.meta.url).href;
+    document.head.append(Object.assign(document.createElement("link"), { rel: "stylesheet", href, onload, onerror }));
+  });
+  const [module] = await Promise.all([PAGES[name](), pageStyles, loadPageTexts()]);
+  return module;
+}
+
 /** @param {{place: Place}} props */
 function OpenPage({ place }) {
   // All that were opened stay: one that arrives late must not take the place of the one that is open.
@@ -144,7 +162,7 @@ function OpenPage({ place }) {
   const page = pages[name];
   useEffect(() => {
     setError(undefined);
-    if (!page) PAGES[name]().then(({ Page }) => setPages((all) => ({ ...all, [name]: Page })), setError);
+    if (!page) loadPage(name).then(({ Page }) => setPages((all) => ({ ...all, [name]: Page })), setError);
   }, [name]);
   useEffect(() => {
     scrollTo(0, 0);

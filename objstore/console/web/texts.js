@@ -2,7 +2,7 @@
 
 import { createStore, useStore } from "./state/store.js";
 
-/** @typedef {keyof typeof import("./texts/en.json")} TextKey */
+/** @typedef {keyof typeof import("./texts/en.json") | keyof typeof import("./texts/en.pages.json")} TextKey */
 /** @typedef {Record<string, string | number>} Values */
 
 /** Languages by the name that their readers give them. */
@@ -45,6 +45,21 @@ function preferred() {
   return found[0] ?? "en";
 }
 
+/** @param {string} name */
+const load = async (name) => (await fetch(new URL(`./texts/${name}.json`, import.meta.url))).json();
+
+let hasPageTexts = false;
+
+/** Load the texts that the first page does not need. */
+export async function loadPageTexts() {
+  if (hasPageTexts) return;
+  const chosen = language.get();
+  const more = await load(`${chosen}.pages`);
+  if (chosen !== language.get()) return loadPageTexts();
+  texts = { ...texts, ...more };
+  hasPageTexts = true;
+}
+
 /**
  * Load the texts of a language and show them.
  *
@@ -52,8 +67,8 @@ function preferred() {
  */
 export async function speak(name) {
   const chosen = name ?? preferred();
-  const answer = await fetch(new URL(`./texts/${chosen}.json`, import.meta.url));
-  texts = await answer.json();
+  const core = await load(chosen);
+  texts = hasPageTexts ? { ...core, ...(await load(`${chosen}.pages`)) } : core;
   if (name) localStorage.setItem(REMEMBERED, name);
   document.documentElement.lang = chosen;
   language.set(chosen);
