@@ -23,6 +23,7 @@ _MENU: Final = (
     *("iam:ListRefusedRequests", "iam:ListAccounts", "iam:CreateAccount"),
     *("objstore:GetCluster", "objstore:GetActivity", "objstore:GetMetrics"),
     *("objstore:ExplainObject", "objstore:PutBucketQuota", "objstore:ChangeCluster"),
+    *("objstore:ListMasterKeys", "objstore:CreateMasterKey", "objstore:RotateMasterKey"),
 )
 _OF_ROOT: Final = frozenset({"iam:ListAccounts", "iam:CreateAccount", "objstore:PutBucketQuota"})
 """What no policy can give to others."""

@@ -220,7 +220,7 @@ class Sessions:
             },
             "expires": iso_date(expires),
             "token": self._cookies.token(session),
-            "may": [one for one in menu_of(signed_in.principal) if one not in server["lacks"]],
+            "may": menu_of(signed_in.principal),
             "server": server,
             "issuers": self._openid.offered(),
         }

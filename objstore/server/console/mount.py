@@ -87,7 +87,7 @@ def mount_console(
         revoked=RevokedSessions(parts.control),
         identities=gateway.identities,
         clock=parts.clock,
-        server=partial(_about, settings, _lacking(store_operations)),
+        server=partial(_about, settings, is_cluster=_has_nodes(store_operations)),
         sleep=sleep,
         openid=OpenId(
             gateway.directory,
@@ -207,7 +207,7 @@ def _s3_address(settings: Settings, scope: Scope) -> str:
     return f"{scheme}://{Address(name, port)}"
 
 
-def _about(settings: Settings, lacks: Sequence[str], scope: Scope) -> dict[str, Any]:
+def _about(settings: Settings, scope: Scope, *, is_cluster: bool) -> dict[str, Any]:
     """Return the server description for the page."""
     return {
         "version": __version__,
@@ -216,10 +216,11 @@ def _about(settings: Settings, lacks: Sequence[str], scope: Scope) -> dict[str, 
         "is_tls": settings.listen.tls_cert is not None,
         "is_dev": settings.dev,
         "operations": _BUILT,
-        "lacks": lacks,
+        "is_cluster": is_cluster,
+        "lacks": [],  # read by the pages of older releases
     }
 
 
-def _lacking(operations: Sequence[Operation]) -> list[str]:
-    """Return the actions that the console hides, because a standalone node has no operation for them."""
-    return sorted({"objstore:ChangeCluster"} - {operation.action for operation in operations})
+def _has_nodes(operations: Sequence[Operation]) -> bool:
+    """Only a cluster has the operation that adds and drains nodes."""
+    return any((one.method, one.path) == ("POST", "nodes") for one in operations)

@@ -29,7 +29,9 @@ LINE_MAX, MODULE_LINES_MAX, FUNCTION_LINES_MAX = 130, 600, 70
 
 def texts(language: str) -> dict[str, str]:
     """Return the words of a language."""
-    return json.loads((WEB / "texts" / f"{language}.json").read_text(encoding="utf-8"))
+    paths = (WEB / "texts" / f"{language}{part}.json" for part in (".pages", ""))
+    pages, first = (json.loads(path.read_text(encoding="utf-8")) for path in paths)
+    return pages | first
 
 
 def test_no_module_makes_markup_of_texts():
@@ -76,7 +78,7 @@ def test_modules_are_of_a_length_that_is_read():
         assert max(map(len, lines)) <= LINE_MAX, path
         begun = 0
         for number, line in enumerate(lines):
-            if re.match(r"(export )?(async )?(function|const|class) ", line):
+            if re.match(r"(export )?(async )?(function\*?|const|class) ", line):
                 begun = number
             elif line in {"}", "};", ");"}:
                 assert number - begun < FUNCTION_LINES_MAX, f"{path}:{begun + 1}"
