@@ -5,13 +5,16 @@ from __future__ import annotations
 import asyncio
 import os
 import shutil
+from contextlib import closing
 from random import Random
 
 import anyio
 import pytest
 
-from objstore.integrity.scrub import replacement, report, rows, run, service, throttle
+from objstore.integrity.scrub import replacement, replicas, report, rows, run, service, throttle
+from objstore.metadata.sqlite.file import FORMAT, open_catalog_writer
 from objstore.model.errors import StorageFull
+from objstore.sqlite.format import extend
 from objstore.storage.format import CHUNK_BYTES, PREFIX_BYTES
 from objstore.storage.posix_drive import PosixDrive
 from tests.kit.clients.scrub import ScrubClient
@@ -290,6 +293,49 @@ def test_passes_follow_the_schedule_but_not_in_a_short_lived_server(store, monke
     assert play(no_pass, scrub_interval_s=0) is None
     shutil.rmtree(directories[0])
     play(scheduled)
+
+
+def test_the_comparison_waits_for_a_replica_that_is_behind(store, monkeypatch):
+    play, directories = store(3)
+    monkeypatch.setattr(replicas, "_CATCH_UP_S", 0.0)
+    monkeypatch.setattr(replicas, "_ATTEMPTS_MAX", 6)
+    read_slice, reads = rows.read_slice, []
+
+    def lagging(connection, request):
+        found = read_slice(connection, request)
+        if directories[0].name in connection.filename.split("/"):
+            reads.append(request)
+            found.applied, found.digest = 0, b"older rows"
+        return found
+
+    async def story(_web, client):
+        await client.put("key", b"small")
+        monkeypatch.setattr(rows, "read_slice", lagging)
+        result = await client.run(bucket="box")
+        assert counts(result) == ("incomplete", 0, 0, 0)
+        assert "is behind the other replicas" in result["skipped"][0]
+        assert len(reads) == 6
+
+    play(story)
+
+
+def test_replicas_in_different_file_formats_agree(store, monkeypatch):
+    """A file gets the tables of format 2 only when one of its partitions needs them."""
+    play, directories = store(3)
+    monkeypatch.setattr(rows, "_ROWS_MAX", 7)
+
+    async def write(_web, client):
+        for number in range(20):
+            await client.put(str(number), b"small")
+        await client.replicated(directories)
+
+    async def scrub(_web, client):
+        assert counts(await client.run()) == ("complete", 0, 0, 0)
+
+    play(write)
+    with closing(open_catalog_writer(directories[0] / "catalog.sqlite")) as connection, connection:
+        extend(connection, FORMAT, FORMAT.version)
+    play(scrub)
 
 
 def test_bad_commands_change_nothing(store):

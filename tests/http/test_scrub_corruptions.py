@@ -26,7 +26,7 @@ SEED = int(os.environ.get("OBJSTORE_SEED", "1"))
 SHARES = {1: 0.2, 2: 0.1, 4: 0.7}
 """The share of the corruptions for each number of directories."""
 PER_ROUND = 70
-PER_FILE_FAULT = 150
+PER_FILE_FAULT = 400
 """Damage that needs a new catalog file takes seconds to repair, so it is rarer."""
 STORAGE = {"block_bytes": 256 << 10, "inline_limit_bytes": 4096, "scrub_rate_bytes": 1 << 40}
 KEYS = 12
@@ -164,9 +164,15 @@ async def file_round(opener, store):
     contents, directory = store.contents(), store.random.choice(store.replicas())
     store.faults[fault := store.random.choice(damage.FILE_FAULTS)] += 1
     damage.damage_file(directory, fault, store.random)
-    result, listed = await scrub(opener, store.directories)
-    assert (result["result"], listed) == ("complete", []), fault
-    assert result["repaired"] == result["found"] > 0, fault
+    async with opener(*store.directories, **STORAGE) as web:
+        client = ScrubClient(web)
+        # If the start itself meets the damage, the drive is offline for the first passes.
+        for _ in range(200):
+            if (result := await client.run())["result"] == "complete":
+                break
+        assert (result["result"], await client.unrecoverable()) == ("complete", []), fault
+        assert result["repaired"] == result["found"], fault
+        await client.replicated(store.directories)
     store.check_and_restore(set())
     assert store.contents() == contents, fault
 

@@ -67,5 +67,8 @@ class Findings:
     async def put(self, name: str, finding: Finding) -> None:
         await self._control.put(_PREFIX + name, _CODEC.encode(finding))
 
-    async def remove(self, name: str) -> None:
-        await self._control.delete(_PREFIX + name)
+    async def remove(self, name: str, finding: Finding) -> None:
+        """Remove an entry, unless a pass has written it again since it was read."""
+        item = await self._control.get(_PREFIX + name)
+        if item is not None and item.value == _CODEC.encode(finding):
+            await self._control.delete(item.key, expected_revision=item.revision)

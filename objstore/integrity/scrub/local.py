@@ -16,6 +16,7 @@ from objstore.consensus import ReplicaId
 from objstore.drives.directories import DataDirectory
 from objstore.integrity.scrub import calls, files, rows
 from objstore.metadata.replicas.host import ReplicaHost
+from objstore.metadata.replicas.store import ReplicaStore
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_reader
 from objstore.model.errors import CorruptRecord, DriveUnavailable
 from objstore.model.names import DriveId
@@ -122,14 +123,16 @@ class LocalScrub:
             except files.READ_ERRORS:
                 return False
 
-        stores = () if self._host is None else self._host.stores
-        for store in stores:
-            if store.replica == ReplicaId(patch.address.drive) and store.is_usable:
-                try:
-                    async with asyncio.timeout(_WRITE_TIMEOUT_S):
-                        return await store.between_rounds(write)
-                except TimeoutError:
-                    break
+        try:
+            async with asyncio.timeout(_WRITE_TIMEOUT_S):
+                return await self._store(patch.address.drive).between_rounds(write)
+        except TimeoutError as error:
+            raise DriveUnavailable("the catalog replica does not respond") from error
+
+    def _store(self, drive: DriveId) -> ReplicaStore:
+        for store in () if self._host is None else self._host.stores:
+            if store.replica == ReplicaId(drive) and store.failure is None:
+                return store
         raise DriveUnavailable("the catalog replica is not in service")
 
     async def _replace_file(self, drive: DriveId) -> None:
@@ -141,6 +144,8 @@ class LocalScrub:
         site = next((site for site in self._sites if site.drive_id == drive_id), None)
         if site is None or (drive := site.drive) is None:
             raise DriveUnavailable("the drive is offline")
+        if self._host is not None:
+            self._store(drive_id)  # A reader's lock would make the creation of a new file fail.
         try:
             async with asyncio.timeout(_TIMEOUT_S):
                 await drive.ping()

@@ -8,9 +8,9 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 import msgspec
 
-from objstore.cluster.control.store import ControlStore
 from objstore.cluster.rings import METADATA_RINGS, newest_ring
 from objstore.integrity.scrub import calls
+from objstore.integrity.scrub.parts import ScrubParts
 from objstore.model.errors import DriveUnavailable, ObjstoreError
 from objstore.model.names import DriveId, PartitionId
 from objstore.placement import Ring
@@ -66,14 +66,10 @@ class Survey(NamedTuple):
 class Nodes:
     """Sends the scrub's calls. `local` serves a call on this node, by method name."""
 
-    def __init__(
-        self,
-        control: ControlStore,
-        peers: Sequence[RemoteNode] | None,
-        local: Callable[[str, Any], Awaitable[Any]],
-    ) -> None:
-        self._control = control
-        self._peers = peers or ()
+    def __init__(self, parts: ScrubParts, local: Callable[[str, Any], Awaitable[Any]]) -> None:
+        self._control = parts.control
+        self._peers = () if parts.peers is None else parts.peers
+        self._has_replicas = parts.host is not None
         self._local = local
         self._owners: dict[DriveId, RemoteNode | None] = {}
 
@@ -94,7 +90,7 @@ class Nodes:
         )
 
     async def survey(self, bucket_id: bytes = b"") -> Survey:
-        ring = await newest_ring(self._control, METADATA_RINGS)
+        ring = await newest_ring(self._control, METADATA_RINGS) if self._has_replicas else None
         survey, owners = Survey({}, ring, {}), {}
         for node, response in (
             await self._call_all(calls.SURVEY, calls.SurveyRequest(bucket_id))
@@ -106,7 +102,11 @@ class Nodes:
                     owners[drive] = node
             elif node is not None:
                 is_old = is_unknown_method(response)
-                state = "runs a version without the scrub" if is_old else "does not respond"
+                state = (
+                    "is starting or runs a version without the scrub"
+                    if is_old
+                    else "does not respond"
+                )
                 survey.silent[node.node_id] = f"node {node.address} {state}"
         self._owners = owners
         return survey

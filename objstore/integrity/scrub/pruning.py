@@ -24,7 +24,7 @@ async def prune(
     for name, finding in entries:
         with suppress(ObjstoreError):
             if await _is_obsolete(parts, nodes, survey, finding):
-                await Findings(parts.control).remove(name)
+                await Findings(parts.control).remove(name, finding)
                 continue
         kept.append((name, finding))
     return kept

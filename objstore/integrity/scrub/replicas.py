@@ -29,9 +29,11 @@ from objstore.model.names import DriveId, PartitionId
 __all__ = ["WHOLE_FILE", "ReplicaScrub", "diverged"]
 
 WHOLE_FILE: Final = PartitionId(-1)
-_ATTEMPTS: Final = 3
 _CATCH_UP_S: Final = 0.1
 """A follower applies its log a moment after the leader."""
+_ATTEMPTS_MAX: Final = 100
+_INDEXES_MAX: Final = 4
+"""A partition that advances to this many log indexes during the attempts is being written, and its replicas are not compared."""
 
 _log = structlog.get_logger("objstore.scrub")
 
@@ -126,15 +128,29 @@ class ReplicaScrub:
             except ObjstoreError as error:
                 self.note_unverified(drive, f"{survey.files[drive].path}: {error.message}")
 
-        for attempt in range(_ATTEMPTS):
+        indexes: set[int] = set()
+        behind: list[DriveId] = []
+        for attempt in range(_ATTEMPTS_MAX):
             if attempt:
                 await self._throttle.wait(_CATCH_UP_S)
             slices.clear()
             await asyncio.gather(*map(read, survey.holders(request.partition)))
             await self._throttle.step(max((s.inline_bytes for s in slices.values()), default=0))
-            intact = [one for one in slices.values() if not one.faults]
-            if len({one.digest for one in intact}) < 2 or len({one.applied for one in intact}) < 2:
-                break
+            newest = max(slices.values(), key=lambda one: one.applied, default=RowSlice())
+            indexes.add(newest.applied)
+            intact = {drive: one for drive, one in slices.items() if not one.faults}
+            behind = [
+                drive
+                for drive in survey.homes(request.partition)
+                if drive in intact
+                and intact[drive].applied < newest.applied
+                and drive not in self._record.unverified
+            ]
+            are_equal = len({one.digest for one in intact.values()}) < 2
+            if are_equal or not behind or len(indexes) >= _INDEXES_MAX:
+                return slices
+        for drive in behind:
+            self.note_unverified(drive, f"{survey.files[drive].path} is behind the other replicas")
         return slices
 
     async def _patch(

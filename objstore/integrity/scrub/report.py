@@ -33,6 +33,8 @@ class Report:
 
     async def load(self) -> None:
         self._known = dict(await self._findings.page())
+        listed = sum(one.pass_number == self._record.number for one in self._known.values())
+        self._record.unrecoverable = max(self._record.unrecoverable, listed)
 
     async def bucket(self, bucket_id: bytes) -> BucketRecord | None:
         """Return None if the bucket has been deleted."""
@@ -84,7 +86,7 @@ class Report:
         """Clear the entry of an extent that can be read again."""
         finding = self._known.get(name := finding_id(subject)) if self._known else None
         if finding is not None and finding.data_id == extent.data_id:
-            await self._findings.remove(name)
+            await self._findings.remove(name, finding)
             del self._known[name]
 
     async def clear_unconfirmed(self) -> None:
@@ -93,7 +95,7 @@ class Report:
         for name, finding in self._known.items():
             is_in_scope = record.bucket_id in {b"", finding.subject.bucket_id}
             if is_in_scope and finding.pass_number != record.number:
-                await self._findings.remove(name)
+                await self._findings.remove(name, finding)
 
 
 def _log_finding(finding: Finding) -> None:

@@ -157,7 +157,7 @@ class _Replica:
             for number, table in enumerate(_TABLES):
                 position = RowPosition(bucket_id, number)
                 is_wanted = table.is_of_bucket == is_bucket and position[:2] >= start[:2]
-                if is_wanted and table.name in self._text:
+                if is_wanted:
                     yield max(position, start), _Scope(table, owner, bucket_id * is_bucket)
 
     def scope_of(self, position: RowPosition) -> _Scope | None:
@@ -168,6 +168,8 @@ class _Replica:
     def select(self, scope: _Scope, condition: str, values: tuple[Any, ...]) -> Iterator[Any]:
         """Yield rows by column name. A value of the wrong type is replaced by -1."""
         table = scope.table
+        if table.name not in self._text:
+            return  # A file of an earlier format must give the same slices as one in which the table is empty.
         names, text = table.compared, self._text[table.name]
         columns = ", ".join(
             f"CASE typeof([{name}]) WHEN 'text' THEN CAST([{name}] AS BLOB) WHEN 'null' THEN NULL ELSE -1 END"

@@ -89,7 +89,7 @@ class Scrub:
     def connect(self) -> Nodes:
         from objstore.integrity.scrub.nodes import Nodes  # noqa: PLC0415 - see the module docstring
 
-        return Nodes(self.parts.control, self.parts.peers, self._serve)
+        return Nodes(self.parts, self._serve)
 
     async def _serve(self, method: str, request: Any) -> Any:
         return await self._local.handlers[method](request)

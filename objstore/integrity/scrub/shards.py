@@ -11,6 +11,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
+import apsw
 import structlog
 
 from objstore.integrity.scrub.calls import Subject
@@ -22,6 +23,7 @@ from objstore.metadata.sqlite.reference_walk import ReferencePosition
 from objstore.metadata.state_machine.records import RepairItem
 from objstore.model.errors import (
     Corrupt,
+    CorruptRecord,
     DriveUnavailable,
     NotFound,
     ObjstoreError,
@@ -83,8 +85,15 @@ async def current_extent(
     parts: ScrubParts, partition: PartitionId, bucket: BucketRecord | None, subject: Subject
 ) -> Extent | None:
     """Return the extent that the leader now has for a version or part, or None if there is none."""
-    if bucket is None:
-        return None
+    try:
+        return None if bucket is None else await _look_up(parts, partition, bucket, subject)
+    except (apsw.Error, UnicodeDecodeError) as error:
+        raise CorruptRecord(f"the catalog row cannot be read: {error}") from error
+
+
+async def _look_up(
+    parts: ScrubParts, partition: PartitionId, bucket: BucketRecord, subject: Subject
+) -> Extent | None:
     if subject.upload_id:
         before = ReferencePosition(
             _PARTS_TABLE, subject.bucket_id, subject.upload_id, subject.part - 1
