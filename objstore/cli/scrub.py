@@ -60,7 +60,7 @@ async def status(client: AdminClient, *, wait: bool, is_json: bool) -> int:
 @admin_command(
     scrub,
     "start",
-    "Start a pass over the whole store, or over one bucket.\n\n"
+    "Start a pass over the whole store, or over one bucket.\n\nA paused scrub is resumed. "
     "With --wait, the exit code is 1 if the pass did not complete or found unrecoverable objects.",
     "  objstore-node scrub start\n  objstore-node scrub start photos --wait",
 )
@@ -90,7 +90,7 @@ def _add_command(action: str, summary: str) -> None:
 
 _add_command("pause", "Pause the scrub until it is resumed, also across restarts.")
 _add_command("resume", "Continue a paused scrub where it stopped.")
-_add_command("cancel", "End the current pass. The next one starts on schedule.")
+_add_command("cancel", "End the current pass. No scheduled pass starts for one day.")
 
 
 @admin_command(

@@ -30,6 +30,7 @@ from objstore.model.plural import counted
 from objstore.model.startup import StartupError
 from objstore.placement import Ring
 from objstore.replication.data_rings import DataRings
+from objstore.storage import ShardId
 from objstore.storage.layout import read_identity
 from objstore.storage.shard_directory import ShardDirectory
 from objstore.storage.system import SYSTEM
@@ -59,6 +60,8 @@ class StoreCheck:
     """Copies of the store key that are damaged or missing."""
     database_problems: list[str] = field(default_factory=list)
     """Damaged catalog and control store files, each with its first fault."""
+    unwritten: set[ShardId] = field(default_factory=set)
+    """Shards that no drive has accepted yet. The repair queue has them."""
 
     @property
     def is_whole(self) -> bool:
@@ -78,6 +81,8 @@ class StoreCheck:
             yield f"{checked.directory}: {text}"
             yield from (f"  missing {name}" for name in checked.missing[:_FINDINGS_SHOWN])
             yield from (f"  damaged {name}" for name in checked.damaged[:_FINDINGS_SHOWN])
+        if self.unwritten:
+            yield f"shards that are on no drive and wait for the repair job: {len(self.unwritten)}"
         counts = ", ".join(f"{self.partitions[kind]} {kind.value}" for kind in Agreement)
         yield f"catalog partitions by replica state: {counts}"
         yield from (f"  {finding}" for finding in self.findings[:_FINDINGS_SHOWN])
@@ -121,7 +126,8 @@ def check_store(directories: Sequence[Path]) -> StoreCheck:
         result.partitions[agreement] += 1
         if agreement is not Agreement.SAME:
             result.findings.append(f"partition {partition}: {agreement.value} ({text})")
-    _check_objects(result, layout, files, partial(_check_extent, layout.data, by_slot))
+    check_extent = partial(_check_extent, layout.data, by_slot, result.unwritten)
+    _check_objects(result, layout, files, check_extent)
     return result
 
 
@@ -195,11 +201,14 @@ def _homes(
 def _check_extent(
     rings: DataRings,
     by_slot: Mapping[DriveId, tuple[CheckedDirectory, ShardDirectory]],
+    unwritten: set[ShardId],
     extent: Extent,
 ) -> bool:
     """Verify the shards in the given directories. Return whether the extent is readable."""
     check = ExtentCheck(extent, rings)
     for place in chain.from_iterable(check.blocks()):
+        if place.slot is None:
+            unwritten.add(place.shard)
         if place.slot is None or place.slot not in by_slot:
             continue
         findings, shards = by_slot[place.slot]

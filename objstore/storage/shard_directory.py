@@ -17,8 +17,10 @@ import errno
 import fcntl
 import os
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
-from time import monotonic
+from threading import Lock
+from time import monotonic, time  # noqa: TID251 - only compared with the times of folders
 from typing import Final
 
 import msgspec
@@ -59,6 +61,7 @@ from objstore.storage.layout import (
     SHARDS_NAME,
     TMP_NAME,
     TRASH_NAME,
+    complete_drive,
     shard_path,
 )
 from objstore.storage.open_shards import GENERATION_MAX, OpenShard, OpenShards
@@ -81,6 +84,7 @@ _AT_ONCE_BYTES_MAX: Final = 1 * MIB
 """What is copied out of the page cache and verified without a hop into a thread: 1 MiB takes 150 microseconds, a hop 100."""
 _VOUCHED_S: Final = 0.1
 """For how long reads trust that the identity of the drive was there."""
+_SETTLED_S: Final = 1.0
 _NS_PER_MS: Final = 1_000_000
 
 
@@ -107,6 +111,7 @@ class ShardDirectory:
         self._uses_unnamed_files = True
         self._writes_directly = True
         self._reads_directly = True
+        self._completing = Lock()
         self._scratch = AlignedBuffers(kept_bytes_max=_SCRATCH_BYTES_MAX)
         self._pieces = AlignedBuffers(kept_bytes_max=_PIECES_BYTES_MAX)
         self._open_shards = OpenShards(kept_shards)
@@ -160,6 +165,30 @@ class ShardDirectory:
     def write(self, shards: Sequence[NewShard]) -> None:
         """Make the shards durable; see `Drive.write`."""
         self._check_room(sum(len(shard.payload) + PREFIX_BYTES for shard in shards))
+        try:
+            self._write(shards)
+        except FileNotFoundError:
+            self._restore_folders()
+            try:
+                self._write(shards)
+            except FileNotFoundError as error:
+                raise self._translated(error) from error
+
+    def _restore_folders(self) -> None:
+        """Create the folders again that were removed from a drive whose identity is intact.
+
+        This waits until the removal has ended. If the whole drive is being wiped, new files would keep it from being formatted.
+        """
+        with self._completing:
+            self.check_in_service()
+            for path in (self._root, self._shards, self.trash):
+                with suppress(OSError):
+                    if abs(time() - path.stat().st_mtime) < _SETTLED_S:
+                        return
+            complete_drive(self._root, self._system)
+
+    def _write(self, shards: Sequence[NewShard]) -> None:
+        """Raises `FileNotFoundError` if a folder is missing."""
         linked: list[Path] = []
         try:
             for shard in shards:
@@ -170,7 +199,7 @@ class ShardDirectory:
                 self._sync_directory(parent)
         except (OSError, ObjstoreError) as error:
             self._take_back(linked)
-            if isinstance(error, OSError):
+            if isinstance(error, OSError) and not isinstance(error, FileNotFoundError):
                 if error.errno in FAILURES:
                     self._refusal = f"drive cannot be written: {error.strerror}"
                 raise self._translated(error) from error

@@ -12,9 +12,11 @@ import anyio
 import pytest
 
 from objstore.integrity.scrub import replacement, replicas, report, rows, run, service, throttle
+from objstore.integrity.store_check import check_store
 from objstore.metadata.sqlite.file import FORMAT, open_catalog_writer
 from objstore.model.errors import StorageFull
 from objstore.sqlite.format import extend
+from objstore.storage import shard_directory
 from objstore.storage.format import CHUNK_BYTES, PREFIX_BYTES
 from objstore.storage.posix_drive import PosixDrive
 from tests.kit.clients.scrub import ScrubClient
@@ -147,7 +149,17 @@ def test_the_list_is_bounded_and_a_damaged_page_makes_the_pass_incomplete(store,
         assert "the table objects cannot be read" in result["skipped"][0]
         assert {one["bucket"] for one in await client.unrecoverable()} == {"", "box"}
 
+    async def miscounted(_web, client):
+        assert counts(await client.run()) == ("complete", 1, 0, 1)
+        assert (
+            "has 0 versions, but its counters say 1" in (await client.unrecoverable())[0]["cause"]
+        )
+        await client.put("key-on-the-page", b"small")
+
     play(overflow)
+    damage.damage_file(directories[0], "row lost", Random(1))
+    play(miscounted)
+    monkeypatch.setattr(report, "FINDINGS_MAX", 10)
     catalog = directories[0] / "catalog.sqlite"
     damage.flip(catalog, catalog.read_bytes().index(b"key-on-the-page") // 4096 * 4096, bit=7)
     play(unreadable)
@@ -158,6 +170,7 @@ def test_shards_are_repaired_and_faults_of_drives_are_not_damage(store, on_verif
 
     async def story(web, client):
         await client.put("coded", CODED)
+        await client.replicated(directories)
         paths = damage.shard_files(directories)
         before = [path.read_bytes() for path in paths]
 
@@ -168,6 +181,9 @@ def test_shards_are_repaired_and_faults_of_drives_are_not_damage(store, on_verif
         for number, path in enumerate(paths):
             damage.flip(path, PREFIX_BYTES + number * CHUNK_BYTES)
         assert counts(await client.run()) == ("complete", 4, 4, 0)
+        monkeypatch.setattr(shard_directory, "_SETTLED_S", 0.0)
+        shutil.rmtree(directories[0] / "shards")
+        assert counts(await client.run()) == ("complete", 1, 1, 0)
         assert [path.read_bytes() for path in paths] == before
 
         async def full(_self, _shards):
@@ -179,6 +195,8 @@ def test_shards_are_repaired_and_faults_of_drives_are_not_damage(store, on_verif
             patch.setattr(PosixDrive, "write", full)
             assert counts(await client.run()) == ("incomplete", 1, 0, 0)
             assert (await client.call("GET", "activity"))["jobs"][0]["left"] == 1
+            assert counts(await client.run()) == ("incomplete", 0, 0, 0)
+            assert "wait for the repair job: 1" in "".join(check_store(directories).lines())
 
         async def overwrite():
             await client.put("coded", b"small")
@@ -190,6 +208,7 @@ def test_shards_are_repaired_and_faults_of_drives_are_not_damage(store, on_verif
         assert not on_verify
 
         await client.put("coded", CODED)
+        await client.replicated(directories)
         complete = (await client.call("GET", "scrub"))["last_complete"]
         web.clock.at += 1000
         directories[0].rename(directories[0].with_name("unmounted"))
@@ -201,6 +220,7 @@ def test_shards_are_repaired_and_faults_of_drives_are_not_damage(store, on_verif
     play(story)
 
 
+@pytest.mark.system
 def test_replicas_that_are_all_damaged_repair_each_other(store):
     play, directories = store(3)
     keys = ["a", "b", "c", "lost"]
@@ -238,7 +258,7 @@ def test_replicas_that_are_all_damaged_repair_each_other(store):
 
 def test_a_pass_can_be_paused_resumed_after_a_restart_and_cancelled(store, on_verify, monkeypatch):
     play, _ = store(1)
-    monkeypatch.setattr(rows, "_ROWS_MAX", 1)
+    monkeypatch.setattr(run, "_SLICE_BYTES_MAX", len(BODY))
     monkeypatch.setattr(run, "_CHECKPOINT_S", 0.0)
     monkeypatch.setattr(throttle, "_POLL_S", 1e-9)
     monkeypatch.setattr(throttle, "pause_after", lambda *_, **__: 0.0)

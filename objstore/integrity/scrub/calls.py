@@ -105,6 +105,8 @@ class SliceRequest(Struct, frozen=True):
     after: RowPosition
     bucket_id: bytes = b""
     """Limits the scan to one bucket."""
+    extent_bytes_max: int = 1
+    """The slice ends when its extents reach this size."""
 
 
 class RowFault(Struct, frozen=True, kw_only=True):

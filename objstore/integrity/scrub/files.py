@@ -30,6 +30,10 @@ _BUCKETS: Final = (
     "SELECT partition, total(versions + delete_markers), total(size_bytes + part_bytes) FROM shards "
     "WHERE ?1 IN (x'', bucket_id) GROUP BY partition"
 )
+_MISCOUNTED: Final = (
+    "SELECT (SELECT count(*) FROM objects WHERE shard=s.number) + (SELECT count(*) FROM versions WHERE shard=s.number) "
+    "AS stored, s.versions + s.delete_markers AS counted FROM shards s WHERE partition>=0 AND stored!=counted"
+)
 _PARTITIONS: Final = (
     "SELECT CAST(partition AS INTEGER), CAST(coalesce(applied, 0) AS INTEGER), "
     "EXISTS (SELECT 1 FROM gc WHERE partition=p.partition) "
@@ -83,4 +87,13 @@ def check_range(connection: apsw.Connection, offset: int) -> FileResult:
         verdict: Any = connection.execute(f"PRAGMA integrity_check({scope})").fetchall()[0][0]
         if verdict != "ok":
             raise CorruptRecord(f"SQLite's integrity check failed: {verdict.splitlines()[-1]}")
+    if size <= _FULL_CHECK_BYTES_MAX and not connection.table_exists("main", "replicas"):
+        _count_rows(connection)
     return FileResult(read_bytes=read_bytes)
+
+
+def _count_rows(connection: apsw.Connection) -> None:
+    """Find lost rows in a catalog that has no replica to compare with."""
+    counts: Any = connection.execute(_MISCOUNTED).fetchone()
+    if counts is not None:
+        raise CorruptRecord(f"a bucket has {counts[0]} versions, but its counters say {counts[1]}")

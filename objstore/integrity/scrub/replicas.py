@@ -15,6 +15,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
+import msgspec
 import structlog
 
 from objstore.integrity.scrub import calls
@@ -122,7 +123,7 @@ class ReplicaScrub:
         slices: dict[DriveId, RowSlice] = {}
 
         async def read(drive: DriveId) -> None:
-            own = calls.SliceRequest(drive, request.partition, request.after, request.bucket_id)
+            own = msgspec.structs.replace(request, drive=drive)
             try:
                 slices[drive] = await self._nodes.call(drive, calls.READ_SLICE, own)
             except ObjstoreError as error:

@@ -47,8 +47,6 @@ __all__ = ["read_row", "read_slice", "write_row"]
 
 _ROWS_MAX: Final = 200
 _INLINE_BYTES_MAX: Final = 4 * MIB
-_EXTENT_BYTES_MAX: Final = 256 * MIB
-"""A slice is also the unit of progress that a restart can lose."""
 _FAULTS_MAX: Final = 500
 """After this many faults, a slice ends even at a damaged row."""
 _NO_BUCKET: Final = b"\xff" * 17
@@ -263,15 +261,16 @@ def _subject(scope: _Scope, row: Mapping[str, Any]) -> Subject:
 class _SliceScan:
     """Builds one slice."""
 
-    def __init__(self, replica: _Replica) -> None:
+    def __init__(self, replica: _Replica, request: SliceRequest) -> None:
         self._replica = replica
+        self._request = request
         self._digest = xxhash.xxh3_128()
         self._encode = msgspec.msgpack.Encoder().encode
         self._rows = self._extent_bytes = 0
         self._slice = RowSlice(applied=replica.applied)
 
-    def run(self, request: SliceRequest) -> RowSlice:
-        result = self._slice
+    def run(self) -> RowSlice:
+        request, result = self._request, self._slice
         for position, scope in self._replica.scopes(request.after, request.bucket_id):
             try:
                 key = self._scan(scope, position)
@@ -317,7 +316,7 @@ class _SliceScan:
         return (
             self._rows >= _ROWS_MAX
             or self._slice.inline_bytes >= _INLINE_BYTES_MAX
-            or self._extent_bytes >= _EXTENT_BYTES_MAX
+            or self._extent_bytes >= self._request.extent_bytes_max
         )
 
     def _add(self, scope: _Scope, row: dict[str, Any], verified: _Verified) -> None:
@@ -381,7 +380,7 @@ def _snapshot(connection: apsw.Connection, partition: int) -> Iterator[_Replica]
 def read_slice(connection: apsw.Connection, request: SliceRequest) -> RowSlice:
     """Verify the next rows. Raises one of `READ_ERRORS` if the partition cannot be read at all."""
     with _snapshot(connection, request.partition) as replica:
-        return _SliceScan(replica).run(request)
+        return _SliceScan(replica, request).run()
 
 
 def read_row(connection: apsw.Connection, address: RowAddress) -> RowCopy:

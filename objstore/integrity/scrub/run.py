@@ -21,11 +21,14 @@ from objstore.integrity.scrub.report import Report
 from objstore.integrity.scrub.shards import ShardScrub
 from objstore.integrity.scrub.state import PassRecord, Phase, ScrubState, change_state, read_state
 from objstore.integrity.scrub.throttle import Throttle
+from objstore.model.limits import MIB
 from objstore.model.names import DriveId, PartitionId
 
 __all__ = ["ScrubPass"]
 
 _CHECKPOINT_S: Final = 5.0
+_SLICE_BYTES_MAX: Final = 32 * MIB
+"""The position advances by whole slices, so a slice holds only a few seconds of work, or one extent."""
 _SURVEY_S: Final = 30.0
 """Drives come and go during a pass, so the list of catalog files is refreshed."""
 
@@ -118,7 +121,8 @@ class ScrubPass:
         after = RowPosition()
         if record.position:
             after = msgspec.msgpack.decode(record.position, type=RowPosition)
-        request = SliceRequest(DriveId(""), partition, after, self._bucket_id)
+        size = min(_SLICE_BYTES_MAX, self._parts.settings.scrub_rate_bytes)
+        request = SliceRequest(DriveId(""), partition, after, self._bucket_id, size)
         found = record.found
         best, end = await self._replicas.scrub_slice(survey, request)
         if record.phase is Phase.OBJECTS:

@@ -70,15 +70,14 @@ class _Faults:
 
     def __init__(self) -> None:
         self.damaged: dict[_Shard, Corrupt] = {}
-        self.absent: Counter[int] = Counter()
-        """By block: shards that the record lists as missing."""
+        self.degraded: set[int] = set()
+        """Blocks with a shard that the record lists as missing. That is known, so it is repaired but not counted as found."""
         self.is_partial = False
         """Some shards could not be read because their drive is offline."""
 
-    def blocks(self, extent: Extent) -> list[int]:
-        """Return the blocks that need a repair. One that only waits in the repair queue needs none, unless it is lost."""
-        lost = (block for block, count in self.absent.items() if count > extent.scheme.m)
-        return sorted({*lost, *(shard.shard_id.block for shard in self.damaged)})
+    def blocks(self) -> list[int]:
+        """Return the blocks that need a repair."""
+        return sorted({*self.degraded, *(shard.shard_id.block for shard in self.damaged)})
 
 
 async def current_extent(
@@ -136,11 +135,11 @@ class ShardScrub:
     ) -> None:
         # An extent can be moved or repaired meanwhile. Then the result for the new record counts.
         for _ in range(3):
-            if not faults.blocks(extent):
+            if not faults.blocks():
                 if not faults.is_partial:
                     await self._report.note_intact(subject, extent)
                 return
-            current = await self._current(partition, subject)
+            current = await self._current(partition, subject, extent)
             if current is None:
                 return
             if current == extent:
@@ -153,7 +152,7 @@ class ShardScrub:
         self, partition: PartitionId, subject: Subject, extent: Extent, faults: _Faults
     ) -> None:
         record, lost = self._record, ""
-        for block in faults.blocks(extent):
+        for block in faults.blocks():
             damaged = {s: e for s, e in faults.damaged.items() if s.shard_id.block == block}
             for shard, error in damaged.items():
                 _log.warning(
@@ -164,7 +163,7 @@ class ShardScrub:
                     partition, self._item(subject, extent), block
                 )
             except UnreadableData as error:
-                if await self._current(partition, subject) != extent:
+                if await self._current(partition, subject, extent) != extent:
                     return
                 first = next(iter(damaged.values()), error)
                 lost = lost or f"block {block}: {error.message} ({first.message})"
@@ -183,15 +182,24 @@ class ShardScrub:
     async def _confirm(self, extent: Extent, block: int, repaired: Sequence[ShardId]) -> None:
         """Read the repaired shards back from where the record now has them."""
         for shard in self._shards(extent, block):
-            if shard.shard_id in repaired:
-                if shard.slot is not None and await self._read(shard) is None:
+            if shard.slot is None:
+                self._record.skip("a missing shard could not be written; the repair job will retry")
+            elif shard.shard_id in repaired:
+                if await self._read(shard) is None:
                     self._record.repaired += 1
                 else:
-                    self._record.skip("a damaged shard could not be rewritten; repair will retry")
+                    self._record.skip("a repaired shard could not be read back")
 
-    async def _current(self, partition: PartitionId, subject: Subject) -> Extent | None:
+    async def _current(
+        self, partition: PartitionId, subject: Subject, scanned: Extent
+    ) -> Extent | None:
         bucket = await self._report.bucket(subject.bucket_id)
-        return await current_extent(self._parts, partition, bucket, subject)
+        try:
+            return await current_extent(self._parts, partition, bucket, subject)
+        except CorruptRecord:
+            return (
+                scanned  # Another row of the key is damaged, which also blocks deletes and moves.
+            )
 
     def _item(self, subject: Subject, extent: Extent) -> RepairItem:
         return RepairItem(
@@ -244,7 +252,7 @@ class ShardScrub:
         for shard in shards:
             found = faults[shard.extent]
             if shard.slot is None:
-                found.absent[shard.shard_id.block] += 1
+                found.degraded.add(shard.shard_id.block)
             elif (error := await self._read(shard)) is None:
                 continue
             elif isinstance(error, Corrupt) and not isinstance(error, UnknownFormat):

@@ -26,7 +26,7 @@ _REASON_CHARS_MAX: Final = 300
 _OBJECT_WEIGHT_BYTES: Final = 256 * 1024
 """For the progress estimate, an object costs as much time as reading this many bytes."""
 _RETRY_S: Final = 24 * 3600.0
-"""An incomplete pass is repeated after this time, unless the interval is shorter."""
+"""The wait after an incomplete or cancelled pass, unless the interval is shorter."""
 
 Result: TypeAlias = Literal["running", "complete", "incomplete", "cancelled"]
 
@@ -98,7 +98,7 @@ class ScrubState(Struct, array_like=True):
     current: PassRecord | None = None
     last: PassRecord | None = None
     last_started: Instant = Instant(0)
-    """The start of the last pass over the whole store, whatever its result."""
+    """The start of the last pass over the whole store that was not cancelled."""
     last_complete: Instant = Instant(0)
     """The end of the last complete pass over the whole store."""
     retry_after: Instant = Instant(0)
@@ -126,7 +126,7 @@ class ScrubState(Struct, array_like=True):
             return
         record.ended, record.result = now, result
         self.current, self.last = None, record
-        if not record.bucket:
+        if not record.bucket and result != "cancelled":
             self.last_started = record.started
             self.retry_after = now if result == "incomplete" else Instant(0)
             if result == "complete":
@@ -137,11 +137,14 @@ class ScrubState(Struct, array_like=True):
         if not interval_s or self.is_paused or self.current is not None:
             return None
         interval_ms = int(interval_s * MS_PER_SECOND)
-        if not self.last_started or self.last_started > now + interval_ms:
-            return now  # The first pass, or the last one ran while the clock was far ahead.
+        retry_ms = min(interval_ms, int(_RETRY_S * MS_PER_SECOND))
         due = self.last_started + interval_ms
-        if self.retry_after:
-            due = min(due, self.retry_after + int(_RETRY_S * MS_PER_SECOND))
+        if not self.last_started or self.last_started > now + interval_ms:
+            due = now  # The first pass, or the last one ran while the clock was far ahead.
+        elif self.retry_after:
+            due = min(due, self.retry_after + retry_ms)
+        if self.last is not None and self.last.result == "cancelled" and self.last.ended <= now:
+            due = max(due, self.last.ended + retry_ms)
         return Instant(max(now, due))
 
     def is_overdue(self, now: Instant, interval_s: float) -> bool:

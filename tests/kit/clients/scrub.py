@@ -43,13 +43,15 @@ class ScrubClient:
         return (await self.until(lambda status: status["current"] is None))["last"]
 
     async def replicated(self, directories: Sequence[Path]) -> None:
-        """Wait until the followers have applied all writes."""
+        """Wait until the followers have applied all writes, and slow drives have all their shards."""
         holders = [one for one in directories if (one / "catalog.sqlite").exists()]
 
         def are_equal(_status: object) -> bool:
             counts = sorted(len(catalog_rows(one)) for one in holders)[-3:]
             return counts[0] == counts[-1]
 
+        while (await self.call("GET", "activity"))["jobs"][0]["left"]:  # noqa: ASYNC110 - there is no event
+            await asyncio.sleep(0.05)
         await self.until(are_equal)
 
     async def unrecoverable(self) -> list[dict[str, str]]:

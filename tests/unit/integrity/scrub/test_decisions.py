@@ -21,9 +21,9 @@ DAY_MS = 1000 * DAY_S
 
 
 @pytest.mark.parametrize(
-    ("result", "due_day"), [("complete", 114), ("cancelled", 114), ("incomplete", 103)]
+    ("result", "due_day"), [("complete", 114), ("cancelled", 103), ("incomplete", 103)]
 )
-def test_the_next_pass_is_sooner_only_after_an_incomplete_one(result, due_day):
+def test_only_a_complete_pass_postpones_the_next_by_the_interval(result, due_day):
     state = ScrubState()
     state.start(100 * DAY_MS)
     assert state.due(101 * DAY_MS, 14 * DAY_S) is None

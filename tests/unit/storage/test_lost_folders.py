@@ -1,0 +1,29 @@
+"""A drive in service restores its removed folders, but not while it may be being wiped."""
+
+from __future__ import annotations
+
+import shutil
+
+import pytest
+
+from objstore.model.errors import DriveUnavailable
+from objstore.model.objects import Scheme
+from objstore.storage import shard_directory
+from objstore.storage.drive import DriveIdentity
+from objstore.storage.format import NewShard, ShardHeader, ShardId
+from objstore.storage.layout import format_drive
+from objstore.storage.system import SYSTEM
+
+
+def test_a_write_restores_the_folders_once_their_removal_has_ended(tmp_path, monkeypatch):
+    format_drive(tmp_path, DriveIdentity("store", "drive", 0))
+    shards = shard_directory.ShardDirectory(tmp_path, "drive", reserve_bytes=0, system=SYSTEM)
+    shard = NewShard(ShardHeader(ShardId(bytes(16), 0, 0, 0), Scheme(1, 0), 1, 1), b"x")
+    shutil.rmtree(tmp_path / "shards")
+    monkeypatch.setattr(shard_directory, "_SETTLED_S", 3600.0)
+    with pytest.raises(DriveUnavailable):
+        shards.write([shard])
+    assert not (tmp_path / "shards").exists()
+    monkeypatch.setattr(shard_directory, "_SETTLED_S", 0.0)
+    shards.write([shard])
+    assert shards.verify(shard.header.shard_id) == shard.header
