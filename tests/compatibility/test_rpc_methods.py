@@ -41,6 +41,7 @@ RECOVERY = RECOVERED | {
     "obstacle": "",
 }
 ROW_ADDRESS = {"drive": "d", "partition": 7, "position": [b"bucket", 3, [b"key", -5]]}
+SLICE_REQUEST = {"drive": "d", "partition": 7, "after": [b"", 0, []]}
 ROW_COPY = {"applied": 9, "is_damaged": False, "columns": {"size": 1}, "inline": b"x"}
 ROW_SLICE = {
     "applied": 9,
@@ -126,7 +127,7 @@ ADDED = {
     ),
     "scrub.read_slice": (
         SizedMethod,
-        [pack({"drive": "d", "partition": 7, "after": [b"", 0, []], "bucket_id": b""})],
+        [pack(SLICE_REQUEST | {"bucket_id": b"", "extent_bytes_max": 1})],
         [pack(ROW_SLICE)],
     ),
     "scrub.read_row": (SizedMethod, [pack(ROW_ADDRESS)], [pack(ROW_COPY)]),

@@ -13,7 +13,9 @@ from base64 import b64encode
 from collections import Counter
 from contextlib import suppress
 from datetime import timedelta
+from itertools import islice
 from pathlib import Path
+from random import Random
 from urllib.request import Request
 
 import pytest
@@ -24,6 +26,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.kit.clients.processes import scatter
+from tests.kit.machines.corruptions import catalog_rows, damage_file, damage_row, flip, shard_files
 from tests.kit.machines.mixed_cluster import CURRENT, ROOT_KEYS, MixedCluster, http_get, wait_until
 from tests.kit.machines.plaintext import files_with
 from tests.needs import TMPFS, require
@@ -36,6 +39,7 @@ COORDINATOR_JOBS = {
     "rebuilder",
     "mover",
     "sweeper",
+    "scrubber",
     "bucket-recovery",
     "growth-sampler",
     "data-ring",
@@ -51,6 +55,7 @@ NODE_JOBS = {
     "key-monitor",
     "drive-gauges",
     "repair-gauges",
+    "scrub-status",
     "drive-capacity",
     "metrics-history",
     "share-counters",
@@ -162,6 +167,7 @@ def test_backend(backend, workers, code):
         check_object_lock(store, code / "jump")
         check_encryption(store, Path(folder))
         check_key_rotation(store)
+        check_scrub(store, code, options, replaces_file=backend == "cluster" and workers == 1)
         if backend != "single":
             check_offline_drive(store)
         if backend == "cluster":
@@ -491,6 +497,52 @@ def check_lifecycle(store):
     assert (found["ETag"], found["VersionId"]) == (written["ETag"], written["VersionId"])
     assert found["Expiration"] == written["Expiration"]
     assert jobs(store, 0)["lifecycle"]["done"] == 7
+
+
+def check_scrub(store, code, options, *, replaces_file):
+    """The scrub repairs the shards and catalog of any node, or names their objects. It needs no keys for encrypted objects."""
+    last = store.nodes[-1]
+    directory, s3 = store.directories(last)[0], store.client(0, attempts=8)
+    s3.create_bucket(Bucket="scrub")
+    for key, size in (("extent", 200_000), ("inline", 10)):
+        s3.put_object(Bucket="scrub", Key=key, Body=bytes(size), ServerSideEncryption="AES256")
+
+    def rows():
+        return {row.values.get("key"): row for row in catalog_rows(directory)}
+
+    wait_until(lambda: {b"extent", b"inline"} <= rows().keys(), "the replica to catch up")
+    wait_until(lambda: shard_files([directory], rows()[b"extent"].data_id), "the last copy")
+    store.stop(last)
+    (shard,) = shard_files([directory], rows()[b"extent"].data_id)
+    intact = shard.read_bytes()
+    flip(shard, len(intact) - 1)
+    damage_row(directory, rows()[b"inline"], Random(1), "data")
+    if replaces_file:
+        damage_file(directory, "key flipped", Random(1))
+    store.start(last, code, options)
+    store.wait_ready(last)
+
+    def passes():
+        """A pass is incomplete while a node has not yet seen the return of another."""
+        while True:
+            store.admin(0, "scrub", "POST", {"action": "start"})
+            wait_until(lambda: store.admin(0, "scrub")["state"] == "idle", "the scrub")
+            yield store.admin(0, "scrub")["last"]
+
+    found = repaired = 0
+    for result in islice(passes(), 20):
+        found, repaired = found + result["found"], repaired + result["repaired"]
+        if result["result"] == "complete":
+            break
+    assert (result["result"], found >= 2) == ("complete", True), result
+    lost = {one["key"] for one in store.admin(last, "scrub/unrecoverable")["objects"]}
+    if len(store.nodes) * len(store.directories(last)) == 1:
+        assert (repaired, lost) == (0, {"extent", "inline"})
+        assert totals(store)["objstore_scrub_unrecoverable_objects"] == 2
+    else:
+        assert (repaired >= 2, lost, shard.read_bytes()) == (True, set(), intact)
+        assert ("the scrub found damage" in store.log(last)) == replaces_file
+        assert s3.get_object(Bucket="scrub", Key="inline")["Body"].read() == bytes(10)
 
 
 def check_offline_drive(store):
