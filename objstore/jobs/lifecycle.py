@@ -153,6 +153,9 @@ class LifecycleJob(Job):
 
     async def process(self, item: DueItem) -> CommandResult:
         """Submit the command for one entry."""
+        return await self._evaluate(item)
+
+    async def _evaluate(self, item: DueItem, *, has_failed_rewrite: bool = False) -> CommandResult:
         context, entry = self._context, item.entry
         fields = {**context.header(item.bucket_id), "now": context.trusted_now()}
         if entry.kind == WALK:
@@ -163,6 +166,7 @@ class LifecycleJob(Job):
             entry_kind=entry.kind,
             entry_id=entry.id,
             marker_id=context.ids.version(),
+            has_failed_rewrite=has_failed_rewrite,
         )
         return await self._catalog.submit_to(item.partition, command)
 

@@ -69,7 +69,14 @@ class TransitionJob(LifecycleJob):
         if not isinstance(plan, LifecycleApplied) or not plan.rewrite_class:
             return plan
         context, lives = self._context, self._data.lives()
-        replacements = await self._copy(plan)
+        try:
+            replacements = await self._copy(plan)
+        except Exception:
+            # A transition precedes a delete marker. On full drives, it would block the expiration that leads to free space.
+            result = await self._evaluate(item, has_failed_rewrite=True)
+            if isinstance(result, LifecycleApplied) and result.action:
+                return result
+            raise
         command = TransitionVersion(
             **context.header(item.bucket_id),
             key=item.entry.key,

@@ -353,6 +353,8 @@ class ApplyLifecycle(Command, frozen=True, array_like=True, tag=True, kw_only=Tr
     """Trusted time, which does not follow a forward jump of the clock."""
     marker_id: VersionId
     """A fresh ID, in case the action adds a delete marker."""
+    has_failed_rewrite: bool = False
+    """Whether the job could not copy the data for a transition. An expiration that is due then no longer waits for it."""
 
 
 class TransitionVersion(Command, frozen=True, array_like=True, tag=True, kw_only=True):

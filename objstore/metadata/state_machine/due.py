@@ -140,6 +140,14 @@ class KeySchedule:
         is_lone = len(state.newest_noncurrents(shard, self._key, 2)) == 1
         return rules.lone_marker(version_of(row)) if is_lone else None
 
+    def due_expiration(self, row: VersionRow) -> Due | None:
+        """Return the expiration of a current version if it is due, even if a transition takes precedence."""
+        current = self._state.current(self._shard, self._key)
+        if self.rules is None or current is None or current.sequence != row.sequence:
+            return None
+        due = self.rules.expiration(version_of(row))
+        return due if due is not None and due.at <= self._now else None
+
     def next_upload_action(self, upload_id: UploadId) -> Due | None:
         """Return the abort of an open upload. Raises `Corrupt` for a damaged record."""
         if self.rules is None:

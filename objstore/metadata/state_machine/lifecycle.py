@@ -66,6 +66,8 @@ def apply_lifecycle(state: CatalogState, command: ApplyLifecycle) -> LifecycleAp
         state.remove_due(shard, command.key, VERSION, command.entry_id)
         return _NOTHING
     due = schedule.next_action(row)
+    if command.has_failed_rewrite:
+        due = schedule.due_expiration(row) or due
     if due is None or due.at > command.now:
         schedule.schedule_version(row)
         return _NOTHING

@@ -354,15 +354,18 @@ def test_a_transition_with_an_unknown_outcome_keeps_its_copy(play):
     play(story)
 
 
-def test_an_object_whose_transition_keeps_failing_still_expires(play):
+@pytest.mark.parametrize("versioning", list(Versioning))
+def test_an_object_whose_transition_keeps_failing_still_expires(play, versioning):
     async def story(world):
         bucket = await world.bucket(1, replace(REDUCE, expiration=Expiration(days=5)))
+        await bucket.everywhere(SetVersioning, versioning=versioning)
         await bucket.put(b"k", size=SIZE)
         world.data.error = StorageFull("full")
         await world.run(days=2)
         assert (await bucket.count(), world.transitions.postponed) == (1, 1)
         await world.run(days=4)
-        assert await bucket.count() == 0
+        assert (await world.catalog.usage(bucket.record)).objects == 0
+        assert await bucket.count() == (versioning is Versioning.ENABLED)
 
     play(story)
 
