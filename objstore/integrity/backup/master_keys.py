@@ -11,7 +11,7 @@ from objstore.encryption.key_ring import VERSIONS, decode_version
 from objstore.encryption.key_service import NAMES, decode_key
 from objstore.integrity.store_reader import read_layout
 from objstore.metadata.sqlite.row_scan import READ_ERRORS
-from objstore.model.errors import Corrupt
+from objstore.model.errors import ObjstoreError
 
 __all__ = ["master_key_notes"]
 
@@ -21,15 +21,25 @@ def master_key_notes(directories: Sequence[Path]) -> Iterator[str]:
     layout = read_layout(directories)
     if layout is None:
         return
-    try:
-        with closing(ControlReader(layout.control_file)) as reader:
-            versions = [
-                decode_version(one.value) for one in reader.list(VERSIONS, after="", limit=0)
-            ]
-            keys = [decode_key(one.value) for one in reader.list(NAMES, after="", limit=0)]
-    except (Corrupt, *READ_ERRORS) as error:
-        yield f"The master keys in the backup cannot be read: {error}"
+    errors: list[Exception] = []
+    copies = (directory / layout.control_file.name for directory in directories)
+    for path in dict.fromkeys([layout.control_file, *filter(Path.exists, copies)]):
+        try:
+            notes = list(_notes(path))
+        except (ObjstoreError, *READ_ERRORS) as error:
+            errors.append(error)
+            continue
+        if errors:
+            yield f"One copy of the master keys in the backup is damaged ({errors[0]}). The copy in {path.parent} is readable."
+        yield from notes
         return
+    yield f"The master keys in the backup cannot be read: {errors[0]}"
+
+
+def _notes(control_file: Path) -> Iterator[str]:
+    with closing(ControlReader(control_file)) as reader:
+        versions = [decode_version(one.value) for one in reader.list(VERSIONS, after="", limit=0)]
+        keys = [decode_key(one.value) for one in reader.list(NAMES, after="", limit=0)]
     for seal in sorted({version.seal for version in versions}):
         if seal:
             yield (

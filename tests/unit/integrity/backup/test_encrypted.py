@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import os
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 
+import apsw
 import pytest
 from botocore.exceptions import ClientError
 from click.testing import CliRunner
@@ -12,6 +13,7 @@ from click.testing import CliRunner
 from objstore.cli.main import cli
 from objstore.integrity.backup import cluster
 from objstore.integrity.backup.manifest import backups_in
+from objstore.integrity.backup.master_keys import master_key_notes
 from objstore.integrity.store_reader import read_layout
 from objstore.metadata.partitioning import partitions_of
 from objstore.testing import S3Server
@@ -124,3 +126,14 @@ def test_the_default_ring_is_in_the_backup_until_it_is_protected(tmp_path):
     run("restore", next(backups_in(tmp_path / "to"))[0], "--to", tmp_path / "new")
     with serve(tmp_path / "new") as server:
         assert server.client().get_object(**BUCKET, Key="key")["Body"].read() == BODY
+
+
+def test_a_damaged_copy_of_the_keys_does_not_hide_the_others(tmp_path):
+    directories = [tmp_path / name for name in "abc"]
+    with S3Server(directories, buckets="data", syncs=False) as server:
+        server.client().put_object(**BUCKET, Key="key", ServerSideEncryption="AES256")
+    with closing(apsw.Connection(str(read_layout(directories).control_file))) as connection:
+        connection.execute("UPDATE items SET value=x'00' WHERE key LIKE 'master-keys/names/%'")
+    damage, contents = master_key_notes(directories)
+    assert "One copy of the master keys" in damage
+    assert "in plaintext" in contents
