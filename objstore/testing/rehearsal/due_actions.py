@@ -37,9 +37,6 @@ async def advance_in_steps(node: Node, clock: StageClock, total_ms: int, *, day_
             await run_due_actions(node)
     finally:
         clock.advanced_ms = total_ms
-    for job in node.jobs:
-        if isinstance(job, IdleUploadJob):
-            await job.work()
 
 
 async def run_due_actions(node: Node) -> None:
@@ -52,6 +49,9 @@ async def run_due_actions(node: Node) -> None:
         # Each job can make work for the other.
         states = [await job.work() for job in queues]
         is_done = JobState.BUSY not in states and _has_leaders(node)
+    for job in node.jobs:
+        if isinstance(job, IdleUploadJob):
+            await job.work()
     if sum(job.postponed for job in queues) > postponed:
         raise ValueError("a lifecycle action failed: see lifecycle_postponed in the server's log")
 
