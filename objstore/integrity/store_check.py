@@ -67,7 +67,7 @@ class StoreCheck:
     def is_whole(self) -> bool:
         """Tell whether nothing is wrong; replicas that are behind are not wrong."""
         faults = (Agreement.JOINING, Agreement.DIFFERENT, Agreement.MISSING, Agreement.DAMAGED)
-        problems = self.unreadable or self.key_problems or self.database_problems
+        problems = self.unreadable or self.unwritten or self.key_problems or self.database_problems
         return not (problems or any(self.partitions[kind] for kind in faults)) and not any(
             d.problem or d.missing or d.damaged for d in self.directories
         )

@@ -196,7 +196,9 @@ def test_shards_are_repaired_and_faults_of_drives_are_not_damage(store, on_verif
             assert counts(await client.run()) == ("incomplete", 1, 0, 0)
             assert (await client.call("GET", "activity"))["jobs"][0]["left"] == 1
             assert counts(await client.run()) == ("incomplete", 0, 0, 0)
-            assert "wait for the repair job: 1" in "".join(check_store(directories).lines())
+            checked = check_store(directories)
+            assert "wait for the repair job: 1" in "".join(checked.lines())
+            assert not checked.is_whole
 
         async def overwrite():
             await client.put("coded", b"small")
