@@ -101,8 +101,8 @@ def test_an_advance_runs_the_rules_and_keeps_signatures_valid(tmp_path, monkeypa
             await web.ask("PUT", "/box")
             await web.ask("PUT", "/box/k")
             await set_rule(web, "<Expiration><Days>1</Days></Expiration>")
+            await door.answer({"ask": "prepare_advance", "start_ms": 0, "total_ms": 2 * MS_PER_DAY})
             await door.answer({"ask": "advance", "total_ms": 2 * MS_PER_DAY})
-            await door.answer({"ask": "lifecycle"})
             assert (await web.ask("GET", "/box/k")).code == "NoSuchKey"
 
     asyncio.run(story())
