@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from objstore.metadata.sqlite import statements as sql
 from objstore.metadata.sqlite.row_buffer import RowBuffer
-from objstore.metadata.sqlite.schema import ddl
+from objstore.metadata.sqlite.schema import METADATA, ddl
 from objstore.metadata.state_machine.records import VersionRow
 
 KEYS = [b"k%02d" % number for number in range(90)]
@@ -88,7 +88,7 @@ def test_a_buffer_leaves_the_rows_of_statements_at_once(before, script):
     """A reader must find after COMMIT what each command of the batch would have written by itself."""
     twin = AtOnce()
     with closing(apsw.Connection(":memory:")) as connection:
-        connection.execute(ddl())
+        connection.execute(ddl(METADATA.sorted_tables))
         buffer = RowBuffer(connection)
         for place in before:
             play(buffer, twin, ("put", place, 1))
@@ -105,7 +105,7 @@ def test_a_buffer_leaves_the_rows_of_statements_at_once(before, script):
 def test_what_is_forgotten_is_neither_written_nor_read():
     """After a rollback the rows of before are the truth."""
     with closing(apsw.Connection(":memory:")) as connection:
-        connection.execute(ddl())
+        connection.execute(ddl(METADATA.sorted_tables))
         buffer = RowBuffer(connection)
         buffer.put_current(1, row_of(b"a", 1))
         buffer.add_inline(1, b"x")
@@ -118,7 +118,7 @@ def test_what_is_forgotten_is_neither_written_nor_read():
 def test_a_batch_is_few_statements():
     """That is what the buffer is for: 100 rows in 5 statements each way, not in 100."""
     with closing(apsw.Connection(":memory:")) as connection:
-        connection.execute(ddl())
+        connection.execute(ddl(METADATA.sorted_tables))
         seen = []
         connection.set_exec_trace(lambda _cursor, text, _values: seen.append(text) or True)
         buffer = RowBuffer(connection)

@@ -21,6 +21,8 @@ from objstore.s3.xml import decode as decode_xml
 _DOCUMENTS = {
     "PutObjectTagging": b"<Tagging><TagSet/></Tagging>",
     "RestoreObject": b"<RestoreRequest/>",
+    "UpdateObjectEncryption": b"<ObjectEncryption><SSE-KMS><KMSKeyArn>arn:aws:kms:us-east-1:111122223333:key/k"
+    b"</KMSKeyArn></SSE-KMS></ObjectEncryption>",
 }
 """What operations on a version cannot be asked without."""
 
