@@ -65,7 +65,7 @@ def rules_for(lifecycle: Lifecycle, key: bytes, *, day_ms: int = 0) -> KeyRules 
 
 
 def destroys_data(current: ObjectVersion, versioning: Versioning) -> bool:
-    """Return whether the expiration of a current version removes it for good, instead of hiding it behind a delete marker."""
+    """Return whether the expiration of a current version deletes it permanently, instead of hiding it behind a delete marker."""
     return versioning is Versioning.UNSET or (
         versioning is Versioning.SUSPENDED and current.version_id == NULL_VERSION
     )
