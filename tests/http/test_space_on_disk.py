@@ -34,7 +34,7 @@ async def give_back(web, drives, catalog, data, ids):
 
 def parts_of(web):
     """Return what the node is made of, through the services."""
-    objects = web.node.app.s3._handlers["delete_object"].__self__
+    objects = web.node.app.s3._handlers["head_object"].__self__
     data = objects._reader._data
     return list(data._drives.values()), objects._catalog, data, objects._ids
 
