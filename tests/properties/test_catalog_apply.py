@@ -469,5 +469,6 @@ def test_late_replay_neither_changes_contents_nor_frees_live_data(steps, version
             answer = answer_of(memory, command)
             assert isinstance(command, JOB_COMMANDS) or not isinstance(answer, ObjstoreError)
             after = memory.rows()
-            assert after | {name: before[name] for name in ("sequence", "garbage")} == before
+            # A replay may add an entry to the due index, which only holds hints.
+            assert after | {name: before[name] for name in ("sequence", "garbage", "due")} == before
             assert live_extents(after).isdisjoint(row[2:] for row in after["garbage"])

@@ -43,6 +43,7 @@ async def opened(directory):
         async with beside(directory, router) as owner:
             followed = FollowedReplicas(reader, owner)
             catalog = ReplicatedCatalog(followed)
+            catalog.retry_timeout_s = group.catalog.retry_timeout_s
             kit = CommandKit(BUCKET.bucket_id)
             await catalog.submit_all(BUCKET, OpenShard, op_id=kit.next_id(), at=kit.at)
             yield SimpleNamespace(
