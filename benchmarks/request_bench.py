@@ -1,6 +1,6 @@
 """What a small request costs the processor, whole and part by part: JSON lines, microseconds of CPU time.
 
-    python benchmarks/request_bench.py [--directory DIR] [--rounds N] [--long]
+    python benchmarks/request_bench.py [--directory DIR] [--rounds N]
 
 A whole node in this process, its protocol class fed with signed requests through a transport that only counts: no load
 generator, no socket, so the figures move little on a busy machine. Kernel time for socket and sync comes on top. Of each
@@ -41,7 +41,6 @@ from objstore.s3.request import RawRequest
 from objstore.s3.resolve import resolve
 from objstore.s3.signature import Authenticator, SignedParts, SigningKeyCache
 from objstore.s3.target import parse_target
-from objstore.server.http.fast_protocol import FastHttpProtocol
 from objstore.server.http.head import HeadDate, render_head
 from objstore.server.http.protocol import ConnectionLimits, HttpProtocol
 from objstore.server.node import Node, open_node
@@ -102,8 +101,7 @@ class CountingTransport:
 class Crew:
     """Connections to one node."""
 
-    def __init__(self, node: Node, settings: Any, *, is_long: bool) -> None:
-        self._fast_path = None if is_long else node.fast_path
+    def __init__(self, node: Node, settings: Any) -> None:
         config = Config(
             node.app,
             http=HttpProtocol,
@@ -118,16 +116,9 @@ class Crew:
         self.done: asyncio.Future[None] | None = None
         self.connections = []
         for _ in range(CONNECTIONS):
-            protocol = self._protocol(config, state, limits)
+            protocol = HttpProtocol(config, state, {}, limits=limits)
             protocol.connection_made(CountingTransport(self))  # type: ignore[arg-type]
             self.connections.append(protocol)
-
-    def _protocol(
-        self, config: Config, state: ServerState, limits: ConnectionLimits
-    ) -> HttpProtocol:
-        if self._fast_path is None:
-            return HttpProtocol(config, state, {}, limits=limits)
-        return FastHttpProtocol(config, state, {}, limits=limits, fast_path=self._fast_path)
 
     async def play(self, requests: list[bytes]) -> None:
         """Send up to as many requests as there are connections, and wait for their answers."""
@@ -202,7 +193,7 @@ def parts_of_a_get(request: bytes, catalogue: Path, rounds: int) -> None:
     ]
     path = lines[0].split(b" ")[1]
     raw = RawRequest("GET", path, b"", headers, "http")
-    parsed = parse_target(raw, ())
+    parsed = parse_target(raw)
     operation = resolve(parsed)
     signed = SignedParts("GET", path, b"", headers)
     authenticator = Authenticator(Users(), SigningKeyCache())
@@ -221,8 +212,8 @@ def parts_of_a_get(request: bytes, catalogue: Path, rounds: int) -> None:
         parts_count=None,
         overrides=(),
     )
-    date = HeadDate()
-    part("parse target and headers", lambda: parse_target(raw, ()), rounds)
+    date = HeadDate(SystemClock())
+    part("parse target and headers", lambda: parse_target(raw), rounds)
     part("resolve the operation", lambda: resolve(parsed), rounds)
     part("verify the signature", lambda: authenticator.authenticate(signed, now=now), rounds)
     part("decode the input", lambda: operation.decode(parsed, None), rounds)
@@ -249,9 +240,6 @@ async def main() -> None:
         "--directory", help="where the node keeps its data; default: a temporary one"
     )
     parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument(
-        "--long", action="store_true", help="let no request be recognised: all go the long way"
-    )
     options = parser.parse_args()
     with tempfile.TemporaryDirectory(dir=options.directory) as directory:
         environ = {
@@ -262,7 +250,7 @@ async def main() -> None:
         }
         settings = load_settings(flags={}, environ=environ, config_file=None)
         async with open_node(settings, clock=SystemClock()) as node:
-            crew, requests = Crew(node, settings, is_long=options.long), Requests()
+            crew, requests = Crew(node, settings), Requests()
             await measure(crew, requests, options.rounds)
             catalogue = Path(directory) / "data" / CATALOG_FILE_NAME
             parts_of_a_get(requests.old(b"GET"), catalogue, options.rounds)

@@ -1,4 +1,4 @@
-"""Dependencies shared by the request pipeline and the fast path: bucket registry, identities, authenticator, clock, observer."""
+"""Dependencies of the request pipeline: bucket registry, identities, authenticator, clock, observer."""
 
 from __future__ import annotations
 

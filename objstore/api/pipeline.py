@@ -82,7 +82,7 @@ from objstore.service.objects import ObjectStream
 from objstore.service.permits import FindUpload, FindVersion, Permits
 from objstore.service.ports import Call
 
-__all__ = ["CALLER", "RECORD", "REPEATABLE", "Handler", "Pipeline"]
+__all__ = ["CALLER", "RECORD", "Handler", "Pipeline"]
 
 Handler = Callable[[Call, Any], Awaitable[Any]]
 ExtraHeaders = Callable[[str, Call, Any, Any], Awaitable[HeaderPairs]]
@@ -97,8 +97,6 @@ _DOCUMENT_ON_LOOP_BYTES_MAX = 64 * 1024
 """A longer document is read in a thread: the longest takes a quarter of a second, in which nobody else would be answered."""
 
 
-REPEATABLE = "objstore.repeatable"
-"""In the scope of a request that went through: another one like it may be recognised, and held against the rules alone."""
 CALLER: Final = "objstore.caller"
 """In the scope of a request whose sender another part of the server has recognised; no client writes there."""
 RECORD: Final = "objstore.record"
@@ -316,7 +314,6 @@ class _Exchange:
             is_from_console=known is not None,
         )
         output = await _served(handler, call, typed, permits)
-        scope[REPEATABLE] = True
         extra = await app.extra_headers(operation.name, call, typed, output)
         await self._deliver(request, operation, output, extra)
 

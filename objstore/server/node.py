@@ -13,7 +13,6 @@ import structlog
 from msgspec import Struct
 
 from objstore.api.app import NodeApp
-from objstore.api.fast_path import FastPath
 from objstore.cluster.ring_builder import PlacementError
 from objstore.config.root_keys import RootKeys
 from objstore.config.settings import Settings
@@ -55,7 +54,6 @@ class Node(Struct, frozen=True):
     """An open node, ready to be served on a port."""
 
     app: NodeApp
-    fast_path: FastPath | None
     readiness: Readiness
     root_keys: RootKeys
     notices: tuple[str, ...]
@@ -105,7 +103,7 @@ async def open_node(
         console = LazyConsole()
         endpoints, workers = await _open_endpoints(process, backend, path, repairer, console)
         backend.serve_peers(path)
-        metrics.add(*_process_gauges(path.gateway.fast_path, workers))
+        metrics.add(*_process_gauges(workers))
         gather = None if workers is None else workers.gather
         history = History(
             metrics, clock, backend.control, backend.directories.node_id, gather=gather
@@ -129,7 +127,6 @@ async def open_node(
         notices = tuple(_notices(backend, folders))
         yield Node(
             app,
-            path.gateway.fast_path,
             readiness,
             backend.root_keys,
             notices,
@@ -229,11 +226,11 @@ def _job_activity(runner: JobRunner, backend: Backend) -> JobActivity:
     return activity
 
 
-def _process_gauges(fast_path: FastPath | None, workers: WorkerGroup | None) -> Iterator[Gauge]:
+def _process_gauges(workers: WorkerGroup | None) -> Iterator[Gauge]:
     yield Gauge(
         "objstore_requests_recognised",
-        "Requests served by the fast path since the start.",
-        lambda: 0 if fast_path is None else fast_path.taken_count,
+        "Deprecated and always 0. It counted the requests of a fast path that no longer exists.",
+        lambda: 0,
     )
     yield Gauge(
         "objstore_restart_wanted",

@@ -32,7 +32,6 @@ from typing import Protocol
 import structlog
 
 from objstore import machine
-from objstore.api.fast_path import FastPath
 from objstore.clock import SystemClock
 from objstore.config.addresses import Address, host_names, parse_address
 from objstore.config.root_keys import RootKeys
@@ -70,11 +69,6 @@ class ServedNode(Protocol):
     @property
     def app(self) -> AsgiApp:
         """The S3 application."""
-        ...
-
-    @property
-    def fast_path(self) -> FastPath | None:
-        """The short way to it for requests that repeat; None where there is none."""
         ...
 
     @property
@@ -179,7 +173,7 @@ async def _serve(
                 if node.workers is not None:
                     reloads.append(node.workers.reload_certificates)
                 gate.open(node.app)
-                listener.hand_over(node.app, node.fast_path)
+                listener.hand_over(node.app)
                 await console.start(node.console, tls)
                 settle_objects()
                 reloads.append(lambda: _show_expiry(tls, node.metrics))

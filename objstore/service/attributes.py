@@ -20,7 +20,7 @@ _ANONYMOUS: Final = CanonicalId("65a011a29cdf8ec533ec3d1ccaae921c")
 def resolve_attributes(
     new: NewObject, bucket: BucketRecord, writer: CanonicalId, default_class: str
 ) -> ObjectAttributes:
-    """Return the attributes to store. PUT, form upload, copy, multipart upload and the fast path all call this.
+    """Return the attributes to store. PUT, form upload, copy and multipart upload all call this.
 
     The bucket owner owns the object unless ACLs are enabled. With `BucketOwnerPreferred` it also owns what other accounts
     write with `bucket-owner-full-control` (s3 rule 4.18.2).

@@ -13,7 +13,6 @@ from objstore.metadata.state_machine.records import Outcome
 from objstore.model.features import FEATURES, feature_of, gated_fields
 from objstore.model.objects import BucketRecord, ObjectVersion, Part, Upload
 from objstore.s3.configurations import KINDS
-from objstore.service.fast_path import ALLOWED_FIELDS
 from objstore.service.iam.directory import Record as IamRecord
 from tests.compatibility import discovery
 from tests.compatibility.test_formats import FORMATS, RECORDS, short, successors
@@ -107,12 +106,6 @@ def test_gated_fields_are_last_and_in_order_of_level():
         levels = {field.name: field.feature.level for field in gated_fields(kind)}
         in_order = [levels.get(name, 0) for name in kind.__struct_fields__]
         assert in_order == sorted(in_order), kind
-
-
-def test_fast_path_allows_no_gated_field():
-    """The fast path submits commands without passing the gate."""
-    gated = {field.name for field in gated_fields(ObjectVersion)}
-    assert gated.isdisjoint(name for allowed in ALLOWED_FIELDS.values() for name in allowed)
 
 
 def test_released_fields_take_no_new_types_or_enum_values():

@@ -15,7 +15,6 @@ from tests.kit.machines.mixed_cluster import wait_until
 
 @pytest.mark.parametrize("workers", [1, 2])
 def test_every_request_is_logged_once(workers):
-    """With one worker, these requests would otherwise take the fast path."""
     arguments = ["--workers", str(workers), "--audit-log", "-"]
     with S3Server(buckets=["data"], arguments=arguments) as server:
         client = server.client() if workers == 1 else scatter(server.client())

@@ -1,8 +1,7 @@
-"""Object lock on a server process: the fast path, and the command `clock`."""
+"""Object lock on a server process: an open connection, and the command `clock`."""
 
 from __future__ import annotations
 
-import re
 from contextlib import closing
 from http.client import HTTPConnection
 from urllib.parse import urlsplit
@@ -16,7 +15,7 @@ from objstore.testing.raw_client import RawCall, RawClient
 DEFAULT = {"DefaultRetention": {"Mode": "COMPLIANCE", "Days": 1}}
 
 
-def test_a_connection_on_the_fast_path_follows_a_new_lock_and_the_clock_is_trusted():
+def test_an_open_connection_follows_a_new_lock_and_the_clock_is_trusted():
     with S3Server(buckets=["box"], syncs=False) as server:
         s3, url = server.client(), urlsplit(server.endpoint_url)
         signer = RawClient(url.hostname, url.port, server.access_key, server.secret_key)
@@ -30,16 +29,9 @@ def test_a_connection_on_the_fast_path_follows_a_new_lock_and_the_clock_is_trust
                 response = connection.getresponse()
                 return response, response.read()
 
-            def fast_requests():
-                page = send("GET", "/_/metrics")[1]
-                return float(
-                    re.search(rb"^objstore_requests_recognised (.*)", page, re.MULTILINE)[1]
-                )
-
             for _ in range(5):
                 assert send("PUT", "/box/k", b"data")[0].status == 200
                 assert send("HEAD", "/box/k")[0].status == 200
-            assert fast_requests() > 0
 
             configuration = {"ObjectLockEnabled": "Enabled", "Rule": DEFAULT}
             s3.put_object_lock_configuration(Bucket="box", ObjectLockConfiguration=configuration)

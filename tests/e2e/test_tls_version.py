@@ -52,8 +52,8 @@ def test_the_scope_has_the_clients_tls_version(tls_files, version, header, expec
     assert seen == [expected]
 
 
-def test_a_cached_head_keeps_its_tls_version(https_server):
-    """The fast path shares heads between connections, and must not lend TLS 1.3 to a client with 1.2."""
+def test_each_connection_keeps_its_tls_version(https_server):
+    """Identical requests over TLS 1.2 and TLS 1.3 are authorized separately."""
     s3, client = https_server.client(), RawClient.of(https_server)
 
     def read(connection):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 from contextlib import closing
 from http.client import HTTPConnection
 
@@ -72,19 +71,12 @@ def guarded(server, bucket, condition):
     return RawCall("GET", f"/{bucket}/k")
 
 
-def fast_path_count(server):
-    found = re.search(
-        rb"^objstore_requests_recognised (\S+)$", server.get("/_/metrics")[1], re.MULTILINE
-    )
-    return float(found[1])
-
-
 @pytest.mark.parametrize(
     ("bucket", "condition", "denied"),
     [("scheme", HTTPS_ONLY, PLAIN), ("address", OFFICE_ONLY, ELSEWHERE)],
 )
 def test_each_request_of_a_connection_has_its_own_client(proxied, bucket, condition, denied):
-    """A proxy reuses one connection for many clients, and the fast path caches their request heads."""
+    """A proxy reuses one connection for many clients."""
     call, client = guarded(proxied, bucket, condition), RawClient.of(proxied)
     with connect(proxied.port, PROXY) as connection:
         for _ in range(3):
@@ -96,19 +88,15 @@ def test_each_request_of_a_connection_has_its_own_client(proxied, bucket, condit
         assert send(connection, client, call, OFFICE) == 403
 
 
-def test_a_cached_head_does_not_lend_the_proxys_trust(proxied):
-    """Connections share cached heads; identical bytes from an untrusted peer are still plain HTTP."""
+def test_an_untrusted_peer_does_not_share_the_proxys_trust(proxied):
+    """Identical bytes from an untrusted peer are still plain HTTP."""
     s3, client = proxied.client(), RawClient.of(proxied)
     call = guarded(proxied, "shared", HTTPS_ONLY)
     policy = s3.get_bucket_policy(Bucket="shared")["Policy"]
     s3.delete_bucket_policy(Bucket="shared")
     with connect(proxied.port, PROXY) as trusted, connect(proxied.port, OTHER) as untrusted:
         for connection in (trusted, untrusted):
-            before = fast_path_count(proxied)
-            assert any(
-                send(connection, client, call, OFFICE) == 200 and fast_path_count(proxied) > before
-                for _ in range(100)
-            )
+            assert send(connection, client, call, OFFICE) == 200
         s3.put_bucket_policy(Bucket="shared", Policy=policy)
         assert send(untrusted, client, call, OFFICE) == 403
         assert send(trusted, client, call, OFFICE) == 200

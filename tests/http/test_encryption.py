@@ -484,7 +484,6 @@ def test_a_policy_can_require_a_key_also_for_parts(s3):
 
 def test_auto_encryption(run):
     async def story(web):
-        assert web.node.fast_path is None
         await web.ask("PUT", "/box/k", body=b"x")
         got = await web.ask("GET", "/box/k")
         assert (got.headers[SSE], got.body) == ("AES256", b"x")

@@ -31,8 +31,7 @@ def test_tags_are_neither_copied_nor_counted_without_permission(run):
     run(story)
 
 
-def test_the_fast_path_does_not_count_tags_without_permission_either():
-    """It answers repeated reads on one connection by itself."""
+def test_head_does_not_count_tags_without_permission():
     with S3Server(buckets=["box"], syncs=False) as server:
         iam = server.client("iam")
         iam.create_user(UserName="eve")

@@ -19,7 +19,6 @@ from msgspec import Struct
 
 from objstore.api.app import Asgi, NodeApp
 from objstore.api.edge import Edge
-from objstore.api.fast_path import FastPath
 from objstore.api.minio_router import MinioRouter
 from objstore.api.pipeline import Pipeline
 from objstore.api.query_api import QueryApi
@@ -44,7 +43,6 @@ from objstore.server.gateway.request_log import RequestLog
 from objstore.server.gateway.services import Services
 from objstore.server.http.memory_limit import limit_uploads
 from objstore.service.account_quota import GROWING, AccountQuotas
-from objstore.service.fast_path import FastObjectService, ImmediateCatalog
 from objstore.service.gated_catalog import gated_catalog
 from objstore.service.iam.denials import DenialLog
 from objstore.service.iam.directory import Directory
@@ -84,8 +82,6 @@ class Gateway(Struct, frozen=True):
 
     edge: Edge
     pipeline: Pipeline
-    fast_path: FastPath | None
-    """None where other processes change what this one reads."""
     registry: BucketRegistry
     services: Services
     identities: Identities
@@ -166,7 +162,6 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
     edge = _edge(parts, registry, identities, refused)
     fetches = ShareCounters(parts.control, directory)
     pipeline = _pipeline(parts, edge, services, quotas, fetches, hash_pool)
-    fast_path = _fast_path(parts, edge, pipeline, directory)
     with ExitStack() as stack:
         stack.callback(hash_pool.shutdown, wait=False)
         stack.callback(keys.close)
@@ -186,7 +181,6 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
         yield Gateway(
             edge,
             pipeline,
-            fast_path,
             registry,
             services,
             identities,
@@ -259,26 +253,6 @@ def _authenticator(settings: Settings, identities: Identities) -> Authenticator:
         public_host=urlsplit(settings.listen.public_url).netloc,
         allows_v2_header=settings.s3.signature_v2,
     )
-
-
-def _fast_path(
-    parts: GatewayParts, edge: Edge, pipeline: Pipeline, directory: Directory
-) -> FastPath | None:
-    """Return the short way, where this process is the only one and has the catalogue."""
-    settings = parts.settings
-    if not isinstance(parts.catalog, ImmediateCatalog) or not settings.is_alone:
-        return None
-    if settings.kms.auto_encryption:
-        return None
-    objects = FastObjectService(
-        parts.catalog,
-        parts.data,
-        parts.ids,
-        inline_bytes_max=settings.storage.inline_bytes_max,
-        default_class=settings.s3.default_storage_class,
-        quota_of=directory.quota_of,
-    )
-    return FastPath(edge, pipeline, objects)
 
 
 def _console_url(listen: ListenSettings) -> str:

@@ -120,7 +120,6 @@ class Instruments:
         started_s, token = self._clock.monotonic_s(), CURRENT.set(record)
         try:
             with nullcontext() if self._tracer is None else self._tracer.request(record, scope):
-                # The connection does not see `REPEATABLE` in this copy, so no later request takes the fast path unrecorded.
                 await app({**scope, RECORD: record}, receive, partial(_send, record, send))
         finally:
             CURRENT.reset(token)

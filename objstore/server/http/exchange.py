@@ -262,11 +262,6 @@ class Exchange:
         if self._connection.flow.write_paused:
             await self._connection.flow.drain()
 
-    def answer(self, status: int, headers: list[tuple[bytes, bytes]], body: Buffer) -> None:
-        """Send a whole answer at once; nothing of one may be out."""
-        self._start({"status": status, "headers": headers})
-        self._write(body, more=False)
-
     def _start(self, message: MutableMapping[str, Any]) -> None:
         status = message["status"]
         is_head_request = self.scope["method"] == "HEAD"

@@ -17,10 +17,8 @@ from typing import Any, cast
 from uvicorn.config import Config
 from uvicorn.server import ServerState
 
-from objstore.api.fast_path import FastPath
 from objstore.config.settings import ListenSettings
 from objstore.config.sockets import BACKLOG
-from objstore.server.http.fast_protocol import FastHttpProtocol
 from objstore.server.http.protocol import ConnectionLimits, HttpProtocol
 from objstore.server.http.rejections import refuse_http
 
@@ -58,14 +56,12 @@ class Listener:
         settings: ListenSettings,
         *,
         tls: ssl.SSLContext | None = None,
-        fast_path: FastPath | None = None,
     ) -> None:
         self._config = _config_of(app)
         self._without_tls = _config_of(refuse_http)
         self._state = ServerState()
         self._limits = ConnectionLimits(settings)
         self._tls = tls
-        self._fast_path = fast_path
         self._servers: list[asyncio.Server] = []
         self._doors: list[asyncio.Task[None]] = []
         """Each takes the connections of one socket with TLS."""
@@ -82,10 +78,9 @@ class Listener:
         """How many requests are in flight now."""
         return len(self._state.tasks)
 
-    def hand_over(self, app: AsgiApp, fast_path: FastPath | None) -> None:
+    def hand_over(self, app: AsgiApp) -> None:
         """Let another application answer the connections that come from now on."""
         self._config.loaded_app = app
-        self._fast_path = fast_path
 
     async def start(self, sockets: list[socket.socket]) -> None:
         """Take connections from the sockets, which belong to the listener from now on."""
@@ -152,11 +147,7 @@ class Listener:
         return HttpProtocol(self._without_tls, self._state, {}, limits=self._limits)
 
     def _connection(self) -> HttpProtocol:
-        if self._fast_path is None:
-            return HttpProtocol(self._config, self._state, {}, limits=self._limits)
-        return FastHttpProtocol(
-            self._config, self._state, {}, limits=self._limits, fast_path=self._fast_path
-        )
+        return HttpProtocol(self._config, self._state, {}, limits=self._limits)
 
     async def sweep(self) -> None:
         """Enforce the time limits of all connections until cancelled."""

@@ -249,16 +249,6 @@ class HttpProtocol(HttpToolsProtocol):
         if not self.pipeline or self._is_lingering:
             self.flow.resume_reading()
 
-    @property
-    def is_at_rest(self) -> bool:
-        """Whether the next byte begins a request that could be answered at once."""
-        exchange = self.cycle
-        return (
-            not (self._is_in_message or self._is_deaf or self.flow.write_paused)
-            and self._unread_after is None
-            and (exchange is None or exchange.response_complete)
-        )
-
     # --- bytes in -----------------------------------------------------------------------------------------
 
     def data_received(self, data: bytes) -> None:

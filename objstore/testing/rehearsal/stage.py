@@ -14,14 +14,13 @@ from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from objstore.api.fast_path import FastPath
 from objstore.config.root_keys import RootKeys
 from objstore.config.settings import Settings
 from objstore.observability.health import Readiness
 from objstore.observability.metrics import Metrics
 from objstore.server.node import Node, open_node
 from objstore.testing.rehearsal.due_actions import advance_in_steps
-from objstore.testing.rehearsal.stage_app import StageApp, StageConsole, StageFastPath
+from objstore.testing.rehearsal.stage_app import StageApp, StageConsole
 from objstore.testing.rehearsal.stage_clock import StageClock
 from objstore.testing.rehearsal.unsynced import is_unsynced
 
@@ -55,13 +54,6 @@ class Stage:
     @property
     def _open(self) -> Node:
         return self._node.result()
-
-    @property
-    def fast_path(self) -> FastPath | None:
-        """The short way, as long as nothing is arranged."""
-        if self._open.fast_path is None:
-            return None
-        return StageFastPath(self.app, lambda: self._open.fast_path if self._node.done() else None)
 
     @property
     def readiness(self) -> Readiness:

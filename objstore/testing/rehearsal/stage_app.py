@@ -5,32 +5,26 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections import deque
-from collections.abc import Awaitable, Callable, MutableMapping, Sequence
+from collections.abc import Awaitable, Callable, MutableMapping
 from typing import Any, Final, NamedTuple
 
-import msgspec
-
 from objstore.api.body import Receive
-from objstore.api.fast_path import Answering, Begin, FastPath, Taken
 from objstore.api.respond import Send, send_reply
 from objstore.config.addresses import host_names
 from objstore.config.settings import ListenSettings
 from objstore.model.errors import ObjstoreError
 from objstore.s3.errors import error_reply
-from objstore.s3.repeated_head import Meaning, RepeatedHead
-from objstore.s3.reply import HeaderPairs
-from objstore.s3.request import RawRequest, Transport
+from objstore.s3.request import RawRequest
 from objstore.s3.resolve import resolve
 from objstore.s3.signature.timestamps import parse_basic
 from objstore.s3.target import parse_target
 from objstore.server.console.lazy import ConsoleApps, LazyConsole
 from objstore.server.node import Node
-from objstore.service.ports import Buffer
 from objstore.testing.endpoint import OWN_HEADER
 from objstore.testing.rehearsal.interventions import Interventions, Named, error_named
 from objstore.testing.rehearsal.stage_clock import StageClock
 
-__all__ = ["Seen", "StageApp", "StageConsole", "StageFastPath"]
+__all__ = ["Seen", "StageApp", "StageConsole"]
 
 _OWN: Final = OWN_HEADER.encode()
 _SEEN_MAX: Final = 10_000
@@ -64,11 +58,6 @@ class StageApp:
         self.seen: deque[Seen] = deque(maxlen=_SEEN_MAX)
         self.has_people = False
         """Whether somebody may have made users, roles or policies."""
-
-    @property
-    def is_plain(self) -> bool:
-        """Whether nothing is arranged, so that requests may take the short way."""
-        return self._clock.is_real and not self.interventions
 
     async def wait_until_idle(self) -> None:
         """Wait until the node has no request."""
@@ -186,57 +175,3 @@ async def _refuse(
     path = scope["raw_path"].decode("latin-1")
     reply = error_reply(error, resource=path, request_id="REHEARSAL", host_id="", is_head=is_head)
     await send_reply(send, reply, [(b"x-amz-request-id", b"REHEARSAL")], is_head=is_head)
-
-
-class StageFastPath(FastPath):
-    """The short way of the node that is open now, closed as long as something is arranged."""
-
-    def __init__(self, app: StageApp, current: Callable[[], FastPath | None]) -> None:
-        self._app = app
-        self._current = current
-
-    def learn(
-        self, head_bytes: bytes, body_bytes: int, transport: Transport
-    ) -> RepeatedHead | None:
-        """See `FastPath`."""
-        inner = self._current()
-        return None if inner is None else inner.learn(head_bytes, body_bytes, transport)
-
-    def take(self, data: bytes, heads: Sequence[RepeatedHead], begin: Begin) -> Taken:
-        """See `FastPath`."""
-        inner = self._current()
-        if inner is None or not self._app.is_plain:
-            return Taken.IN_VAIN
-
-        def begin_seen(meaning: Meaning, outcome: asyncio.Future[Any] | None) -> Answering:
-            if _OWN in dict(meaning.request.raw.headers):
-                return begin(meaning, outcome)
-            path = data[: data.find(b"\r\n")].split(b" ")[1].partition(b"?")[0]
-            raw = msgspec.structs.replace(meaning.request.raw, raw_path=path)
-            return _SeenAnswering(begin(meaning, outcome), self._app, raw)
-
-        return inner.take(data, heads, begin_seen)
-
-
-class _SeenAnswering:
-    """One request that goes the short way."""
-
-    def __init__(self, inner: Answering, app: StageApp, raw: RawRequest) -> None:
-        self._inner = inner
-        self._app = app
-        self._raw = raw
-
-    @property
-    def is_disconnected(self) -> bool:
-        """See `Answering`."""
-        return self._inner.is_disconnected
-
-    def answer(self, status: int, headers: HeaderPairs, body: Buffer) -> None:
-        """See `Answering`."""
-        self._app.seen.append(Seen(self._app.name(self._raw), status))
-        self._inner.answer(status, headers, body)
-
-    def cut(self) -> None:
-        """See `Answering`."""
-        self._app.seen.append(Seen(self._app.name(self._raw), 0))
-        self._inner.cut()

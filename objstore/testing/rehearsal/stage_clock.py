@@ -21,11 +21,6 @@ class StageClock:
         self.advanced_ms = 0
         """Added to the time. Signature checks subtract it again (`signature_time`)."""
 
-    @property
-    def is_real(self) -> bool:
-        """Whether time is what the machine says."""
-        return self._still is None and not self.is_following and not self.advanced_ms
-
     def now(self) -> Instant:
         """See `Clock`."""
         told = self._of_request.get()

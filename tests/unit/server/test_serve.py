@@ -68,7 +68,7 @@ async def open_node(settings, readiness):
         await send({"type": "http.response.body", "body": b"ok"})
     keys = find_root_keys(settings.access, settings.storage.dirs[0], is_dev=True)
     yield SimpleNamespace(
-        app=app, fast_path=None, readiness=readiness, root_keys=keys, notices=("a notice",), metrics=Metrics(), workers=None,
+        app=app, readiness=readiness, root_keys=keys, notices=("a notice",), metrics=Metrics(), workers=None,
         console=LazyConsole(lambda: ConsoleApps(app, app)),
     )
     print("node closed", flush=True)

@@ -71,9 +71,9 @@ def test_the_owner_gets_an_answer_to_each_question(tmp_path):
             door = Door(Owner(), stage, clock)
             await door.answer({"ask": "arrange", "operation": "PutObject", "error": "SlowDown"})
             await door.answer({"ask": "time", "at": 5, "follows": False})
-            assert (clock.now(), stage.app.is_plain) == (5, False)
+            assert (clock.now(), bool(stage.app.interventions)) == (5, True)
             await door.answer({"ask": "calm"})
-            assert stage.app.is_plain
+            assert (clock.now() == 5, bool(stage.app.interventions)) == (False, False)
             await door.answer({"ask": "arrange", "operation": "Put"})
             await door.answer({"ask": "snapshot", "colour": "red"})
             await asyncio.gather(

@@ -44,7 +44,7 @@ def app():
     async def opened():
         return SimpleNamespace(app=node)
 
-    clock = SimpleNamespace(is_real=True, hear=lambda _at, is_alone: None)
+    clock = SimpleNamespace(hear=lambda _at, is_alone: None)
     return lambda: StageApp(opened, clock, ListenSettings())
 
 

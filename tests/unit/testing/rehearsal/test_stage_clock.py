@@ -20,9 +20,9 @@ def test_time_is_that_of_the_machine_until_a_test_says_otherwise():
     """And durations stay real, or no timeout would end."""
     clock = StageClock(Real())
     clock.hear(Instant(7), is_alone=False)
-    assert (clock.now(), clock.monotonic_s(), clock.is_real) == (1000, 5.0, True)
+    assert (clock.now(), clock.monotonic_s()) == (1000, 5.0)
     clock.stand_still(Instant(3))
-    assert (clock.now(), clock.monotonic_s(), clock.is_real) == (3, 5.0, False)
+    assert (clock.now(), clock.monotonic_s()) == (3, 5.0)
     clock.stand_still(Instant(0))  # where many freeze it
     assert clock.now() == 0
     clock.stand_still(None)
