@@ -19,7 +19,7 @@ from typing import Final, NamedTuple
 from objstore.cli.bench.errors import BenchError
 from objstore.cli.healthcheck import ask_readiness
 
-__all__ = ["LocalServer", "own_server", "serving"]
+__all__ = ["LocalServer", "free_port", "own_server", "serving"]
 
 _READY_DEADLINE_S: Final = 60.0
 _STOP_DEADLINE_S: Final = 30.0
@@ -65,7 +65,7 @@ def own_server(
 @contextlib.contextmanager
 def serving(data: Path, arguments: tuple[str, ...] = ()) -> Iterator[LocalServer]:
     """Run a server on `data`, which is not deleted and can be used again. Raises `BenchError`."""
-    port = _free_port()
+    port = free_port()
     access_key, secret_key = "objstore-bench", secrets.token_hex(16)
     environment = {k: v for k, v in os.environ.items() if not k.startswith("OBJSTORE_")}
     environment |= {"OBJSTORE_ROOT_ACCESS_KEY": access_key, "OBJSTORE_ROOT_SECRET_KEY": secret_key}
@@ -114,7 +114,8 @@ def _stop(process: subprocess.Popen[bytes]) -> None:
             process.wait()
 
 
-def _free_port() -> int:
+def free_port() -> int:
+    """Return a loopback port that is currently unused."""
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         port: int = probe.getsockname()[1]

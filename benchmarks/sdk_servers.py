@@ -1,0 +1,160 @@
+"""The servers of sdk_bench.py: starting objstore and MinIO, and measuring their CPU time and memory."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import shutil
+import signal
+import subprocess
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+from benchmarks.e2e_bench import memory, session_pids
+from benchmarks.sdk_load import ACCESS_KEY, BUCKET, SECRET_KEY, Client, Request
+from objstore.cli.bench.bucket import Store
+from objstore.cli.bench.errors import BenchError
+from objstore.cli.bench.local_server import free_port
+from objstore.cli.bench.signer import Credentials
+from objstore.cli.bench.target import Target
+from objstore.clock import SystemClock
+from objstore.config.settings import Secret
+from objstore.model.limits import MIB
+from objstore.testing.endpoint import TlsFiles
+
+START_TIMEOUT_S = 60.0
+IDLE_WINDOW_S = 0.05
+IDLE_WINDOWS_MAX = 40
+IDLE_SHARE = 0.1
+ENVIRONMENT = {
+    "OBJSTORE_ROOT_ACCESS_KEY": ACCESS_KEY,
+    "OBJSTORE_ROOT_SECRET_KEY": SECRET_KEY,
+}
+MINIO_ENVIRONMENT = {
+    "MINIO_ROOT_USER": ACCESS_KEY,
+    "MINIO_ROOT_PASSWORD": SECRET_KEY,
+    "MINIO_CI_CD": "1",  # Allows several directories on the root disk.
+    "MINIO_UPDATE": "off",
+}
+
+
+class Sample(NamedTuple):
+    """One round of one case on one server."""
+
+    rate: float
+    cpu_us: float
+    busiest_share: float
+    latencies_s: list[float]
+
+
+class Server:
+    def __init__(self, name: str, endpoint: str, pid: int) -> None:
+        self.name = name
+        self.endpoint = endpoint
+        self.pid = pid
+        self.peak_mib = 0.0
+
+    def measure(self, client: Client, requests: list[Request], concurrency: int) -> Sample:
+        """Run requests. Their CPU time includes the background work that directly follows them."""
+        pids = session_pids(self.pid)
+        threads_before, before_s = thread_cpu_s(pids), cpu_s(pids)
+        result = client.run(self.endpoint, requests, concurrency, self.sample_memory)
+        self.sample_memory()
+        wait_until_idle(pids)
+        threads, used_s = thread_cpu_s(pids), cpu_s(pids) - before_s
+        busiest_s = max(now - threads_before.get(thread, 0) for thread, now in threads.items())
+        return Sample(
+            rate=len(requests) / result["seconds"],
+            cpu_us=used_s / len(requests) * 1e6,
+            busiest_share=busiest_s / used_s,
+            latencies_s=result["latencies_s"],
+        )
+
+    def sample_memory(self) -> None:
+        self.peak_mib = max(self.peak_mib, memory(self.pid)["pss_mb"] * 1e6 / MIB)
+
+
+def cpu_s(pids: list[int]) -> float:
+    """Return the user and system time of processes, from the clocks of clock_getcpuclockid(3)."""
+    return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids)
+
+
+def thread_cpu_s(pids: list[int]) -> dict[Path, float]:
+    found = {}
+    for pid in pids:
+        for file in Path(f"/proc/{pid}/task").glob("*/schedstat"):
+            with contextlib.suppress(OSError):  # The thread has exited.
+                found[file] = int(file.read_text().split()[0]) / 1e9
+    return found
+
+
+def wait_until_idle(pids: list[int]) -> None:
+    for _ in range(IDLE_WINDOWS_MAX):
+        before_s = cpu_s(pids)
+        time.sleep(IDLE_WINDOW_S)
+        if cpu_s(pids) - before_s < IDLE_SHARE * IDLE_WINDOW_S:
+            return
+
+
+def start_objstore(
+    program: Path, home: Path, drives: int, tls: TlsFiles | None, options: list[str]
+) -> contextlib.AbstractContextManager[Server]:
+    certificates = ["--tls-cert", tls.cert, "--tls-key", tls.key] if tls else []
+    return running([program, "serve", *certificates, *options], ENVIRONMENT, home, drives, tls)
+
+
+def start_minio(
+    program: Path, home: Path, drives: int, tls: TlsFiles | None, options: list[str]
+) -> contextlib.AbstractContextManager[Server]:
+    certificates = home / "certs"
+    certificates.mkdir(parents=True)
+    if tls:
+        shutil.copy(tls.cert, certificates / "public.crt")
+        shutil.copy(tls.key, certificates / "private.key")
+    command = [program, "server", "--certs-dir", certificates, *options]
+    return running(command, MINIO_ENVIRONMENT, home, drives, tls)
+
+
+@contextlib.contextmanager
+def running(
+    command: list, environment: dict[str, str], home: Path, drives: int, tls: TlsFiles | None
+) -> Iterator[Server]:
+    """Run a server with its data and log in `home`, and create the bucket."""
+    directories = [home / f"drive{number}" for number in range(drives)]
+    for directory in directories:
+        directory.mkdir(parents=True)
+    keys = Credentials(ACCESS_KEY, Secret(SECRET_KEY), "us-east-1")
+    target = Target("127.0.0.1", free_port(), bool(tls), keys, tls and tls.authority)
+    addresses = [f"--address=127.0.0.1:{target.port}", f"--console-address=127.0.0.1:{free_port()}"]
+    with (home / "log").open("wb") as log:
+        process = subprocess.Popen(
+            [*command, *addresses, *directories],
+            env=environment | {"PATH": os.environ["PATH"], "HOME": str(home)},
+            stdin=subprocess.DEVNULL,
+            stdout=log,
+            stderr=log,
+            start_new_session=True,
+        )
+    try:
+        if not create_bucket(target, process):
+            raise SystemExit(f"{home.name} did not start:\n{(home / 'log').read_text()}")
+        wait_until_idle(session_pids(process.pid))
+        yield Server(home.name, target.url, process.pid)
+    finally:
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGKILL)
+        process.wait()
+
+
+def create_bucket(target: Target, process: subprocess.Popen) -> bool:
+    """Retry until the server is ready. Return False if it exits or takes too long."""
+    deadline_s = time.monotonic() + START_TIMEOUT_S
+    while process.poll() is None and time.monotonic() < deadline_s:
+        with contextlib.suppress(BenchError):
+            asyncio.run(Store(target, SystemClock()).make_place(BUCKET, ""))
+            return True
+        time.sleep(0.2)
+    return False
