@@ -27,6 +27,8 @@ _MINIO_HEALTH: Final = {
     b"/minio/health/cluster/read": _READY,
 }
 _MINIO_APIS: Final = (b"/minio/admin/v", b"/minio/kms/v")
+_RESERVED: Final = (b"/_", b"/minio/")
+"""Prefixes of all paths other than `/` that may not be for S3."""
 
 
 class NodeApp:
@@ -47,22 +49,31 @@ class NodeApp:
         self._endpoints = endpoints
         self._names = names
 
-    async def __call__(self, scope: MutableMapping[str, Any], receive: Receive, send: Send) -> None:
+    def __call__(
+        self, scope: MutableMapping[str, Any], receive: Receive, send: Send
+    ) -> Awaitable[None]:
+        # Not a coroutine, so that it adds no frame to the request.
         if scope["type"] != "http":
             raise RuntimeError(f"unexpected scope {scope['type']}")
         raw_path: bytes = scope["raw_path"]
-        if (raw_path == b"/_" or raw_path.startswith(b"/_/")) and not self._has_bucket(scope):
-            await self._endpoints(scope, receive, send)
-        elif raw_path == b"/" and is_query_request(scope) and not self._has_bucket(scope):
-            await self._queries(scope, receive, send)
-        elif raw_path == b"/" and _is_health_check(scope) and not self._has_bucket(scope):
-            await self._endpoints({**_at(scope, _READY), "method": "GET"}, receive, send)
-        elif raw_path in _MINIO_HEALTH and _is_probe(scope) and not self._has_bucket(scope):
-            await self._endpoints(_at(scope, _MINIO_HEALTH[raw_path]), receive, send)
-        elif raw_path.startswith(_MINIO_APIS) and not self._has_bucket(scope):
-            await self._minio(scope, receive, send)
-        else:
-            await self.s3(scope, receive, send)
+        if (raw_path != b"/" and not raw_path.startswith(_RESERVED)) or self._has_bucket(scope):
+            return self.s3(scope, receive, send)
+        app, scope = self._route(scope, raw_path)
+        return app(scope, receive, send)
+
+    def _route(
+        self, scope: MutableMapping[str, Any], raw_path: bytes
+    ) -> tuple[Asgi, MutableMapping[str, Any]]:
+        """Return the application and the scope for a path-style request that may not be for S3."""
+        if raw_path == b"/_" or raw_path.startswith(b"/_/"):
+            return self._endpoints, scope
+        if raw_path == b"/" and is_query_request(scope):
+            return self._queries, scope
+        if raw_path == b"/" and _is_health_check(scope):
+            return self._endpoints, {**_at(scope, _READY), "method": "GET"}
+        if raw_path in _MINIO_HEALTH and _is_probe(scope):
+            return self._endpoints, _at(scope, _MINIO_HEALTH[raw_path])
+        return self._minio if raw_path.startswith(_MINIO_APIS) else self.s3, scope
 
     def _has_bucket(self, scope: MutableMapping[str, Any]) -> bool:
         """Tell whether the host names a bucket (s3 rule 1.1.2): then the whole path is a key."""

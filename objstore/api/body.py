@@ -9,7 +9,6 @@ caller requested plus one delivery from the HTTP server. Detecting a stalled cli
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Awaitable, Callable, Mapping, MutableMapping, Sequence
 from concurrent.futures import Executor
 from typing import Any, Final, Protocol
@@ -41,6 +40,9 @@ _ENDS: Final[Mapping[str, type[ObjstoreError]]] = {
 """What an early end of a body means, by the cause that the server gives; without one the client is gone."""
 
 
+_INLINE_HASH_BYTES_MAX: Final = 64 * KIB
+"""A complete body below this size is hashed on the event loop, because handing it to a thread costs more."""
+
 _CRUMB_BYTES: Final = 4 * KIB
 """Pieces below this size are copied together: kept as they come, each costs an object, and a client that sends chunks of
 one byte would fill the memory with two hundred times what it sends."""
@@ -61,6 +63,11 @@ class ChunkDecoder(Protocol):
 class RequestBody:
     """A body that is read once, front to back."""
 
+    __slots__ = (
+        "_algorithms", "_crumbs", "_decoder", "_digests", "_expected", "_is_ended", "_payload_sha256", "_pieces", "_pool",
+        "_receive", "_result", "_running", "_size", "_size_bytes_max", "_waiting_bytes", "wire_bytes",
+    )  # fmt: skip
+
     def __init__(
         self,
         receive: Receive,
@@ -77,15 +84,17 @@ class RequestBody:
         self._payload_sha256 = payload_sha256
         self._decoder = decoder
         self._size_bytes_max = size_bytes_max
-        self._algorithms: list[ChecksumAlgorithm] = []
-        if expectations.algorithm is not None:
-            self._algorithms.append(expectations.algorithm)
-        self._pieces: deque[Buffer] = deque()
+        self._algorithms: tuple[ChecksumAlgorithm, ...] = (
+            () if expectations.algorithm is None else (expectations.algorithm,)
+        )
+        self._pieces: list[Buffer] = []
         self._waiting_bytes = 0
         self._crumbs = bytearray()
         self._size = 0
-        self._wire_bytes = 0
+        self.wire_bytes = 0
+        """Bytes received so far, framing included."""
         self._is_ended = False
+        self._digests: DigestSet | None = None
         self._running: RunningDigests | None = None
         self._result: BodyDigests | None = None
 
@@ -98,11 +107,6 @@ class RequestBody:
     def claimed(self) -> ChecksumAlgorithm | None:
         """Algorithm of the checksum in a header or to come in the trailer."""
         return self._expected.algorithm
-
-    @property
-    def wire_bytes(self) -> int:
-        """Bytes received so far, framing included."""
-        return self._wire_bytes
 
     async def begin(self, is_begun: Callable[[], bool]) -> None:
         """Read until the framing has told what stands before the payload, or the body is over."""
@@ -118,15 +122,17 @@ class RequestBody:
     def require(self, algorithm: ChecksumAlgorithm) -> None:
         """Ask for one more digest; only before the first read."""
         if algorithm not in self._algorithms:
-            self._algorithms.append(algorithm)
+            self._algorithms += (algorithm,)
 
     async def read(self, size: int) -> Buffer:
         """Return exactly `size` bytes, fewer at the end of the body, none after it."""
         while self._waiting_bytes < size and not self._is_ended:
             await self._pump()
         data = self._gathered() if self._waiting_bytes <= size else self._cut(size)
-        if data:
-            await self._digests().add(data)
+        if self._is_ended and self._running is None and self._size < _INLINE_HASH_BYTES_MAX:
+            self._digest_set().update(data)
+        elif data:
+            await self._running_digests().add(data)
         return data
 
     async def read_into(self, buffer: memoryview) -> int:
@@ -134,7 +140,7 @@ class RequestBody:
 
         Digests are computed from the buffer, while the next bytes arrive.
         """
-        digests = self._digests()
+        digests = self._running_digests()
         filled = hashed = 0
         while True:
             filled += self._move_into(buffer[filled:])
@@ -156,14 +162,14 @@ class RequestBody:
         while self._waiting_bytes or not self._is_ended:
             if not self._is_ended:
                 await self._pump()
-            await self._digests().add(self._gathered())
+            await self._running_digests().add(self._gathered())
         announced = self._expected.size_bytes
         if announced is not None and announced != self._size:
             raise IncompleteBody(
                 "You did not provide the number of bytes specified by the Content-Length HTTP header."
             )
         trailer = None if self._decoder is None else self._decoder.finish()
-        digests = await self._digests().end()
+        digests = self._digest_set() if self._running is None else await self._running.end()
         self._compare(digests, trailer)
         values = {algorithm: digests.digest(algorithm) for algorithm in self._algorithms}
         self._result = BodyDigests(self._size, digests.md5_digest(), values)
@@ -176,7 +182,7 @@ class RequestBody:
             raise _ENDS.get(message.get("cause", ""), ClientDisconnected)
         data = message.get("body", b"")
         if data:
-            self._wire_bytes += len(data)
+            self.wire_bytes += len(data)
             if self._decoder is None:
                 self._take(data)
             else:
@@ -196,7 +202,8 @@ class RequestBody:
         if len(piece) < _CRUMB_BYTES and (self._crumbs or self._pieces):
             self._crumbs += piece
             return
-        self._keep_crumbs()
+        if self._crumbs:
+            self._keep_crumbs()
         self._pieces.append(piece)
 
     def _keep_crumbs(self) -> None:
@@ -213,7 +220,7 @@ class RequestBody:
             piece = self._pieces[0]
             room = len(buffer) - moved
             if len(piece) <= room:
-                self._pieces.popleft()
+                del self._pieces[0]
             else:
                 view = memoryview(piece)
                 piece, self._pieces[0] = view[:room], view[room:]
@@ -226,7 +233,7 @@ class RequestBody:
         """Hand out all that has arrived."""
         self._keep_crumbs()
         pieces = self._pieces
-        self._pieces, self._waiting_bytes = deque(), 0
+        self._pieces, self._waiting_bytes = [], 0
         return pieces[0] if len(pieces) == 1 else b"".join(pieces)
 
     def _cut(self, size: int) -> Buffer:
@@ -236,14 +243,18 @@ class RequestBody:
         self._waiting_bytes = len(whole) - size
         return whole[:size]
 
-    def _digests(self) -> RunningDigests:
-        if self._running is None:
-            digests = DigestSet(
+    def _digest_set(self) -> DigestSet:
+        if self._digests is None:
+            self._digests = DigestSet(
                 md5=True,
-                algorithms=tuple(self._algorithms),
+                algorithms=self._algorithms,
                 sha256_payload=self._payload_sha256 is not None,
             )
-            self._running = RunningDigests(digests, self._pool)
+        return self._digests
+
+    def _running_digests(self) -> RunningDigests:
+        if self._running is None:
+            self._running = RunningDigests(self._digest_set(), self._pool)
         return self._running
 
     def _compare(self, digests: DigestSet, trailer: Checksum | None) -> None:

@@ -63,8 +63,8 @@ from objstore.s3.misdirected import (
     in_doubt,
     missing_bucket,
 )
-from objstore.s3.operation import Access, BodyKind, Operation, Scope
-from objstore.s3.reply import HeaderPairs, Reply
+from objstore.s3.operation import Access, BodyKind, Encoder, Operation, Scope
+from objstore.s3.reply import HeaderPairs
 from objstore.s3.request import RawRequest, S3Request
 from objstore.s3.resolve import resolve
 from objstore.s3.signature import (
@@ -96,6 +96,14 @@ _TAKES_NO_DOCUMENT = frozenset(
 _DOCUMENT_ON_LOOP_BYTES_MAX = 64 * 1024
 """A longer document is read in a thread: the longest takes a quarter of a second, in which nobody else would be answered."""
 
+_UNSIGNED: Final = Anonymous(Payload(PayloadMode.UNSIGNED))
+_NOT_SIGNED: Final = Signed()
+# On Python 3.11, looking up a member of an enum costs as much as a function call.
+_PUBLIC: Final = Access.PUBLIC
+_SERVICE: Final = Scope.SERVICE
+_NO_BODY: Final = BodyKind.NONE
+_STREAM: Final = BodyKind.STREAM
+_SIGNED_HEX: Final = PayloadMode.SIGNED_HEX
 
 CALLER: Final = "objstore.caller"
 """In the scope of a request whose sender another part of the server has recognised; no client writes there."""
@@ -145,18 +153,23 @@ class Pipeline:
         """Returns response headers that depend on the bucket's configurations."""
 
     async def __call__(self, scope: MutableMapping[str, Any], receive: Receive, send: Send) -> None:
+        started_s = self._clock.monotonic_s()
         exchange = _Exchange(self, scope, receive, send)
-        started = self._clock.monotonic_s()
         try:
-            await exchange.run()
+            await exchange.serve()
+        except StreamAborted as error:
+            self._observer.request_failed(exchange.operation_name, exchange.request_id, error)
+            raise
+        except Exception as error:  # noqa: BLE001 - the one place that turns a bug into InternalError
+            await exchange.refuse(error)
         finally:  # Aborted responses count too.
-            if RECORD in scope:
-                exchange.describe(scope[RECORD])
+            if exchange.record is not None:
+                exchange.describe(exchange.record)
             self._observer.request_done(
                 exchange.operation_name,
                 exchange.status,
-                seconds=self._clock.monotonic_s() - started,
-                bytes_in=exchange.bytes_in,
+                seconds=self._clock.monotonic_s() - started_s,
+                bytes_in=0 if exchange.body is None else exchange.body.wire_bytes,
                 bytes_out=exchange.bytes_out,
                 request_id=exchange.request_id,
             )
@@ -164,14 +177,6 @@ class Pipeline:
     def drain(self) -> None:
         """Refuse new requests from now on; the ones in flight finish."""
         self.is_draining = True
-
-    def effective_request(
-        self, request: S3Request, operation: Operation, bucket: BucketRecord | None
-    ) -> S3Request:
-        """Return the authenticated request without the headers that the settings ignore."""
-        if self._ignores_canned_acls:
-            return without_canned_acl(request, operation.name, bucket)
-        return request
 
     def next_request_id(self) -> str:
         """Return the ID of the request that is being recorded, or else a new one."""
@@ -192,7 +197,12 @@ class Pipeline:
 
 
 class _Exchange:
-    """The state of one request on its way."""
+    """The state of one request in the pipeline."""
+
+    __slots__ = (
+        "_app", "_audited", "_cors_headers", "_error", "_operation", "_receive", "_region", "_request", "_scope", "_send",
+        "body", "bytes_out", "operation_name", "record", "request_id", "status",
+    )  # fmt: skip
 
     def __init__(
         self, app: Pipeline, scope: MutableMapping[str, Any], receive: Receive, send: Send
@@ -203,23 +213,18 @@ class _Exchange:
         self._send = send
         self._request: S3Request | None = None
         self._operation: Operation | None = None
-        self._body: RequestBody | None = None
         self._audited: AuditedPermits | None = None
         self._error: ObjstoreError | None = None
-        self._is_head = scope["method"] == "HEAD"
+        """Kept only for the record: its traceback refers to this object, and only the garbage collector frees such a cycle."""
+        self._region: str | None = None
+        """The region that the response names."""
+        self._cors_headers: HeaderPairs | None = None
+        self.record: audit.RequestRecord | None = scope.get(RECORD)
+        self.body: RequestBody | None = None
         self.request_id = app.next_request_id()
         self.operation_name = "Unknown"
-        self._region: str | None = None
-        """What the answer has to name."""
-        self._for_pages: HeaderPairs = []
-        """What lets pages of other origins read the answer."""
         self.status = 500
         self.bytes_out = 0
-
-    @property
-    def bytes_in(self) -> int:
-        """Body bytes received."""
-        return 0 if self._body is None else self._body.wire_bytes
 
     def describe(self, record: audit.RequestRecord) -> None:
         """Add the target and the decision to the record of the finished request."""
@@ -232,49 +237,17 @@ class _Exchange:
         else:
             record.add(self._audited.access(self._error))
 
-    async def run(self) -> None:
-        """Answer the request; raises only `StreamAborted`."""
-        try:
-            await self._answer()
-        except ObjstoreError as error:
-            if isinstance(error, InvariantError):
-                self._app._observer.request_failed(self.operation_name, self.request_id, error)
-            await self._refuse(error)
-        except StreamAborted as error:
-            self._app._observer.request_failed(self.operation_name, self.request_id, error)
-            raise
-        except Exception as error:  # noqa: BLE001 - the one place that turns a bug into InternalError
-            self._app._observer.request_failed(self.operation_name, self.request_id, error)
-            await self._refuse(InvariantError("internal error"))
-
-    async def _answer(self) -> None:
+    async def serve(self) -> None:
+        """Run all steps and send the response. Raises the error of the first step that fails."""
         app = self._app
-        scope = self._scope
-        raw = RawRequest(
-            method=scope["method"],
-            raw_path=scope["raw_path"],
-            raw_query=scope["query_string"],
-            headers=scope["headers"],
-            scheme=scope["scheme"],
-            tls_version=scope.get("tls_version", ""),
-        )
-        self._request = request = parse_target(raw, app._names)
-        if raw.raw_query:
-            # Before resolving: a presigned `x-amz-copy-source` makes a PUT a copy (s3 rule 2.3.8).
-            self._request = request = _with_hoisted(request, raw.raw_query)
-        operation = resolve(request)
-        self._operation = operation
-        self.operation_name = operation.name
-        if operation.names_region:
-            # Also for a bucket that is not there: nobody learns that without a signature.
-            self._region = app._region
+        request, operation = self._resolve()
         app.require_current()
         now = app._clock.now()
-        proof: Authenticated | Anonymous = Anonymous(Payload(PayloadMode.UNSIGNED))
-        known: Caller | None = scope.get(CALLER)
-        if operation.access is not Access.PUBLIC and known is None:
+        known: Caller | None = self._scope.get(CALLER)
+        proof: Authenticated | Anonymous = _UNSIGNED
+        if operation.access is not _PUBLIC and known is None:
             # A preflight carries the query of the request that it asks about, signature and all.
-            proof = app._authenticator.authenticate(_signed_parts(request, raw), now=now)
+            proof = app._authenticator.authenticate(_signed_parts(request, request.raw), now=now)
         if operation.is_signed_in_form:
             request, proof = await self._open_form(request, proof, now)
         caller = known or self._caller(proof, now)
@@ -282,8 +255,9 @@ class _Exchange:
         if app.is_draining:
             raise Draining
         bucket = await self._bucket(request, operation)
-        request = app.effective_request(request, operation, bucket)
-        context = self._asked(request, operation, caller, bucket, proof, now)
+        if app._ignores_canned_acls:
+            request = without_canned_acl(request, operation.name, bucket)
+        context = self._context(request, operation, caller, bucket, proof, now)
         permits = self._permits(context)
         handler = app._handlers.get(operation.handler or "")
         if app._lists_accessible_buckets and handler is not None and is_filtered_listing(context):
@@ -294,36 +268,53 @@ class _Exchange:
             self._region = bucket.region
         if handler is None or operation.decode is None or operation.encode is None:
             raise _not_built(operation)
-        content = await self._content(request, operation, proof)
-        if len(content) <= _DOCUMENT_ON_LOOP_BYTES_MAX:
-            typed = _decoded(operation, request, content)
-        else:
-            typed = await asyncio.get_running_loop().run_in_executor(
-                app._hash_pool, _decoded, operation, request, content
-            )
+        typed = await self._input(request, operation, proof)
         await permits.to_go_on(typed)
         call = Call(
             identity=caller.identity,
             now=now,
             request_id=self.request_id,
             bucket=bucket,  # type: ignore[arg-type]  # None only for operations that take no bucket
-            body=self._body,  # type: ignore[arg-type]  # None only for operations without a stream
+            body=self.body,  # type: ignore[arg-type]  # None only for operations without a stream
             permission=permits,
-            bucket_url=_bucket_url(request, app._public_url),
+            bucket_url=_bucket_url(request, app._public_url) if request.method == "POST" else "",
             has_content_md5="content-md5" in request.headers,
             is_from_console=known is not None,
         )
-        output = await _served(handler, call, typed, permits)
+        try:
+            output = await handler(call, typed)
+        except (NoSuchKey, NoSuchVersion) as error:
+            _deny_unless_listable(permits, error)
+            raise
         extra = await app.extra_headers(operation.name, call, typed, output)
-        await self._deliver(request, operation, output, extra)
+        self.bytes_out = await self._respond(request, operation.encode, output, extra)
+
+    def _resolve(self) -> tuple[S3Request, Operation]:
+        scope = self._scope
+        raw = RawRequest(
+            scope["method"],
+            scope["raw_path"],
+            scope["query_string"],
+            scope["headers"],
+            scope["scheme"],
+            scope.get("tls_version", ""),
+        )
+        self._request = request = parse_target(raw, self._app._names)
+        if raw.raw_query:
+            # Before resolving: a presigned `x-amz-copy-source` makes a PUT a copy (s3 rule 2.3.8).
+            self._request = request = _with_hoisted(request, raw.raw_query)
+        self._operation = operation = resolve(request)
+        self.operation_name = operation.name
+        if operation.names_region:
+            # Also for a missing bucket, whose absence an unsigned request must not reveal.
+            self._region = self._app._region
+        return request, operation
 
     def _permits(self, context: AuthorizationContext) -> Permits:
         app = self._app
-        if RECORD not in self._scope:
+        if self.record is None:
             return Permits(context, app._find_version, app._find_upload)
-        self._audited = AuditedPermits(
-            context, app._find_version, app._find_upload, self._scope[RECORD]
-        )
+        self._audited = AuditedPermits(context, app._find_version, app._find_upload, self.record)
         return self._audited
 
     async def _open_form(
@@ -333,7 +324,7 @@ class _Exchange:
         if isinstance(proof, Authenticated):
             raise BadRequestError("A form is signed in its fields, not in a header or a query.")
         form = FormUpload(request, self._receive, self._app._hash_pool)
-        self._body = form.body
+        self.body = form.body
         self._request, proof = await form.open(self._app._authenticator, now=now)
         return self._request, proof
 
@@ -350,21 +341,22 @@ class _Exchange:
             for name in buckets_in_doubt(request, operation):
                 if await self._app._registry.find(name) is not None:
                     raise in_doubt(request, operation, f"the bucket {name}")
-        if operation.scope is Scope.SERVICE or operation.name in _WITHOUT_BUCKET_LOOKUP:
-            if operation.access is not Access.PUBLIC:
+        if operation.scope is _SERVICE or operation.name in _WITHOUT_BUCKET_LOOKUP:
+            if operation.access is not _PUBLIC:
                 self._allow_origin(request, None)
             return None
         bucket = await self._app._registry.find(request.bucket or "")
         if bucket is None:
             raise missing_bucket(request, self._app._names)
-        self._allow_origin(request, bucket)
+        if bucket.cors or self._app._default_cors:
+            self._allow_origin(request, bucket)
         return bucket
 
     def _allow_origin(self, request: S3Request, bucket: BucketRecord | None) -> None:
         if rules := (b"" if bucket is None else bucket.cors) or self._app._default_cors:
-            self._for_pages = shared_headers(rules, request.method, request.headers)
+            self._cors_headers = shared_headers(rules, request.method, request.headers)
 
-    def _asked(
+    def _context(
         self,
         request: S3Request,
         operation: Operation,
@@ -373,9 +365,8 @@ class _Exchange:
         proof: Authenticated | Anonymous,
         now: Instant,
     ) -> AuthorizationContext:
-        """Say what the rules judge."""
         client = self._scope.get("client")
-        signed = Signed()
+        signed = _NOT_SIGNED
         if isinstance(proof, Authenticated):
             signed = Signed(proof.mechanism, proof.timestamp)
         return AuthorizationContext(
@@ -387,29 +378,39 @@ class _Exchange:
             now,
             signed,
             peer=client[0] if client else "",
-            version_id=request.query.get("versionId"),
+            version_id=request.query.first.get("versionId"),
             region=self._app._region,
         )
 
-    async def _content(
+    async def _input(
         self, request: S3Request, operation: Operation, proof: Authenticated | Anonymous
-    ) -> bytes:
-        """Open the body as the row says; return the bytes of the document where the operation takes one."""
+    ) -> Any:
+        """Open or read the body, as the operation requires, and return the typed input of the handler."""
         if not self._app._allows_sse_c_over_http:
             check_customer_key_transport(request, self._scope.get("client"))
-        if operation.body is BodyKind.NONE:
-            await self._expect_no_body(request)
-            return b""
-        if operation.is_signed_in_form:
-            return b""
-        if operation.body is BodyKind.STREAM:
-            self._body = self._open_body(request, proof, is_length_required=True)
-            return b""
+        if operation.body is _NO_BODY:
+            if request.method in {"PUT", "POST"}:
+                await self._expect_no_body(request)
+        elif operation.body is _STREAM:
+            if not operation.is_signed_in_form:
+                self.body = self._open_body(request, proof, is_length_required=True)
+        else:
+            content = await self._document(request, operation, proof)
+            if len(content) <= _DOCUMENT_ON_LOOP_BYTES_MAX:
+                return _decoded(operation, request, content)
+            return await asyncio.get_running_loop().run_in_executor(
+                self._app._hash_pool, _decoded, operation, request, content
+            )
+        return operation.decode(request, None)  # type: ignore[misc]  # checked by the caller
+
+    async def _document(
+        self, request: S3Request, operation: Operation, proof: Authenticated | Anonymous
+    ) -> bytes:
         if operation.needs_checksum and operation.name == "DeleteObjects":
             require_digest(request.headers)
         limit = operation.body_bytes_max
         body = self._open_body(request, proof, is_length_required=False)
-        self._body = body
+        self.body = body
         if body.size is not None and body.size > limit:
             raise MaxMessageLengthExceeded(max_message_length_bytes=limit)
         content = bytes(await body.read(limit + 1))
@@ -436,15 +437,13 @@ class _Exchange:
             self._receive,
             expectations,
             pool=self._app._hash_pool,
-            payload_sha256=(payload.sha256 if payload.mode is PayloadMode.SIGNED_HEX else None),
+            payload_sha256=(payload.sha256 if payload.mode is _SIGNED_HEX else None),
             decoder=decoder,
             size_bytes_max=PART_BYTES_MAX,
         )
 
     async def _expect_no_body(self, request: S3Request) -> None:
         """Refuse a body where a write takes none (s3 rule 1.6.7); GET, HEAD and DELETE ignore theirs."""
-        if request.method not in ("PUT", "POST"):
-            return
         length = request.headers.get("content-length", "0")
         if length.strip("0"):
             raise UnexpectedContent("This request does not support content")
@@ -453,67 +452,65 @@ class _Exchange:
             if message.get("body"):
                 raise UnexpectedContent("This request does not support content")
 
-    async def _deliver(
-        self, request: S3Request, operation: Operation, output: Any, extra: HeaderPairs
-    ) -> None:
-        encode = operation.encode
-        if encode is None:
-            raise InvariantError("an operation with a handler has no encoder")
+    def _respond(
+        self, request: S3Request, encode: Encoder, output: Any, extra: HeaderPairs
+    ) -> Awaitable[int]:
+        """Encode the output of a handler. The result sends it and returns the number of body bytes."""
         envelope = self._envelope() + extra
-        if not isinstance(output, ObjectStream):
-            if request.method == "GET":
-                names = self._app._identities.display_name
-                request = msgspec.structs.replace(request, display_name=names)
-            reply: Reply = encode(output, request)
+        if isinstance(output, ObjectStream):
+            reply = encode(output.head, request)
             self.status = reply.status
-            self.bytes_out = await send_reply(self._send, reply, envelope, is_head=self._is_head)
-            return
-        reply = encode(output.head, request)
+            if output.chunks is None:
+                return send_reply(self._send, reply, envelope, output.inline, is_head=False)
+            return send_stream(self._send, reply, envelope, output.chunks)
+        if request.method == "GET":
+            names = self._app._identities.display_name
+            request = msgspec.structs.replace(request, display_name=names)
+        reply = encode(output, request)
         self.status = reply.status
-        if output.chunks is None:
-            self.bytes_out = await send_reply(
-                self._send, reply, envelope, output.inline, is_head=self._is_head
-            )
-            return
-        self.bytes_out = await send_stream(self._send, reply, envelope, output.chunks)
+        return send_reply(self._send, reply, envelope, is_head=request.method == "HEAD")
 
-    async def _refuse(self, error: ObjstoreError) -> None:
-        self._error = error
-        if self._request is not None:
-            error = explained(error, self._request, self._operation)
-            error = for_browser(error, self._request, self._app._console_url)
+    async def refuse(self, error: Exception) -> None:
+        """Send the S3 error document for an exception. Anything but an `ObjstoreError` is a bug."""
+        app, request = self._app, self._request
+        if isinstance(error, InvariantError) or not isinstance(error, ObjstoreError):
+            app._observer.request_failed(self.operation_name, self.request_id, error)
+            error = error if isinstance(error, InvariantError) else InvariantError("internal error")
+        if self.record is not None:
+            self._error = error
+        if request is not None:
+            error = for_browser(
+                explained(error, request, self._operation), request, app._console_url
+            )
+        is_head = self._scope["method"] == "HEAD"
         reply = error_reply(
             error,
             resource=self._scope["raw_path"].decode("latin-1"),
             request_id=self.request_id,
-            host_id=self._app.host_id,
-            is_head=self._is_head,
+            host_id=app.host_id,
+            is_head=is_head,
         )
-        if self._request is not None and is_control(self._request):
+        if request is not None and is_control(request):
             reply = wrapped(reply)
         self.status = reply.status
-        self._app._observer.request_refused(
-            self.operation_name, self.request_id, reply.status, error
-        )
+        app._observer.request_refused(self.operation_name, self.request_id, reply.status, error)
         if isinstance(error, NoSuchBucket):
             self._region = None
-        if not self._for_pages:
-            await self._tell_page()
-        envelope = self._envelope()
-        self.bytes_out = await send_reply(self._send, reply, envelope, is_head=self._is_head)
+        if request is not None and "origin" in request.headers and not self._cors_headers:
+            await self._allow_origin_of_error(request)
+        self.bytes_out = await send_reply(self._send, reply, self._envelope(), is_head=is_head)
 
-    async def _tell_page(self) -> None:
-        """Let a page read why it was refused, also where that came before its bucket was looked up (s3 rule 6.5.5)."""
-        request = self._request
-        if request is None or request.bucket is None or "origin" not in request.headers:
-            return
-        if self._operation is not None and self._operation.access is Access.PUBLIC:
-            return  # a preflight: its refusal is the answer
-        with suppress(ObjstoreError):
-            self._allow_origin(request, await self._app._registry.find(request.bucket))
+    async def _allow_origin_of_error(self, request: S3Request) -> None:
+        """Add CORS headers to an error that occurred before the bucket was looked up (s3 rule 6.5.5)."""
+        is_preflight = self._operation is not None and self._operation.access is _PUBLIC
+        if request.bucket is not None and not is_preflight:
+            with suppress(ObjstoreError):
+                self._allow_origin(request, await self._app._registry.find(request.bucket))
 
     def _envelope(self) -> HeaderPairs:
-        headers = self._app.envelope(self.request_id) + self._for_pages
+        headers = self._app.envelope(self.request_id)
+        if self._cors_headers:
+            headers += self._cors_headers
         if self._region is not None:
             headers.append((b"x-amz-bucket-region", self._region.encode("ascii")))
         return headers
@@ -523,14 +520,10 @@ async def _no_headers(*_: object) -> HeaderPairs:
     return []
 
 
-async def _served(handler: Handler, call: Call, typed: Any, permits: Permits) -> Any:
-    """Let the handler answer; only who may list names learns that one is missing (s3 rule 6.3.11)."""
-    try:
-        return await handler(call, typed)
-    except (NoSuchKey, NoSuchVersion) as error:
-        if permits.may_know_what_is_missing():
-            raise
-        raise AccessDenied from error
+def _deny_unless_listable(permits: Permits, missing: ObjstoreError) -> None:
+    """Raise `AccessDenied` unless the caller may list the bucket, and so may learn that a key is missing (s3 rule 6.3.11)."""
+    if not permits.may_know_what_is_missing():
+        raise AccessDenied from missing
 
 
 def _not_built(operation: Operation) -> NotImplementedByStore:

@@ -29,12 +29,14 @@ async def send_reply(
 ) -> int:
     """Send a complete answer; return the number of body bytes sent."""
     content: Buffer = reply.body if body is None else body
-    headers = [*reply.headers, *envelope]
-    if reply.status not in _BODILESS:
+    headers = reply.headers + envelope
+    if reply.status in _BODILESS:
+        content = b""
+    else:
         length = len(content) if reply.content_length is None else reply.content_length
         headers.append((b"Content-Length", b"%d" % length))
-    if is_head or reply.status in _BODILESS:
-        content = b""
+        if is_head:
+            content = b""
     await send({"type": "http.response.start", "status": reply.status, "headers": headers})
     await send({"type": "http.response.body", "body": content})
     return len(content)
@@ -56,6 +58,7 @@ async def send_stream(
             async for piece in pieces:
                 sent += len(piece)
                 await send({"type": "http.response.body", "body": piece, "more_body": True})
+                del piece  # Its buffer can be reused while the next piece is read.
     except Exception as error:
         raise StreamAborted(f"stream failed after {sent} of {length} bytes") from error
     if sent != length:

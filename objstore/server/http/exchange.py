@@ -18,14 +18,17 @@ from typing import Any, Protocol
 import structlog
 from uvicorn.protocols.http.flow_control import FlowControl
 
-from objstore.model.errors import ClientDisconnected, check
+from objstore.model.errors import ClientDisconnected, InvariantError, check
 from objstore.server.http.head import HeadDate, render_error, render_head
 from objstore.service.ports import Buffer
 
-__all__ = ["BODY_BUFFER_BYTES", "BodyEnd", "Exchange"]
+__all__ = ["BODY_BUFFER_BYTES", "DRAIN_BYTES_MAX", "BodyEnd", "Exchange"]
 
 BODY_BUFFER_BYTES = 256 * 1024
 """Request body held for an application that does not read; beyond it the socket is not read."""
+
+DRAIN_BYTES_MAX = 64 * 1024
+"""Rest of an unread body that is cheaper to read than a new connection."""
 
 _JOIN_BYTES_MAX = 64 * 1024
 """Up to this size head and body are joined by copying; above, they are handed over as two buffers."""
@@ -55,18 +58,10 @@ class Connection(Protocol):
     transport: asyncio.Transport
     loop: asyncio.AbstractEventLoop
     flow: FlowControl
-
-    @property
-    def date(self) -> HeadDate:
-        """The rendered date of this second."""
-        ...
+    date: HeadDate
 
     def resume_reading(self) -> None:
         """Read from the client again."""
-        ...
-
-    def may_keep_alive(self, exchange: Exchange) -> bool:
-        """Tell whether another request may follow on the connection."""
         ...
 
     def answer_complete(self, exchange: Exchange) -> None:
@@ -75,7 +70,7 @@ class Connection(Protocol):
 
 
 class Exchange:
-    """The state of one request and its answer; `receive` and `send` are what the application gets."""
+    """The state of one request and its response. The application gets `receive` and `send`."""
 
     __slots__ = (
         "_body_left",
@@ -85,46 +80,43 @@ class Exchange:
         "_head",
         "_is_chunked",
         "_waiter",
+        "app",
         "body_bytes_buffered",
         "body_complete",
         "body_end",
         "expects_continue",
         "is_disconnected",
-        "is_misaddressed",
         "keep_alive",
         "response_complete",
         "response_started",
         "scope",
-        "transport",
     )
+    # Set when the response starts.
+    _body_left: int | None
+    _is_chunked: bool
 
     def __init__(
         self,
         connection: Connection,
+        app: Callable[[Any, Any, Any], Awaitable[None]],
         scope: MutableMapping[str, Any],
         *,
         expects_continue: bool,
         keep_alive: bool,
     ) -> None:
         self._connection = connection
+        self.app = app
         self.scope = scope
-        self.transport = connection.transport
-        self.keep_alive = keep_alive
         self.expects_continue = expects_continue
-        self.is_disconnected = False
-        self.is_misaddressed = False
-        """Whether it says in no way, or in several, which host it is for."""
+        self.keep_alive = keep_alive
+        self.is_disconnected = self.body_complete = self._body_told = False
+        self.response_started = self.response_complete = False
         self.body_end: str | None = None
         self._chunks: list[bytes] = []
         self.body_bytes_buffered = 0
-        self.body_complete = False
-        self._body_told = False
         self._waiter: asyncio.Future[None] | None = None
-        self.response_started = False
-        self.response_complete = False
         self._head = b""
-        self._is_chunked = False
-        self._body_left: int | None = 0
+        """The response head, until it is written together with the first body bytes."""
 
     @property
     def is_waiting_for_body(self) -> bool:
@@ -134,15 +126,19 @@ class Exchange:
     # --- from the connection ------------------------------------------------------------------------------
 
     def feed(self, data: bytes) -> None:
-        """Take body bytes off the wire."""
+        """Buffer received body bytes, and pause reading when the buffer is full."""
         self._chunks.append(data)
         self.body_bytes_buffered += len(data)
-        self._wake()
+        if self.body_bytes_buffered >= BODY_BUFFER_BYTES:
+            self._connection.flow.pause_reading()
+        if self._waiter is not None:
+            self._wake()
 
     def complete_body(self) -> None:
-        """Note that the body has ended as its framing says."""
+        """Record that the body ended as its framing announced."""
         self.body_complete = True
-        self._wake()
+        if self._waiter is not None:
+            self._wake()
 
     def end_body(self, cause: str) -> None:
         """Note that no more of the body will come."""
@@ -163,12 +159,12 @@ class Exchange:
 
     # --- for the application --------------------------------------------------------------------------------
 
-    async def run(self, app: Callable[[Any, Any, Any], Awaitable[None]]) -> None:
+    async def run(self) -> None:
         """Run the application for this request; whatever it does, the connection ends in a known state."""
         try:
-            await app(self.scope, self.receive, self.send)
+            await self.app(self.scope, self.receive, self.send)
         except asyncio.CancelledError:
-            self.transport.abort()
+            self._connection.transport.abort()
             raise
         except Exception as error:  # noqa: BLE001 - the last edge: a request must not take others with it
             self._report(error)
@@ -192,10 +188,12 @@ class Exchange:
         if self.is_disconnected:
             return
         if self.response_started and not self._head:
-            self.transport.abort()
+            self._connection.transport.abort()
             return
         message = "We encountered an internal error. Please try again."
-        self.transport.write(render_error(500, "InternalError", message, self._connection.date))
+        self._connection.transport.write(
+            render_error(500, "InternalError", message, self._connection.date)
+        )
         self._head = b""
         self.keep_alive = False
         self._complete()
@@ -206,8 +204,9 @@ class Exchange:
             self.expects_continue = False
             # An empty body is waited for, too: botocore takes the next answer on the connection for headers if it gets
             # a final status where it waits for this one.
-            if not (self.body_complete and self._chunks) and not self.transport.is_closing():
-                self.transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
+            transport = self._connection.transport
+            if not (self.body_complete and self._chunks) and not transport.is_closing():
+                transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
         while True:
             if self.response_complete:
                 return {"type": "http.disconnect", "cause": BodyEnd.ANSWERED}
@@ -215,17 +214,14 @@ class Exchange:
                 return self._take_body()
             if self.body_end is not None:
                 return {"type": "http.disconnect", "cause": self.body_end}
-            await self._wait()
-
-    async def _wait(self) -> None:
-        check(self._waiter is None, "two tasks receive the body of one request")
-        self._connection.resume_reading()
-        waiter = self._connection.loop.create_future()
-        self._waiter = waiter
-        try:
-            await waiter
-        finally:
-            self._waiter = None
+            if self._waiter is not None:
+                raise InvariantError("two tasks receive the body of one request")
+            self._connection.resume_reading()
+            self._waiter = self._connection.loop.create_future()
+            try:
+                await self._waiter
+            finally:
+                self._waiter = None
 
     def _take_body(self) -> dict[str, Any]:
         chunks = self._chunks
@@ -235,7 +231,7 @@ class Exchange:
             body = chunks[0] if len(chunks) == 1 else b"".join(chunks)
             self._chunks = []
         self.body_bytes_buffered -= len(body)
-        if body and not self._chunks:
+        if body and not self._chunks and self._connection.flow.read_paused:
             self._connection.resume_reading()
         is_last = self.body_complete and not self._chunks
         self._body_told = is_last
@@ -251,26 +247,25 @@ class Exchange:
             if message.get("more_body", False):
                 raise ClientDisconnected("client disconnected during the response")
             return
-        kind = message["type"]
         if not self.response_started:
-            check(kind == "http.response.start", "the answer does not begin with its head")
             self._start(message)
             return
-        check(kind == "http.response.body", "the body of the answer expected")
-        check(not self.response_complete, "the answer is complete already")
+        if message["type"] != "http.response.body" or self.response_complete:
+            raise InvariantError("a response message arrived out of order")
         self._write(message.get("body", b""), more=message.get("more_body", False))
         if self._connection.flow.write_paused:
             await self._connection.flow.drain()
 
     def _start(self, message: MutableMapping[str, Any]) -> None:
-        status = message["status"]
-        is_head_request = self.scope["method"] == "HEAD"
+        if message["type"] != "http.response.start":
+            raise InvariantError("the response does not begin with its head")
+        is_body_read = self.body_complete and not self.expects_continue
         rendered = render_head(
-            status,
+            message["status"],
             message.get("headers", ()),
             self._connection.date,
-            is_head_request=is_head_request,
-            keep_alive=self.keep_alive and self._connection.may_keep_alive(self),
+            is_head_request=self.scope["method"] == "HEAD",
+            keep_alive=self.keep_alive and (is_body_read or self._can_skip_body()),
             may_chunk=self.scope["http_version"] != "1.0",
         )
         self.response_started = True
@@ -279,31 +274,42 @@ class Exchange:
         self._body_left = rendered.body_bytes
         self.keep_alive = not rendered.is_last
 
+    def _can_skip_body(self) -> bool:
+        """Return whether another request can follow on the connection, although the application did not read this body.
+
+        It cannot if a long body is left, or if the client still waits for `100 Continue`. Such a client may or may not send
+        the body, so the next bytes are ambiguous. With an empty body, older botocore versions misread the next response.
+        """
+        if self.body_complete and self.body_bytes_buffered:
+            return True
+        if self.expects_continue or self.body_end is not None:
+            return False
+        length = dict(self.scope["headers"]).get(b"content-length")
+        return length is not None and int(length) <= DRAIN_BYTES_MAX
+
     def _write(self, body: Buffer, *, more: bool) -> None:
-        if self.scope["method"] == "HEAD":
+        if body and self.scope["method"] == "HEAD":
             body = b""
         if self._is_chunked:
             body = _framed(body, more=more)
         elif self._body_left is not None:
             self._body_left -= len(body)
-            check(self._body_left >= 0, "the answer is longer than announced")
-            check(more or not self._body_left, "the answer is shorter than announced")
+            if self._body_left:
+                check(self._body_left > 0, "the response is longer than announced")
+                check(more, "the response is shorter than announced")
         head, self._head = self._head, b""
-        transport = self.transport
-        if not head:
-            if body:
-                transport.write(body)
-        elif len(body) <= _JOIN_BYTES_MAX:
-            transport.write(b"".join((head, body)) if body else head)
-        else:
-            transport.writelines((head, body))
+        if len(body) > _JOIN_BYTES_MAX:
+            self._connection.transport.writelines((head, body) if head else (body,))
+        elif head or body:
+            self._connection.transport.write(head + body)
         if not more:
             self._complete()
 
     def _complete(self) -> None:
         self.response_started = self.response_complete = True
-        self._chunks = []
-        self._wake()
+        self._chunks.clear()
+        if self._waiter is not None:
+            self._wake()
         self._connection.answer_complete(self)
 
 

@@ -1,8 +1,8 @@
 """Serialization of response heads, and the few error responses that the protocol sends by itself.
 
 Header names keep the application's capitalization (`ETag`), because some S3 clients compare them case-sensitively. Values may
-come from users (metadata, overrides), so each head is checked for line breaks. One count over the whole head is cheaper than a
-pattern match per value.
+come from users (metadata, overrides), so each head is checked for line breaks. One scan of all values is cheaper than a
+pattern match per value. Header names are validated once for each distinct sequence of names.
 """
 
 from __future__ import annotations
@@ -12,9 +12,10 @@ import os
 import re
 from collections.abc import Sequence
 from http import HTTPStatus
-from typing import NamedTuple
 
-from objstore.model.errors import check
+from msgspec import Struct
+
+from objstore.model.errors import InvariantError, check
 from objstore.model.instant import MS_PER_SECOND, Clock
 from objstore.s3.dates import http_date
 from objstore.s3.xml import escape_text
@@ -24,8 +25,8 @@ __all__ = ["HeadDate", "RenderedHead", "error_answer", "render_error", "render_h
 _NAME = re.compile(rb"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 _LAYOUTS_MAX = 1024
 _BODILESS = frozenset({204, 304})
-_MARKED = frozenset({b"connection", b"content-length", b"date", b"server", b"transfer-encoding"})
-"""Names whose values matter to the framing, or that are added where they are missing."""
+_SERVER_LINE = b"Server: objstore\r\n"
+_NUL, _LF, _CR = b"\x00\n\r"
 
 _HOST_ID = base64.b64encode(os.urandom(24)).decode("ascii")
 """What `x-amz-id-2` says where no application answers; opaque."""
@@ -41,19 +42,17 @@ _STATUS_LINES = {
 
 
 class HeadDate:
-    """The `Date` and `Server` lines, rendered once a second for all answers that bring none."""
+    """The `Date` line, rendered once a second."""
 
-    __slots__ = ("_clock", "_line", "_second_s", "server")
+    __slots__ = ("_clock", "_line", "_second_s")
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self.server = b"Server: objstore\r\n"
         self._second_s = -1
         self._line = b""
 
-    @property
-    def date(self) -> bytes:
-        """The line of this second: a fresh object must not be modified after it (RFC 9110, section 8.8.2.1)."""
+    def line(self) -> bytes:
+        """Return the line of this second. An older one could precede `Last-Modified` (RFC 9110, section 8.8.2.1)."""
         now = self._clock.now()
         second_s = now // MS_PER_SECOND
         if second_s != self._second_s:
@@ -62,23 +61,26 @@ class HeadDate:
         return self._line
 
 
-class RenderedHead(NamedTuple):
-    """A head ready for the wire, and what it says about the body that follows."""
+class RenderedHead(Struct, frozen=True, gc=False):
+    """A serialized response head, and the framing of the body that follows."""
 
     head: bytes
     body_bytes: int | None
-    """How many bytes follow; None where chunks or the end of the connection tell."""
+    """None if chunks or the end of the connection delimit the body."""
     is_chunked: bool
     is_last: bool
-    """Whether the application asked for the connection to be closed."""
+    """Whether the connection closes after the response."""
 
 
-class _Layout(NamedTuple):
-    """Header lines with places for their values, and where those stand that the framing depends on."""
+class _Layout(Struct, frozen=True, gc=False):
+    """The header lines for one sequence of names, and the positions of the headers that affect framing."""
 
     lines: bytes
-    marked: tuple[tuple[bytes, int], ...]
-    """Lower-case name and place of each header in `_MARKED`."""
+    """A format string with one field for each value. It includes a `Server` line."""
+    has_date: bool
+    length_at: int | None
+    coding_at: int | None
+    connection_at: int | None
 
 
 def render_head(
@@ -90,43 +92,30 @@ def render_head(
     keep_alive: bool,
     may_chunk: bool,
 ) -> RenderedHead:
-    """Return the head of an answer. Raises `InvariantError` for a header that would break the framing."""
-    names: tuple[bytes, ...] = ()
-    values: tuple[bytes, ...] = ()
-    if headers:
-        names, values = zip(*headers, strict=True)
+    """Serialize a response head. Raises `InvariantError` for a header that would break the framing."""
+    names, values = zip(*headers) if headers else ((), ())  # noqa: B905 - pairs; strict is slower
     layout = _layouts.get(names) or _lay_out(names)
-    marked = {name: values[place] for name, place in layout.marked}
-    is_chunked = marked.get(b"transfer-encoding", b"").lower() == b"chunked"
-    body_bytes = _announced(status, marked, is_head_request=is_head_request)
-    added = [
-        line
-        for name, line in ((b"date", date.date), (b"server", date.server))
-        if name not in marked
-    ]
+    text = b"".join(values)
+    if _LF in text or _CR in text or _NUL in text:
+        raise InvariantError("a header value contains a line break or a NUL")
+    body_bytes: int | None
+    if is_head_request or status in _BODILESS:
+        body_bytes = 0
+    else:
+        body_bytes = None if layout.length_at is None else int(values[layout.length_at])
+    added = b"" if layout.has_date else date.line()
+    is_chunked = layout.coding_at is not None and values[layout.coding_at].lower() == b"chunked"
     if body_bytes is None and not is_chunked:
         is_chunked = may_chunk
         keep_alive = keep_alive and may_chunk
         if may_chunk:
-            added.append(b"Transfer-Encoding: chunked\r\n")
-    asked_to_close = b"close" in marked.get(b"connection", b"").lower()
-    if not keep_alive and not asked_to_close:
-        added.append(b"Connection: close\r\n")
-    head = b"".join((_STATUS_LINES[status], layout.lines % values, *added, b"\r\n"))
-    lines_count = len(names) + len(added) + 2
-    check(
-        head.count(b"\n") == lines_count == head.count(b"\r") and b"\x00" not in head,
-        "a header value holds a line break or a NUL",
-    )
-    return RenderedHead(head, body_bytes, is_chunked, asked_to_close or not keep_alive)
-
-
-def _announced(status: int, marked: dict[bytes, bytes], *, is_head_request: bool) -> int | None:
-    """Return how many body bytes follow the head; None where the head does not tell."""
-    if is_head_request or status in _BODILESS:
-        return 0
-    length = marked.get(b"content-length")
-    return None if length is None else int(length)
+            added += b"Transfer-Encoding: chunked\r\n"
+    if layout.connection_at is not None and b"close" in values[layout.connection_at].lower():
+        keep_alive = False
+    elif not keep_alive:
+        added += b"Connection: close\r\n"
+    head = b"".join((_STATUS_LINES[status], layout.lines % values, added, b"\r\n"))
+    return RenderedHead(head, body_bytes, is_chunked, not keep_alive)
 
 
 def render_error(
@@ -141,7 +130,7 @@ def render_error(
         body = b""
     headers += [(b"Content-Length", b"%d" % len(body)), (b"Connection", b"close")]
     lines = [b"%b: %b\r\n" % header for header in headers]
-    return b"".join((_STATUS_LINES[status], *lines, date.date, date.server, b"\r\n", body))
+    return b"".join((_STATUS_LINES[status], *lines, date.line(), _SERVER_LINE, b"\r\n", body))
 
 
 def error_answer(code: str, message: str) -> tuple[list[tuple[bytes, bytes]], bytes]:
@@ -161,17 +150,22 @@ def error_answer(code: str, message: str) -> tuple[list[tuple[bytes, bytes]], by
 
 
 def _lay_out(names: tuple[bytes, ...]) -> _Layout:
-    """Judge header names once for all heads that have them; remember the layout while there is room."""
+    """Validate header names and cache their layout."""
     for name in names:
         check(_NAME.fullmatch(name), "a header name is not a token")
     lines = b"".join([name.replace(b"%", b"%%") + b": %b\r\n" for name in names])
-    lower = [name.lower() for name in names]
-    marked = tuple((name, place) for place, name in enumerate(lower) if name in _MARKED)
-    layout = _Layout(lines, marked)
-    if len(_layouts) < _LAYOUTS_MAX:
-        _layouts[names] = layout
+    positions = {name.lower(): position for position, name in enumerate(names)}
+    if len(_layouts) >= _LAYOUTS_MAX:
+        _layouts.clear()
+    layout = _layouts[names] = _Layout(
+        lines if b"server" in positions else lines + _SERVER_LINE,
+        b"date" in positions,
+        positions.get(b"content-length"),
+        positions.get(b"transfer-encoding"),
+        positions.get(b"connection"),
+    )
     return layout
 
 
 _layouts: dict[tuple[bytes, ...], _Layout] = {}
-"""Layouts by the names as applications spell them; bounded, because users choose names of their metadata."""
+"""Layouts by header names as the application spells them. Bounded, because users choose the names of their metadata."""

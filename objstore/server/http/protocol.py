@@ -20,7 +20,6 @@ import socket
 from collections import deque
 from time import monotonic
 from typing import Any, cast
-from urllib.parse import unquote
 
 import httptools
 import structlog
@@ -33,11 +32,11 @@ from uvicorn.server import ServerState
 from objstore.clock import SystemClock
 from objstore.config.settings import ListenSettings
 from objstore.model.limits import KIB, MIB
-from objstore.server.http.exchange import BODY_BUFFER_BYTES, BodyEnd, Exchange
+from objstore.server.http.exchange import DRAIN_BYTES_MAX, BodyEnd, Exchange
 from objstore.server.http.head import HeadDate, render_error
 from objstore.server.http.proxies import TrustedProxies
 from objstore.server.http.rejections import REFUSALS, RefusedError, refuse_host
-from objstore.server.http.request_lines import escape_line, origin_form, part_end
+from objstore.server.http.request_lines import decoded_path, escape_line, origin_form, part_end
 from objstore.server.http.send_queue import queue_bytes
 
 __all__ = ["ConnectionLimits", "HttpProtocol"]
@@ -49,8 +48,6 @@ It bounds every run of bytes that are no body, so also chunk extensions and trai
 """
 TARGET_BYTES_MAX = 16 * KIB
 """A key of 1,024 bytes, percent-encoded, plus a presigned query with a session token fits several times."""
-DRAIN_BYTES_MAX = 64 * KIB
-"""Rest of an unread body that is cheaper to read than a new connection."""
 LINGER_BYTES_MAX = 64 * MIB
 LINGER_S = 5.0
 REFUSALS_MAX = 64
@@ -81,13 +78,24 @@ class ConnectionLimits:
         return self.now_s
 
 
+def _expects_continue(headers: list[tuple[bytes, bytes]]) -> bool:
+    return any(name == b"expect" and value.lower() == b"100-continue" for name, value in headers)
+
+
 class HttpProtocol(HttpToolsProtocol):
     """One connection."""
+
+    # With this many attributes, an instance dictionary is much slower than slots.
+    __slots__ = (
+        "_answering", "_bare_bytes", "_begun", "_body_left", "_deadline_s", "_fed_bytes", "_following", "_framing_of_body",
+        "_idle", "_is_at_end", "_is_deaf", "_is_from_proxy", "_is_in_head", "_is_in_message", "_is_lingering", "_is_reframing",
+        "_line_is_open", "_linger_bytes", "_moved_mark", "_moved_s", "_scope_template", "_unread_after", "app", "cycle", "date",
+        "flow", "headers", "is_retiring", "limits", "loop", "parser", "pipeline", "server_state", "tasks", "transport", "url",
+    )  # fmt: skip
 
     # Our exchange takes the place of uvicorn's; transport and cycle are missing before the first connection and request.
     cycle: Exchange | None  # type: ignore[assignment]
     pipeline: deque[Exchange]  # type: ignore[assignment]
-    scope: dict[str, Any]  # type: ignore[assignment]
 
     def __init__(
         self,
@@ -99,19 +107,25 @@ class HttpProtocol(HttpToolsProtocol):
     ) -> None:
         super().__init__(config, server_state, app_state, asyncio.get_running_loop())
         self.limits = limits
-        self._tls_version = ""
+        self.is_retiring = False
+        """Set by the listener: the next response closes the connection, so that the client reconnects to another process."""
+        self.date = limits.date
+        self.url = b""
+        self.headers = []
+        self._scope_template: dict[str, Any] = {}
+        """The scope entries that all requests of the connection share."""
         self._is_from_proxy = False
         self._deadline_s = math.inf
         self._moved_s = limits.now_s
         self._moved_mark = 0
         self._bare_bytes = 0
         self._fed_bytes = 0
-        self._body_bytes = 0
+        self._body_left = 0
+        """Bytes that are missing from a body with a `Content-Length`; not positive at any other time."""
         self._is_at_end = False
         self._is_in_head = True
         self._is_in_message = False
         self._line_is_open = True
-        self._hosts_count = 0
         self._is_lingering = False
         self._linger_bytes = 0
         self._is_deaf = False
@@ -136,12 +150,22 @@ class HttpProtocol(HttpToolsProtocol):
         if surplus >= 0 and not self._make_room():
             self._refuse_connection(surplus)
             return
-        self.server = get_local_addr(transport)
-        self.client = get_remote_addr(transport)
-        self._is_from_proxy = self.limits.proxies.trusts(self.client)
+        client = get_remote_addr(transport)
+        self._is_from_proxy = self.limits.proxies.trusts(client)
         tls = transport.get_extra_info("ssl_object")
         self.scheme = "http" if tls is None else "https"
-        self._tls_version = "" if tls is None else (tls.version() or "").removeprefix("TLSv")
+        self._scope_template = {
+            **dict.fromkeys(
+                ("http_version", "method", "headers", "raw_path", "path", "query_string")
+            ),
+            "type": "http",
+            "asgi": _ASGI,
+            "scheme": self.scheme,
+            "tls_version": "" if tls is None else (tls.version() or "").removeprefix("TLSv"),
+            "server": get_local_addr(transport),
+            "client": client,
+            "root_path": "",
+        }
         connected = transport.get_extra_info("socket")
         if connected is not None and connected.family != socket.AF_UNIX:
             connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -184,8 +208,8 @@ class HttpProtocol(HttpToolsProtocol):
         self.pipeline.clear()
         self.flow.resume_writing()
         self._is_deaf = True
-        if self._idle is not None:
-            self._leave_idle(None)
+        if self._idle is not None and not self._idle.done():
+            self._idle.set_result(None)
         self.parser = None  # type: ignore[assignment]  # breaks the cycle of references between parser and protocol
 
     def eof_received(self) -> bool:  # type: ignore[override]  # asyncio's meaning, which uvicorn leaves out
@@ -239,179 +263,165 @@ class HttpProtocol(HttpToolsProtocol):
         else:
             self.cycle.keep_alive = False
 
-    @property
-    def date(self) -> HeadDate:
-        """The rendered date of this second."""
-        return self.limits.date
-
     def resume_reading(self) -> None:
         """Read from the socket again; called when the application asks for more of the body."""
-        if not self.pipeline or self._is_lingering:
+        if self.flow.read_paused and (not self.pipeline or self._is_lingering):
             self.flow.resume_reading()
 
     # --- bytes in -----------------------------------------------------------------------------------------
 
     def data_received(self, data: bytes) -> None:
-        """Parse what came; a fault of the peer ends in an S3 error document or in silence, never in an exception."""
+        """Parse received bytes. Malformed input gets an S3 error document or closes the connection, and never raises."""
         if self._is_deaf:
             self._drop(len(data))
             return
         self._fed_bytes += len(data)
+        self._bare_bytes += len(data)
         if not self._is_in_message:
             self._is_in_message = True
             self._deadline_s = self.limits.now_s + self.limits.head_s
-        self._bare_bytes += len(data)
         try:
-            self._parse_in_parts(data)
+            if len(data) <= self._body_left or data.isascii():
+                self._parse(data)
+            else:
+                self._parse_in_parts(data)
         except httptools.HttpParserError as error:
             self._malformed(error)
             return
-        if self._is_in_message and self._bare_bytes > HEAD_BYTES_MAX:
+        if self._bare_bytes > HEAD_BYTES_MAX and self._is_in_message:
             self._refuse_head()
 
     def _parse_in_parts(self, data: bytes) -> None:
         """Feed the parser, so that each request line in which there are raw bytes begins a part."""
         while data and not self._is_deaf:
-            end = len(data)
-            if not data.isascii():
-                data = escape_line(data) if self._line_is_open else data
-                end = part_end(data, None if self._is_in_head else self.headers, self._body_bytes)
-            part, data = data[:end], data[end:]
-            self._parse(part)
-            if self._is_in_message and self._is_in_head:
-                self._line_is_open = self._line_is_open and b"\n" not in part
+            if self._line_is_open:
+                data = escape_line(data)
+            end = self._body_left
+            if end <= 0:
+                end = len(data) if data.isascii() else part_end(data, is_in_head=self._is_in_head)
+            self._parse(data[:end])
+            data = data[end:]
 
     def _parse(self, data: bytes) -> None:
-        """Feed the parser. It ends where a head offers to upgrade; that is declined (RFC 9110, section 7.8).
+        try:
+            self.parser.feed_data(data)
+        except httptools.HttpParserUpgrade as offer:
+            self._decline_upgrade(memoryview(data)[offer.args[0] :])
+        if self._is_in_message and self._line_is_open and b"\n" in data:
+            self._line_is_open = False
 
-        Then a new parser, shown the framing of the body alone, reads on behind that head.
+    def _decline_upgrade(self, rest: memoryview) -> None:
+        """Continue with HTTP/1.1 after a head that offers an upgrade (RFC 9110, section 7.8).
+
+        The parser stops at such a head. A new parser is given only the framing of the body, and then reads the rest.
         """
-        rest = memoryview(data)
-        while True:
+        while self._framing_of_body:
+            framing, self._framing_of_body = self._framing_of_body, b""
+            self.parser = httptools.HttpRequestParser(self)
+            self._is_reframing = True
+            self.parser.feed_data(b"PUT / HTTP/1.1\r\n" + framing + b"\r\n\r\n")
+            self._is_reframing = False
             try:
                 self.parser.feed_data(rest)
             except httptools.HttpParserUpgrade as offer:
-                if not self._framing_of_body:
-                    self._end_after_this()
-                    return
                 rest = rest[offer.args[0] :]
-                framing, self._framing_of_body = self._framing_of_body, b""
-                self.parser = httptools.HttpRequestParser(self)
-                self._is_reframing = True
-                self.parser.feed_data(b"PUT / HTTP/1.1\r\n" + framing + b"\r\n\r\n")
-                self._is_reframing = False
             else:
                 return
+        self._end_after_this()
 
     def on_message_begin(self) -> None:
         """Begin a request."""
-        if self._is_reframing:
-            return
         self.url = b""
-        self.expect_100_continue = False
         self.headers = []
-        self._hosts_count = 0
-        self.scope = {}
-        self._is_in_message = self._is_in_head = self._line_is_open = True
+        self._is_in_message = True
 
     def on_url(self, url: bytes) -> None:
-        """Gather the target."""
-        if not self._is_reframing:
-            self.url += url
+        """Collect the request target."""
+        self.url += url
 
     def on_header(self, name: bytes, value: bytes) -> None:
-        """Gather a header. Those after a chunked body are dropped: the head was judged without them."""
-        if not self._is_in_head or self._is_reframing:
-            return
-        name = name.lower()
-        if name == b"expect" and value.lower() == b"100-continue":
-            self.expect_100_continue = True
-        elif name == b"host":
-            self._hosts_count += 1
-        self.headers.append((name, value))
+        """Collect a header. Trailers of a chunked body are dropped, because the request was authorized without them."""
+        if self._is_in_head:
+            self.headers.append((name.lower(), value))
 
     def on_headers_complete(self) -> None:
-        """Hand the request to the application, or queue it behind the one that is being answered."""
+        """Pass the request to the application, or queue it behind the one in flight."""
         if self._is_reframing:
             return
         self._line_is_open = self._is_in_head = False
         self._deadline_s = math.inf
-        self._bare_bytes = self._body_bytes = 0
-        parser = self.parser
-        version = parser.get_http_version()
-        method = parser.get_method().decode("ascii")
-        if version not in {"1.1", "1.0"} or method == "CONNECT":
-            raise RefusedError(505 if method != "CONNECT" else 405)
-        if parser.should_upgrade():
-            self._note_body_of_upgrade()
-        self.scope = scope = {
-            "type": "http",
-            "asgi": _ASGI,
-            "http_version": version,
-            "method": method,
-            "scheme": self.scheme,
-            "tls_version": self._tls_version,
-            "headers": self.headers,
-            "server": self.server,
-            "client": self.client,
-            "root_path": "",
-        }
-        if self._is_from_proxy:
-            self.limits.proxies.apply(scope)
-        self._split_target(scope)
+        self._bare_bytes = 0
+        by_name = dict(self.headers)
+        if b"content-length" in by_name:
+            # The parser accepts only 64-bit lengths, but more leading zeros than `int` does.
+            self._body_left = int(by_name[b"content-length"].rstrip()[-20:])
+        scope = self._make_scope(by_name)
+        is_current = scope["http_version"] == "1.1"
+        if len(by_name) == len(self.headers):
+            hosts_count = int(b"host" in by_name)
+        else:
+            hosts_count = sum(name == b"host" for name, _ in self.headers)
         previous = self.cycle
-        exchange = Exchange(
+        self.cycle = exchange = Exchange(
             self,
+            self.app if hosts_count == 1 or not (hosts_count or is_current) else refuse_host,
             scope,
-            expects_continue=self.expect_100_continue and version != "1.0",
-            keep_alive=version != "1.0" and parser.should_keep_alive(),
+            expects_continue=b"expect" in by_name
+            and is_current
+            and _expects_continue(self.headers),
+            keep_alive=is_current and self.parser.should_keep_alive() and not self.is_retiring,
         )
-        exchange.is_misaddressed = self._hosts_count != 1 and (
-            version != "1.0" or self._hosts_count > 1
-        )
-        self.cycle = exchange
         if previous is None or previous.response_complete:
             self._begin(exchange)
         else:
             self.flow.pause_reading()
             self.pipeline.appendleft(exchange)
 
-    def _split_target(self, scope: dict[str, Any]) -> None:
-        """Cut the target into path and query without interpreting either (s3 rules 1.2.1 to 1.2.4)."""
-        raw_path, _, query = self.url.partition(b"?")
-        if not raw_path.startswith(b"/") and b"://" in raw_path:
-            raw_path = origin_form(raw_path, self.headers)
-        path = raw_path.decode("ascii")
-        scope["raw_path"] = raw_path
-        scope["path"] = unquote(path) if "%" in path else path
-        scope["query_string"] = query
+    def _make_scope(self, by_name: dict[bytes, bytes]) -> dict[str, Any]:
+        """Return the ASGI scope of the parsed head, whose target is split but not interpreted (s3 rules 1.2.1 to 1.2.4)."""
+        parser, scope = self.parser, self._scope_template.copy()
+        scope["http_version"] = version = parser.get_http_version()
+        scope["method"] = method = parser.get_method().decode()
+        if version not in {"1.1", "1.0"} or method == "CONNECT":
+            raise RefusedError(505 if method != "CONNECT" else 405)
+        if parser.should_upgrade():
+            self._note_body_of_upgrade(by_name)
+        raw_path, _, scope["query_string"] = self.url.partition(b"?")
+        if raw_path[:1] != b"/" and b"://" in raw_path:
+            raw_path = origin_form(raw_path, by_name.get(b"host"))
         if len(self.url) > TARGET_BYTES_MAX:
             raise RefusedError(414)
+        scope["raw_path"] = raw_path
+        scope["path"] = decoded_path(raw_path)
+        scope["headers"] = self.headers
+        if self._is_from_proxy:
+            self.limits.proxies.apply(scope)
+        return scope
 
-    def _note_body_of_upgrade(self) -> None:
-        """Remember how the body is framed that comes with an offer to upgrade: the parser ends at the head.
+    def _note_body_of_upgrade(self, by_name: dict[bytes, bytes]) -> None:
+        """Record the framing of a body that comes with an upgrade offer.
 
-        It takes the body for bytes of the other protocol. Served as if it had none, a write would store an empty object.
+        The parser takes that body for bytes of the other protocol. Without it, a write would store an empty object.
         """
-        headers = dict(self.headers)
-        if coding := headers.get(b"transfer-encoding"):
+        if coding := by_name.get(b"transfer-encoding"):
             if coding.lower() != b"chunked":
                 raise RefusedError(501)
             self._framing_of_body = b"Transfer-Encoding: chunked"
-        elif int(length := headers.get(b"content-length", b"0")):
-            self._framing_of_body = b"Content-Length: " + length
+        elif self._body_left > 0:
+            self._framing_of_body = b"Content-Length: %d" % self._body_left
 
     def _begin(self, exchange: Exchange) -> None:
         """Have a request answered, by the task of this connection; it is made with the first one."""
         self._begun = exchange
-        if self._idle is not None:
-            self._leave_idle(exchange)
-        elif self._answering is not None:
-            self._following = exchange
-        else:
+        if self._answering is None:
             self._answering = self.loop.create_task(self._answer_all(exchange))
             self._answering.add_done_callback(self.tasks.discard)
-            self.tasks.add(self._answering)
+        elif self._idle is None or self._idle.done():
+            self._following = exchange
+            return
+        else:
+            self._idle.set_result(exchange)
+        self.tasks.add(self._answering)
 
     async def _answer_all(self, exchange: Exchange | None) -> None:
         """Answer one request after the other until the connection is lost.
@@ -419,39 +429,25 @@ class HttpProtocol(HttpToolsProtocol):
         A task for each request would cost as much as a look-up. Between requests it is none of the tasks in flight.
         """
         while exchange is not None:
-            await exchange.run(refuse_host if exchange.is_misaddressed else self.app)
+            await exchange.run()
             exchange, self._following = self._following, None
             if exchange is not None:
                 await asyncio.sleep(0)  # other connections come first
-            if exchange is None and self.parser is not None:
+            elif self.parser is not None:
                 self.tasks.discard(self._answering)
                 self._idle = self.loop.create_future()
                 exchange = await self._idle
 
-    def _leave_idle(self, exchange: Exchange | None) -> None:
-        """Hand the next request to the task that waits for it, or None to end it."""
-        idle, self._idle = self._idle, None
-        if idle is None or idle.done():
-            return
-        if exchange is not None and self._answering is not None:
-            self.tasks.add(self._answering)
-        idle.set_result(exchange)
-
     def on_body(self, body: bytes) -> None:
         """Hand on a piece of the body, or count it where nobody wants it."""
         self._bare_bytes = 0
-        self._body_bytes += len(body)
-        exchange = self.cycle
-        if exchange is None:
-            return
+        self._body_left -= len(body)
         if self._unread_after is not None:
             self._unread_after += len(body)
             if self._unread_after > DRAIN_BYTES_MAX:
                 self._linger()
-            return
-        exchange.feed(body)
-        if exchange.body_bytes_buffered >= BODY_BUFFER_BYTES:
-            self.flow.pause_reading()
+        elif self.cycle is not None:
+            self.cycle.feed(body)
 
     def on_message_complete(self) -> None:
         """Note the end of the request."""
@@ -467,22 +463,6 @@ class HttpProtocol(HttpToolsProtocol):
             self.cycle.complete_body()
 
     # --- answers out --------------------------------------------------------------------------------------
-
-    def may_keep_alive(self, exchange: Exchange) -> bool:
-        """Tell, when an answer begins, whether the connection can carry another request after it.
-
-        Not when the client still waits for `100 Continue` (it may send the body or not, and nobody could tell which
-        bytes come next; with an empty body, older botocore misreads the next answer), and not when a long body is
-        left unread.
-        """
-        if exchange.body_complete and (
-            exchange.body_bytes_buffered or not exchange.expects_continue
-        ):
-            return True
-        if exchange.expects_continue or exchange.body_end is not None:
-            return False
-        length = dict(exchange.scope["headers"]).get(b"content-length")
-        return length is not None and int(length) <= DRAIN_BYTES_MAX
 
     def answer_complete(self, exchange: Exchange) -> None:
         """Go on after a complete answer: next request, rest, or the end."""
@@ -548,7 +528,7 @@ class HttpProtocol(HttpToolsProtocol):
     def _malformed(self, error: httptools.HttpParserError) -> None:
         cause = error.__context__
         if isinstance(cause, RefusedError):
-            is_head = self.scope.get("method") == "HEAD"
+            is_head = self.parser.get_method() == b"HEAD"
             self._refuse_or_cut(*REFUSALS[cause.status], is_head_request=is_head)
         elif isinstance(error, httptools.HttpParserCallbackError):
             _log.error("protocol_failed", exc_info=cause)

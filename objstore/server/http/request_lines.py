@@ -7,13 +7,14 @@ after such an end starts a request line.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Final
-from urllib.parse import quote_from_bytes
+from urllib.parse import quote_from_bytes, unquote
 
+from objstore.model.errors import InvalidUri
+from objstore.s3.target import percent_decode
 from objstore.server.http.rejections import RefusedError
 
-__all__ = ["escape_line", "origin_form", "part_end"]
+__all__ = ["decoded_path", "escape_line", "origin_form", "part_end"]
 
 _KEPT: Final = "".join(map(chr, range(0x80)))
 """Whatever is ASCII is left to the parser, which refuses what may not stand in a request line."""
@@ -22,31 +23,32 @@ _END: Final = b"\r\n\r\n"
 
 def escape_line(data: bytes) -> bytes:
     """Percent-encode raw bytes above 0x7F in the first line."""
-    line, separator, rest = data.partition(b"\n")
-    if line.isascii():
+    end = data.find(b"\n") + 1 or len(data)
+    if data[:end].isascii():
         return data
-    return quote_from_bytes(line, safe=_KEPT).encode("ascii") + separator + rest
+    return quote_from_bytes(data[:end], safe=_KEPT).encode("ascii") + data[end:]
 
 
-def part_end(data: bytes, headers: Sequence[tuple[bytes, bytes]] | None, body_bytes: int) -> int:
-    """Return how much of a read the parser may get at once.
-
-    `headers` are those of the request whose body is being read, of which `body_bytes` have come; None in a head.
-    """
-    if headers is not None:
-        length = dict(headers).get(b"content-length")
-        if length is not None:
-            return int(length) - body_bytes
-        if not data.endswith(_END):  # a search of every read would cost large uploads too much
-            return len(data)
+def part_end(data: bytes, *, is_in_head: bool) -> int:
+    """Return how much of a read the parser may get at once, in a head or in a chunked body."""
+    if not is_in_head and not data.endswith(_END):
+        return len(data)  # Searching every read would slow down large uploads.
     found = data.find(_END)
     return len(data) if found < 0 else found + len(_END)
 
 
-def origin_form(target: bytes, headers: Sequence[tuple[bytes, bytes]]) -> bytes:
+def decoded_path(raw_path: bytes) -> str:
+    """Return the `path` of an ASGI scope. Malformed escapes stay as they are."""
+    try:
+        return percent_decode(raw_path).decode("utf-8", "replace")
+    except InvalidUri:
+        return unquote(raw_path)
+
+
+def origin_form(target: bytes, host: bytes | None) -> bytes:
     """Return the path of an absolute target, whose authority must be the one that the Host header names."""
     _, _, rest = target.partition(b"://")
     authority, slash, path = rest.partition(b"/")
-    if authority.lower() != dict(headers).get(b"host", authority).lower():
+    if host is not None and authority.lower() != host.lower():
         raise RefusedError(400)
     return slash + path or b"/"

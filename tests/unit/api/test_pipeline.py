@@ -178,10 +178,21 @@ def test_steps_come_in_their_order(run):
         (call, request) = seen[0]
         assert call.identity.is_root
         assert call.bucket.name == request.bucket == "bucket-1"
-        assert call.bucket_url == "https://public.example/bucket-1"
         assert call.request_id == edge.log.done[0][2]
 
     run(story, {"put_bucket_versioning": answering(EmptyOutput(), seen)})
+
+
+def test_a_completed_upload_is_located_at_the_public_url(run):
+    seen = []
+
+    async def story(edge):
+        part = b"<Part><PartNumber>1</PartNumber><ETag>x</ETag></Part>"
+        document = b"<CompleteMultipartUpload>%b</CompleteMultipartUpload>" % part
+        await edge.ask("POST", "/bucket-1/k", (("uploadId", "0" * 32),), document)
+        assert seen[0][0].bucket_url == "https://public.example/bucket-1"
+
+    run(story, {"complete_multipart_upload": answering(QuorumNotReached("later"), seen)})
 
 
 def test_each_refusal_stops_the_steps_behind_it(run):

@@ -108,4 +108,4 @@ def test_the_date_is_that_of_the_answer() -> None:
             return next(self.times)
 
     date = HeadDate(Clock())
-    assert [date.date[-14:-6] for _ in range(3)] == [b"00:01:39", b"00:01:40", b"00:01:40"]
+    assert [date.line()[-14:-6] for _ in range(3)] == [b"00:01:39", b"00:01:40", b"00:01:40"]
