@@ -41,7 +41,6 @@ from objstore.metadata.sqlite.statements import SHARDS_AT_ONCE
 from objstore.metadata.state_machine.commands import Command, CommandResult, Garbage
 from objstore.metadata.state_machine.records import UPLOAD_CODEC, RepairItem, RepairPosition
 from objstore.metadata.unreplicated.writer import CatalogWriter
-from objstore.metadata.version_cache import VersionCache
 from objstore.model.errors import (
     BucketNotEmpty,
     DriveUnavailable,
@@ -168,29 +167,18 @@ class SqlCatalog:
     def __init__(
         self,
         stores: Sequence[Store] | Stores,
-        versions: VersionCache | None = None,
         *,
         among: Collection[PartitionId] | None = None,
     ) -> None:
-        """Read and write files; what is looked up is kept in `versions`, which must hear of every commit.
-
-        Listings and usage cover only the partitions `among`, which must belong to the bucket; None for all.
-        """
+        """Listings and usage cover only the partitions `among`, which must belong to the bucket; None for all."""
         self._among = among
         self._stores = _ByModulo(stores) if isinstance(stores, Sequence) else stores
-        self._versions = versions
-
-    def submit_now(
-        self, bucket: BucketRecord, key: ObjectKey, command: Command
-    ) -> Awaitable[CommandResult]:
-        """Propose a command; the awaitable ends as `submit`, but that `NoSuchBucket` does not say which one."""
-        partition = partition_of(bucket.bucket_id, bucket.spread, key)
-        return self._stores.at(partition).writer.submit(partition, command)
 
     async def submit(self, bucket: BucketRecord, key: ObjectKey, command: Command) -> CommandResult:
         """See `Catalog`."""
+        partition = partition_of(bucket.bucket_id, bucket.spread, key)
         try:
-            return await self.submit_now(bucket, key, command)
+            return await self._stores.at(partition).writer.submit(partition, command)
         except NoSuchBucket as error:
             raise _no_bucket(bucket) from error
 
@@ -219,33 +207,7 @@ class SqlCatalog:
         self, bucket: BucketRecord, key: ObjectKey, version_id: VersionId | None = None
     ) -> VersionState:
         """See `Catalog`."""
-        return self.find_now(bucket, key, version_id)
-
-    def find_now(
-        self, bucket: BucketRecord, key: ObjectKey, version_id: VersionId | None = None
-    ) -> VersionState:
-        """Look up as `find` does, without waiting for anything."""
         partition = partition_of(bucket.bucket_id, bucket.spread, key)
-        versions = self._versions
-        if versions is None or version_id is not None:
-            return self._find(partition, bucket, key, version_id)
-        state = versions.find(partition, bucket.bucket_id, key)
-        if state is None:
-            read = versions.begin(partition, bucket.bucket_id, key)
-            try:
-                state = self._find(partition, bucket, key, None)
-            finally:
-                if read is not None:
-                    versions.keep(read, state)
-        return state
-
-    def _find(
-        self,
-        partition: PartitionId,
-        bucket: BucketRecord,
-        key: ObjectKey,
-        version_id: VersionId | None,
-    ) -> VersionState:
         reader = self._stores.at(partition).reader
         try:
             return VersionState(*reader.find(bucket.bucket_id, partition, key, version_id))

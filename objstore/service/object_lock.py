@@ -120,15 +120,28 @@ class ObjectLockService:
     def with_checks(self, handlers: dict[str, _Handler]) -> dict[str, _Handler]:
         """Return the handlers, with the object lock checks in front of those that need them."""
         checks: dict[str, _Handler] = {
-            "put_object": self._check_put,
             "post_object": lambda call, request: _check_new(call, request.put.new),
             "copy_object": lambda call, request: _check_new(call, request.destination.new),
             "create_multipart_upload": lambda call, request: _check_new(call, request.new),
             "upload_part": self._check_part,
-            "delete_object": _check_bypass,
             "set_bucket_configuration": self._check_versioning,
         }
-        return handlers | {name: _checked(check, handlers[name]) for name, check in checks.items()}
+        put, delete = handlers["put_object"], handlers["delete_object"]
+        checked_put = _checked(self._check_put, put)
+
+        # The frequent operations get no further coroutine unless the request or the bucket may involve a lock.
+        def put_object(call: Call, request: PutObjectInput) -> Awaitable[Any]:
+            if request.new.lock is None and not call.bucket.configurations:
+                return put(call, request)
+            return checked_put(call, request)
+
+        def delete_object(call: Call, request: DeleteObjectInput) -> Awaitable[Any]:
+            if request.bypass_governance is not None:
+                _check_bypass(call, request)
+            return delete(call, request)
+
+        checked = {name: _checked(check, handlers[name]) for name, check in checks.items()}
+        return handlers | checked | {"put_object": put_object, "delete_object": delete_object}
 
     async def _check_put(self, call: Call, request: PutObjectInput) -> None:
         if request.new.lock is not None:
@@ -199,9 +212,9 @@ def _lacks_checksum(call: Call) -> bool:
     return not call.has_content_md5 and call.body.claimed is None
 
 
-async def _check_bypass(call: Call, request: DeleteObjectInput) -> None:
+def _check_bypass(call: Call, request: DeleteObjectInput) -> None:
     """DeleteObjects has no such check, because clean-up tools send the header with every batch (s3 rule 4.14.7)."""
-    if request.bypass_governance is not None and not has_object_lock(call.bucket):
+    if not has_object_lock(call.bucket):
         raise invalid_argument(
             f"{BYPASS_HEADER} is only applicable to Object Lock enabled buckets.",
             name=BYPASS_HEADER,

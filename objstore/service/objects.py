@@ -27,6 +27,7 @@ from objstore.model.errors import (
     ObjstoreError,
     PreconditionFailed,
 )
+from objstore.model.instant import Instant
 from objstore.model.names import NULL_VERSION, ObjectKey, VersionId, is_version_id
 from objstore.model.objects import (
     BucketRecord,
@@ -48,6 +49,8 @@ from objstore.s3.inputs import (
     NewObject,
     PostObjectInput,
     PutObjectInput,
+    RangeSpec,
+    ReadConditions,
 )
 from objstore.s3.outputs import (
     DeleteObjectOutput,
@@ -77,6 +80,8 @@ __all__ = ["ObjectService", "ObjectStream", "ObjectWriter", "judge_early"]
 
 _DELETES_AT_ONCE = 64
 _SINGLE_PART = 1
+_ANY_WRITE = Conditions()
+_ANY_READ = ReadConditions()
 _WITH_CHECKSUMS = frozenset({"Checksum", "ObjectParts"})
 
 
@@ -172,7 +177,7 @@ class ObjectService:
 
     async def put_object(self, call: Call, request: PutObjectInput) -> PutObjectOutput:
         """Store an object (s3 rules 4.4 to 4.8, 3.4.1)."""
-        if request.conditions != Conditions():
+        if request.conditions != _ANY_WRITE:
             state = await self._catalog.find(call.bucket, request.key)
             judge_early(state, request.key, request.conditions)
         if call.bucket.quota is not None:
@@ -281,26 +286,25 @@ class ObjectService:
         state = await self._catalog.find(call.bucket, request.key, request.version_id)
         call.permission.to_use(state.version)
         version = visible(state, request.key, request.version_id, method=method, now=call.now)
-        is_needed = method == "GET" or request.wants_checksum
-        key = await self._keys.of_version(version, request.customer_key, is_needed=is_needed)
+        key = None
+        if version.encryption is not None or request.customer_key is not None:
+            is_needed = method == "GET" or request.wants_checksum
+            key = await self._keys.of_version(version, request.customer_key, is_needed=is_needed)
         if version.tags and not call.permission.may_read_tags(version):
             version = msgspec.structs.replace(version, tags=())
         if version.lock is not None:
             version = with_readable_lock(
                 version, call.permission, is_named=request.version_id is not None
             )
-        is_not_modified = False
-        try:
-            conditional.evaluate_read(
-                request.conditions,
-                etag=version.etag,
-                last_modified=version.last_modified,
-                now=call.now,
-            )
-        except NotModified:
-            is_not_modified = True
-        whole = _Span(0, version.size, is_partial=False, checksum=version.checksum)
-        span = whole if is_not_modified else await self._span(call.bucket, request, whole, version)
+        is_not_modified = request.conditions != _ANY_READ and _is_not_modified(
+            request.conditions, version, call.now
+        )
+        if request.part_number is not None and not is_not_modified:
+            span = await self._part_span(call.bucket, request.part_number, version)
+        elif request.range is not None and not is_not_modified:
+            span = _range_span(request.range, request.if_range, version)
+        else:
+            span = _Span(0, version.size, is_partial=False, checksum=version.checksum)
         head = ObjectHead(
             version=version,
             version_id=shown_id(state.versioning, version.version_id),
@@ -313,24 +317,6 @@ class ObjectService:
             is_not_modified=is_not_modified,
         )
         return head, key
-
-    async def _span(
-        self,
-        bucket: BucketRecord,
-        request: GetObjectInput,
-        whole: _Span,
-        version: ObjectVersion,
-    ) -> _Span:
-        if request.part_number is not None:
-            return await self._part_span(bucket, request.part_number, version)
-        wanted = request.range
-        if wanted is None or not conditional.range_applies(
-            request.if_range, etag=version.etag, last_modified=version.last_modified
-        ):
-            return whole
-        start, length = ranges.apply(wanted, version.size)
-        checksum = version.checksum if length == version.size else None
-        return _Span(start, length, is_partial=True, checksum=checksum)
 
     async def _part_span(
         self, bucket: BucketRecord, position: int, version: ObjectVersion
@@ -441,6 +427,27 @@ class _Span(msgspec.Struct, frozen=True, gc=False):
     is_partial: bool
     checksum: Checksum | None
     parts_count: int | None = None
+
+
+def _is_not_modified(conditions: ReadConditions, version: ObjectVersion, now: Instant) -> bool:
+    """Return whether the response is 304. Raises `PreconditionFailed`."""
+    try:
+        conditional.evaluate_read(
+            conditions, etag=version.etag, last_modified=version.last_modified, now=now
+        )
+    except NotModified:
+        return True
+    return False
+
+
+def _range_span(wanted: RangeSpec, if_range: str | None, version: ObjectVersion) -> _Span:
+    if not conditional.range_applies(
+        if_range, etag=version.etag, last_modified=version.last_modified
+    ):
+        return _Span(0, version.size, is_partial=False, checksum=version.checksum)
+    start, length = ranges.apply(wanted, version.size)
+    checksum = version.checksum if length == version.size else None
+    return _Span(start, length, is_partial=True, checksum=checksum)
 
 
 def _in_order(entries: Sequence[DeleteEntry]) -> Iterable[Sequence[int]]:

@@ -125,10 +125,6 @@ class DataStore(Protocol):
         """Return a short range, verified, or None where it takes several pieces; errors as `read`."""
         ...
 
-    def read_at_hand(self, extent: Extent, start: int, length: int) -> Buffer | None:
-        """Return a short range, verified, or None where it takes several pieces or has to be waited for."""
-        ...
-
     def lives(self) -> Mapping[DriveId, DriveId]:
         """Return which drive is in each place now, as far as it can be reached."""
         ...

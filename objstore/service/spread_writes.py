@@ -10,7 +10,7 @@ all nodes respond. Otherwise it can be exceeded by the writes that unresponsive 
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Any, Final, TypeVar, cast
 
 import anyio
@@ -61,12 +61,14 @@ class _SpreadWrites:
         setattr(self, name, method)
         return method
 
-    async def submit(self, bucket: BucketRecord, key: ObjectKey, command: Command) -> CommandResult:
+    def submit(
+        self, bucket: BucketRecord, key: ObjectKey, command: Command
+    ) -> Awaitable[CommandResult]:
         if bucket.spread == 1:
-            return await self._catalog.submit(bucket, key, command)
+            return self._catalog.submit(bucket, key, command)
         if isinstance(command, _Growing) and command.quota is not None:
-            return await self._within_quota(bucket, key, command, command.quota)
-        return await self._past_fences(bucket, key, command)
+            return self._within_quota(bucket, key, command, command.quota)
+        return self._past_fences(bucket, key, command)
 
     async def _past_fences(
         self, bucket: BucketRecord, key: ObjectKey, command: Command

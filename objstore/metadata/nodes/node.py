@@ -38,15 +38,13 @@ class CatalogNode:
         node_id: NodeId,
         peers: Sequence[RemoteNode],
         is_down: Callable[[NodeId], bool],
-        *,
-        kept_bytes: int = 0,
     ) -> None:
         """Make it; stores are put in by `host.add`, and made with `transport`."""
         self._node_id = node_id
         self.map = PartitionMap(control, node_id, peers)
         self.transport = NodeTransport(self.map.home_of)
         self.host = NodeHost(self.map, node_id=node_id)
-        self.local = ReplicatedCatalog(self.host, kept_bytes=kept_bytes)
+        self.local = ReplicatedCatalog(self.host)
         """Of what is led here."""
         self._led = LocalPartitions(self.host, self.local)
         self.catalog = ClusterCatalog(self.map, self.host, self._led)
@@ -76,7 +74,6 @@ class CatalogNode:
         async with asyncio.TaskGroup() as group:
             group.create_task(self.map.follow())
             group.create_task(self.host.run())
-            group.create_task(self.local.run())
             group.create_task(self.availability.run())
             group.create_task(self.coordination.run(duties))
 

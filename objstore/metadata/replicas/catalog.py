@@ -32,17 +32,14 @@ from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.sqlite.reference_walk import Reference, ReferencePosition
 from objstore.metadata.state_machine.commands import Command, CommandResult, Garbage
 from objstore.metadata.state_machine.records import RepairItem, RepairPosition
-from objstore.metadata.version_cache import VersionCache
 from objstore.model.errors import (
     Corrupt,
     CorruptRecord,
     DriveUnavailable,
     NotLeader,
-    ObjstoreError,
     SlowDown,
     StorageFull,
     Unavailable,
-    check,
 )
 from objstore.model.instant import Instant
 from objstore.model.names import ObjectKey, PartitionId, UploadId, VersionId
@@ -56,7 +53,6 @@ _START: Final[Mapping[PartitionId, Any]] = MappingProxyType({})
 
 _PASSING: Final = (DriveUnavailable, NotLeader, TimeoutError)
 """Errors after which the outcome is unknown, and another leader may know it."""
-_Unsettled = tuple[asyncio.Future[CommandResult], Callable[[], Awaitable[CommandResult]]]
 
 RETRY_S: Final = 0.02
 """Shortest time between two tries of one call."""
@@ -128,15 +124,12 @@ class _Seen:
 class ReplicatedCatalog:
     """Satisfies `Catalog`."""
 
-    def __init__(self, replicas: Replicas, *, kept_bytes: int = 0) -> None:
-        """Read and write through replicas; `kept_bytes` of versions are remembered where this process has all stores."""
-        self.versions = VersionCache(kept_bytes)
+    def __init__(self, replicas: Replicas) -> None:
         self._replicas = replicas
         self._inner = SqlCatalog(replicas)
         self._lane: ReadLane[Store] = ReadLane(replicas.hangs, replicas.goes_on)
         self._seen = _Seen(replicas, self._lane)
         self._reads = SqlCatalog(self._seen)
-        self._unsettled: asyncio.Queue[_Unsettled] = asyncio.Queue()
         self.retry_timeout_s = RETRY_TIMEOUT_S
 
     def close(self) -> None:
@@ -145,46 +138,13 @@ class ReplicatedCatalog:
 
     async def submit(self, bucket: BucketRecord, key: ObjectKey, command: Command) -> CommandResult:
         """See `Catalog`."""
-        return await self._of_key(bucket, key, lambda: self._inner.submit(bucket, key, command))
-
-    def submit_now(
-        self, bucket: BucketRecord, key: ObjectKey, command: Command
-    ) -> asyncio.Future[CommandResult]:
-        """Propose a command; the future ends as `submit` does, as long as `run` is at work."""
         partition = partition_of(bucket.bucket_id, bucket.spread, key)
-        proposed = self._replicas.at(partition).writer.submit(partition, command)
-        check(isinstance(proposed, asyncio.Future), "the catalogue has no writer in this process")
-        outcome: asyncio.Future[CommandResult] = asyncio.get_running_loop().create_future()
-        again = partial(self.submit, bucket, key, command)
-        proposed.add_done_callback(partial(self._first_answer, outcome, again))  # type: ignore[attr-defined]  # just checked
-        return outcome
-
-    def _first_answer(
-        self,
-        outcome: asyncio.Future[CommandResult],
-        again: Callable[[], Awaitable[CommandResult]],
-        proposed: asyncio.Future[CommandResult],
-    ) -> None:
-        """Pass on what became of a command, or have it made again with the same op-id where that is not known."""
-        error = proposed.exception()
-        if outcome.done():
-            return
-        if error is None:
-            outcome.set_result(proposed.result())
-        elif isinstance(error, _PASSING):
-            self._unsettled.put_nowait((outcome, again))
-        else:
-            outcome.set_exception(error)
-
-    async def run(self) -> None:
-        """Settle, until cancelled, what `submit_now` proposed to leaders that failed under it."""
-        async with asyncio.TaskGroup() as group:
-            while True:
-                group.create_task(_settle(*await self._unsettled.get()))
+        return await self._change((partition,), partial(self._inner.submit, bucket, key, command))
 
     async def submit_all(self, bucket: BucketRecord, make: type[Command], **fields: Any) -> None:
         """See `Catalog`."""
-        return await self._of_bucket(bucket, lambda: self._inner.submit_all(bucket, make, **fields))
+        partitions = partitions_of(bucket.bucket_id, bucket.spread)
+        await self._change(partitions, partial(self._inner.submit_all, bucket, make, **fields))
 
     async def submit_to(self, partition: PartitionId, command: Command) -> CommandResult:
         """See `Catalog`."""
@@ -194,31 +154,7 @@ class ReplicatedCatalog:
         self, bucket: BucketRecord, key: ObjectKey, version_id: VersionId | None = None
     ) -> VersionState:
         """See `Catalog`."""
-        if version_id is not None:
-            return await self._find(bucket, key, version_id)
-        partition = partition_of(bucket.bucket_id, bucket.spread, key)
-        state = self.versions.find(partition, bucket.bucket_id, key)
-        if state is None:
-            read = self.versions.begin(partition, bucket.bucket_id, key)
-            try:
-                state = await self._find(bucket, key, None)
-            finally:
-                if read is not None:
-                    self.versions.keep(read, state)
-        return state
-
-    async def _find(
-        self, bucket: BucketRecord, key: ObjectKey, version_id: VersionId | None
-    ) -> VersionState:
-        return await self._look_up(bucket, key, lambda: self._reads.find(bucket, key, version_id))
-
-    def find_now(self, bucket: BucketRecord, key: ObjectKey) -> VersionState:
-        """Return the current version, if it is remembered; raise `DriveUnavailable` where a file has to be asked."""
-        partition = partition_of(bucket.bucket_id, bucket.spread, key)
-        state = self.versions.find(partition, bucket.bucket_id, key)
-        if state is None:
-            raise DriveUnavailable("not cached")
-        return state
+        return await self._look_up(bucket, key, partial(self._reads.find, bucket, key, version_id))
 
     async def list_current(
         self, bucket: BucketRecord, *, prefix: bytes, delimiter: bytes, after: bytes, limit: int
@@ -362,31 +298,25 @@ class ReplicatedCatalog:
         among = SqlCatalog(self._seen, among=partitions)
         return await self._read(partitions, lambda: call(among))
 
-    async def _look_up(
+    def _look_up(
         self, bucket: BucketRecord, key: ObjectKey, call: Callable[[], Awaitable[T]]
-    ) -> T:
-        return await self._read((partition_of(bucket.bucket_id, bucket.spread, key),), call)
+    ) -> Awaitable[T]:
+        return self._read((partition_of(bucket.bucket_id, bucket.spread, key),), call)
 
-    async def _look_through(self, bucket: BucketRecord, call: Callable[[], Awaitable[T]]) -> T:
-        return await self._read(partitions_of(bucket.bucket_id, bucket.spread), call)
+    def _look_through(self, bucket: BucketRecord, call: Callable[[], Awaitable[T]]) -> Awaitable[T]:
+        return self._read(partitions_of(bucket.bucket_id, bucket.spread), call)
 
-    async def _read(self, partitions: Sequence[PartitionId], call: Callable[[], Awaitable[T]]) -> T:
-        return await self._patiently(partitions, lambda: self._lane.run(call))
-
-    async def _of_key(
-        self, bucket: BucketRecord, key: ObjectKey, call: Callable[[], Awaitable[T]]
-    ) -> T:
-        return await self._change((partition_of(bucket.bucket_id, bucket.spread, key),), call)
-
-    async def _of_bucket(self, bucket: BucketRecord, call: Callable[[], Awaitable[T]]) -> T:
-        return await self._change(partitions_of(bucket.bucket_id, bucket.spread), call)
-
-    async def _change(
+    def _read(
         self, partitions: Sequence[PartitionId], call: Callable[[], Awaitable[T]]
-    ) -> T:
-        return await self._patiently(partitions, call, is_change=True)
+    ) -> Awaitable[T]:
+        return self._retrying(partitions, partial(self._lane.run, call))
 
-    async def _patiently(
+    def _change(
+        self, partitions: Sequence[PartitionId], call: Callable[[], Awaitable[T]]
+    ) -> Awaitable[T]:
+        return self._retrying(partitions, call, is_change=True)
+
+    async def _retrying(
         self,
         partitions: Sequence[PartitionId],
         call: Callable[[], Awaitable[T]],
@@ -435,25 +365,6 @@ class ReplicatedCatalog:
         if not await self._replicas.suspect(fault.file, doubted, fault.cause):
             raise _damage(fault.cause) from fault.cause
         return fault.cause
-
-
-async def _settle(
-    outcome: asyncio.Future[CommandResult], again: Callable[[], Awaitable[CommandResult]]
-) -> None:
-    """Make a call for somebody who waits for its outcome only."""
-    try:
-        result = await again()
-    except ObjstoreError as error:
-        # One try was made before: what is turned away now may be committed yet.
-        unknown = DriveUnavailable("the outcome is unknown")
-        is_turned_away = isinstance(error, SlowDown | StorageFull)
-        if not outcome.done():
-            outcome.set_exception(unknown if is_turned_away else error)
-    else:
-        if not outcome.done():
-            outcome.set_result(result)
-    finally:
-        outcome.cancel()
 
 
 def turned_away(error: Unavailable, *, after: Exception | None) -> Unavailable:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractContextManager
 from typing import Protocol, TypeAlias
 
 import msgspec
@@ -17,7 +16,6 @@ from objstore.model.names import PartitionId
 __all__ = [
     "Align",
     "Aligned",
-    "Change",
     "Damaged",
     "Deliver",
     "Event",
@@ -217,10 +215,6 @@ Report: TypeAlias = (
 )
 
 
-Change: TypeAlias = tuple[PartitionId, Sequence[Command]]
-"""Commands that are applied to a partition whose state this replica shows."""
-
-
 class Outlet(Protocol):
     """Receives the effects of a `ReplicaMachine`. Methods are called on the machine's thread and must not block."""
 
@@ -234,10 +228,6 @@ class Outlet(Protocol):
 
     def report(self, report: Report) -> None:
         """Send reports to the replica host."""
-        ...
-
-    def changing(self, changes: Sequence[Change]) -> AbstractContextManager[None]:
-        """Make known what the commit in this block shows to readers."""
         ...
 
     def copy(self, partition: PartitionId, target: ReplicaId, point: Snapshot) -> None:

@@ -196,8 +196,7 @@ class ReplicaMachine:
         self._choose_to_apply()
         if not (self._held or self._founding or self._staging or self._applying):
             return False
-        with self._outlet.changing([replica.changes() for replica in self._applying.values()]):
-            self._commit()
+        self._commit()
         self._finish(now)
         return True
 

@@ -19,10 +19,9 @@ from objstore.consensus import (
     PartitionLog,
     Ready,
     ReplicaId,
-    Role,
 )
 from objstore.consensus.messages import payload_size
-from objstore.metadata.replicas.events import Change, Proposal
+from objstore.metadata.replicas.events import Proposal
 from objstore.metadata.sqlite.applier import Applier
 from objstore.metadata.state_machine.commands import AnyCommand, Command
 from objstore.model.instant import Instant
@@ -207,12 +206,6 @@ class PartitionReplica:
             self.compactions += 1
         if ready.entries:
             self.added_bytes += sum(payload_size(entry.payload) for entry in ready.entries)
-
-    def changes(self) -> Change:
-        """Return what becomes visible when it has caught up; nobody reads the state of a follower."""
-        if self.log.role is Role.FOLLOWER:
-            return self.partition, ()
-        return self.partition, commands_in(self.behind)
 
     def note_applied(self) -> None:
         """Take note that what was behind is applied, durable and answered: nobody waits for it any more."""

@@ -3,15 +3,19 @@
 A read of a catalog file can hang in the kernel even if all its data is cached. A reader writes its read mark to the shared WAL
 index, and a hung filesystem blocks writes to mapped pages.
 
-One thread serves all files, because most lookups take less time than waking a thread. Lookups that arrive together are completed
-as a batch. When a lookup hangs, a new thread takes over the remaining work. The hung file is reported to `on_hang` and must not
-be read again until `on_end` reports that the call has returned.
+One thread serves all files, because most lookups take less time than waking a thread. The lookups of one event loop iteration
+are handed over together, and the loop then blocks for up to `BLOCK_S`. If it kept running, the two threads would exchange the GIL
+at every SQLite call, which costs more than the lookups themselves. Results that take longer are delivered asynchronously.
+
+When a lookup hangs, a new thread takes over the remaining work. The hung file is reported to `on_hang` and must not be read again
+until `on_end` reports that the call has returned.
 """
 
 from __future__ import annotations
 
 import asyncio
 import threading
+from collections import deque
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from queue import Empty, SimpleQueue
@@ -30,8 +34,8 @@ T = TypeVar("T")
 
 STALLED_S: Final = 1.0
 LOOK_EVERY_S: Final = 0.2
-_ANSWERS_MAX: Final = 32
-"""Answers that wait for more of their kind."""
+BLOCK_S: Final = 0.002
+"""The longest time for which the event loop waits for the thread."""
 
 _FAULTS: Final = (Corrupt, apsw.Error)
 
@@ -65,6 +69,11 @@ class ReadLane(Generic[S]):
         self._on_hang = on_hang
         self._on_end = on_end
         self._queue: SimpleQueue[_Item | None] = SimpleQueue()
+        self._collected: list[_Item] = []
+        """The calls of this event loop iteration."""
+        self._answers: deque[_Answer] = deque()
+        self._wakeups: SimpleQueue[None] = SimpleQueue()
+        self._is_blocking = False
         self._turn: _Turn[S] = _Turn()
         self._loop: asyncio.AbstractEventLoop | None = None
         self._is_watched = False
@@ -72,21 +81,21 @@ class ReadLane(Generic[S]):
         """When `_watch` is called."""
         self._scheduling_lag = SchedulingLag()
 
-    async def run(self, call: Callable[[], Awaitable[T]]) -> T:
-        """Return what a call returns that reads and waits for nobody.
+    def run(self, call: Callable[[], Awaitable[T]]) -> asyncio.Future[T]:
+        """Schedule a call that only reads files and never waits for the event loop.
 
-        Raises `DriveUnavailable` where it hangs, `FileFault` where the file that it read is damaged or cannot be read.
+        The future fails with `DriveUnavailable` if the call hangs, and with `FileFault` if its file is damaged or unreadable.
         """
         loop = asyncio.get_running_loop()
         if self._loop is not loop:
             self._loop = loop
+            self._collected = []
             self._begin()
         future: asyncio.Future[T] = loop.create_future()
-        self._queue.put((future, call))
-        if not self._is_watched:
-            self._is_watched = True
-            self._watch_later(loop)
-        return await future
+        if not self._collected:
+            loop.call_soon(self._hand_over, loop)
+        self._collected.append((future, call))
+        return future
 
     def looks_at(self, file: S) -> None:
         """Say which file the call that is running reads next; called by it."""
@@ -96,9 +105,28 @@ class ReadLane(Generic[S]):
 
     def close(self) -> None:
         """End the thread when it has done what waits."""
+        self._enqueue()
         self._queue.put(None)
 
     # --- event loop
+
+    def _enqueue(self) -> None:
+        for item in self._collected:
+            self._queue.put(item)
+        self._collected.clear()
+
+    def _hand_over(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Pass the collected calls to the thread, and wait briefly unless it is still busy with earlier ones."""
+        self._is_blocking = self._turn.since is None and self._queue.empty()
+        self._enqueue()
+        if self._is_blocking:
+            with suppress(Empty):
+                self._wakeups.get(timeout=BLOCK_S)
+            self._is_blocking = False
+            self._deliver()
+        if not self._is_watched:
+            self._is_watched = True
+            self._watch_later(loop)
 
     def _begin(self) -> None:
         self._turn = _Turn()
@@ -114,6 +142,7 @@ class ReadLane(Generic[S]):
         """Look whether the thread hangs, as long as there is anything to do."""
         turn, now = self._turn, monotonic()
         self._scheduling_lag.note(now - self._due, now)
+        self._deliver()  # results that precede a call that hangs
         if turn.since is None and self._queue.empty():
             self._is_watched = False
             return
@@ -131,10 +160,9 @@ class ReadLane(Generic[S]):
         if item is not None and not item[0].done():
             item[0].set_exception(DriveUnavailable("a catalog lookup is not responding"))
 
-    def _deliver(self, turn: _Turn[S], answers: list[_Answer]) -> None:
-        if turn.is_over and turn.file is not None:
-            self._on_end(turn.file)
-        for future, result, error in answers:
+    def _deliver(self) -> None:
+        while self._answers:
+            future, result, error = self._answers.popleft()
             if future.done():
                 continue
             if error is None:
@@ -146,28 +174,32 @@ class ReadLane(Generic[S]):
 
     def _work(self, turn: _Turn[S]) -> None:
         _of_thread.turn = turn
-        answers: list[_Answer] = []
-        while not turn.is_over:
-            try:
-                item = self._queue.get_nowait() if answers else self._queue.get()
-            except Empty:
-                self._pass_on(turn, answers)
-                answers = []
-                continue
-            if item is None:
-                break
-            turn.file, turn.item, turn.since = None, item, monotonic()
-            answers.append(_answer(turn, item))
+        deliver_by = 0.0
+        while not turn.is_over and (item := self._queue.get()) is not None:
+            started = monotonic()
+            turn.file, turn.item, turn.since = None, item, started
+            answer = _answer(turn, item)
             turn.since = None
-            if len(answers) == _ANSWERS_MAX:
-                self._pass_on(turn, answers)
-                answers = []
-        self._pass_on(turn, answers)
+            if not self._answers:
+                deliver_by = started + BLOCK_S
+            self._answers.append(answer)
+            if self._queue.empty() or monotonic() >= deliver_by:
+                self._wake_loop()
+        if turn.is_over and turn.file is not None:
+            self._call_loop(self._on_end, turn.file)
+        self._call_loop(self._deliver)
 
-    def _pass_on(self, turn: _Turn[S], answers: list[_Answer]) -> None:
+    def _wake_loop(self) -> None:
+        if self._is_blocking:
+            self._is_blocking = False
+            self._wakeups.put(None)
+        else:
+            self._call_loop(self._deliver)
+
+    def _call_loop(self, callback: Callable[..., None], *arguments: object) -> None:
         if self._loop is not None:
             with suppress(RuntimeError):  # the loop was closed meanwhile
-                self._loop.call_soon_threadsafe(self._deliver, turn, answers)
+                self._loop.call_soon_threadsafe(callback, *arguments)
 
 
 _of_thread = threading.local()

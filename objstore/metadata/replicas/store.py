@@ -18,7 +18,6 @@ import asyncio
 import contextlib
 import threading
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractContextManager
 from functools import partial
 from itertools import takewhile
 from math import inf
@@ -30,16 +29,14 @@ from typing import Final, TypeVar
 import apsw
 
 from objstore.consensus import Epoch, Membership, Message, PartitionLog, ReplicaId, Snapshot
-from objstore.metadata.replicas.batching import WAIT_S, CommitBatching
+from objstore.metadata.batching import CommitBatching
 from objstore.metadata.replicas.copying import SnapshotCopies
 from objstore.metadata.replicas.events import (
-    Change,
     Event,
     Force,
     Found,
     Proposal,
     Report,
-    Serving,
     SnapshotRead,
     Stage,
     Survey,
@@ -52,7 +49,6 @@ from objstore.metadata.sqlite.file import identity_of, open_catalog_writer
 from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.sqlite.wal_limiter import WalLimiter
 from objstore.metadata.state_machine.commands import GROWING, Command, CommandResult, weight_of
-from objstore.metadata.version_cache import VersionCache
 from objstore.model.errors import DriveUnavailable, ObjstoreError, SlowDown, StorageFull
 from objstore.model.instant import Clock, Instant
 from objstore.model.limits import MIB
@@ -104,8 +100,6 @@ class ReplicaStore:
         """Partitions of which a majority is on drives without any room: not even deletes can be written."""
         self.busy_since: float | None = None
         """Monotonic time at which the operation of the drive began that is under way; None between them."""
-        self.versions = VersionCache(0)
-        """What this process remembers of the partitions that are led here and in the other stores; set before the start."""
         self._transport = transport
         self._on_report = on_report
         self._on_failure = on_failure
@@ -128,10 +122,7 @@ class ReplicaStore:
         self._queued_bytes = 0
         self._proposals: list[Proposal] = []
         """Commands that wait for others."""
-        self._batching = CommitBatching()
-        self._latest: asyncio.TimerHandle | None = None
-        """When they go on at the latest."""
-        self._is_leaving = False
+        self._batching = CommitBatching(self._hand_over)
         self._loop: asyncio.AbstractEventLoop | None = None
         self._failure: Exception | None = None
         self._is_closing = False
@@ -240,26 +231,13 @@ class ReplicaStore:
         self._queued_bytes += weight
         self.stats.queue_depth = len(self._waiting)
         self._proposals.append(Proposal(partition, command, future, weight))
-        self._gather(self._loop)
+        self._batching.schedule(len(self._proposals))
         return future
 
-    def _gather(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Let those who wait go on at the end of this turn of the event loop, or a little later with all who are expected."""
-        if self._is_leaving:
-            return
-        if self._batching.is_complete(len(self._proposals)):
-            self._is_leaving = True
-            loop.call_soon(self._hand_over)
-        elif self._latest is None:
-            self._latest = loop.call_later(WAIT_S, self._hand_over)
-
     def _hand_over(self) -> None:
-        """Queue what came together: it becomes one entry, and the thread wakes up once."""
-        if self._latest is not None:
-            self._latest.cancel()
-        self._latest, self._is_leaving = None, False
+        """Queue the batch for the writer thread, which makes one log entry of it for each partition."""
         proposals, self._proposals = self._proposals, []
-        self._batching.note_left(len(proposals))
+        self._batching.note_started()
         for proposal in proposals:
             self._queue.put(proposal)
 
@@ -331,7 +309,9 @@ class ReplicaStore:
 
     def _deliver(self, answers: Sequence[tuple[object, Answer]], reports: Sequence[Report]) -> None:
         if answers:
-            self._batching.note_answered(len(answers), len(self._proposals))
+            self._batching.note_committed(len(answers), len(self._proposals))
+            if self._proposals:
+                self._batching.schedule(len(self._proposals))
         for ticket, answer in answers:
             if isinstance(ticket, asyncio.Future):
                 self._settle(ticket, answer)
@@ -356,13 +336,7 @@ class ReplicaStore:
 
     def report(self, report: Report) -> None:
         """See `Outlet`."""
-        if isinstance(report, Serving):
-            self.versions.forget(report.partition)
         self._reports.append(report)
-
-    def changing(self, changes: Sequence[Change]) -> AbstractContextManager[None]:
-        """See `Outlet`."""
-        return self.versions.changing(changes)
 
     def copy(self, partition: PartitionId, target: ReplicaId, point: Snapshot) -> None:
         """See `Outlet`."""

@@ -50,8 +50,12 @@ FORMAT: Final = FileFormat(
     create=partial(_schema, BASE_FORMAT),
     extensions={SETTINGS_FORMAT: partial(_schema, SETTINGS_FORMAT)},
 )
-WRITER_CACHE_KIB: Final = 32 * 1024
-READER_CACHE_KIB: Final = 32 * 1024
+WRITER_CACHE_KIB: Final = 4 * 1024
+"""Small, because SQLite scans the whole cache in every commit, and most written pages are never read again."""
+WRITER_SPILL_KIB: Final = 32 * 1024
+"""A transaction keeps this much in memory, so that applying a batch writes nothing before COMMIT."""
+READER_CACHE_KIB: Final = 2 * 1024
+"""Every process has a reader of each file, and every commit empties its cache. The kernel caches the file for all of them."""
 
 
 def open_catalog_writer(path: Path, *, vfs: str | None = None) -> apsw.Connection:
@@ -60,6 +64,7 @@ def open_catalog_writer(path: Path, *, vfs: str | None = None) -> apsw.Connectio
         path, application_id=APPLICATION_ID, cache_kib=WRITER_CACHE_KIB, vfs=vfs
     )
     try:
+        connection.pragma("cache_spill", -WRITER_SPILL_KIB)
         bring_up(connection, path, FORMAT)
     except BaseException:
         connection.close()

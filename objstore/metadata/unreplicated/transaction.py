@@ -1,8 +1,8 @@
 """One transaction of the catalog writer: applies a batch of commands, records their results and commits with one fsync.
 
-For each partition in the batch, in this order: propose the commands to its log as one entry, deduplicate by op-id and apply what
-the log commits, write the results as one row, and update cursors and counters. Then COMMIT, and advance the logs only when the
-commit is durable. The batch is atomic.
+The commands of each partition form one log entry. A log with a single replica has nothing to agree on, so the entry is applied at
+once and never stored: deduplicate by op-id, apply, write the results as one row, and update cursors and counters. The cursors
+advance as in a replicated log, so the file can later become the first replica of one. The batch is atomic.
 
 A command that fails for a reason other than a rejection (a damaged row, a bug) must not fail the batch, so the transaction is
 rolled back and repeated without it. SQLite errors about the file or the drive are not a command's fault and propagate unchanged.
@@ -12,39 +12,18 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from time import perf_counter
-from typing import Final, TypeAlias
 
 import apsw
 
-from objstore.consensus import (
-    NO_REPLICA,
-    EntryKind,
-    Epoch,
-    HardState,
-    LogConfig,
-    LogState,
-    Membership,
-    PartitionLog,
-    Ready,
-    ReplicaId,
-)
 from objstore.metadata.sqlite.applier import FAULTS_OF_COMMAND, REFUSALS, Answer, Applier
 from objstore.metadata.sqlite.state import InlineIds
 from objstore.metadata.state_machine.commands import Command
-from objstore.model.errors import InvariantError, ObjstoreError, StorageFull, check
-from objstore.model.instant import Instant
+from objstore.model.errors import InvariantError, ObjstoreError, StorageFull
 from objstore.model.names import PartitionId
 from objstore.observability.catalog_stats import CatalogStats
 from objstore.sqlite.file import FullAsSuch
 
 __all__ = ["Answer", "MixedError", "Transactor"]
-
-_Payload: TypeAlias = tuple[tuple[int, Command], ...]
-"""One entry: commands with their positions in the batch."""
-
-LOCAL: Final = ReplicaId("local")
-NO_TIME: Final = Instant(0)
-"""A log of one replica has no timers."""
 
 
 class _PoisonError(Exception):
@@ -69,64 +48,6 @@ class MixedError(Exception):
         """What is known already: errors of commands that were taken out."""
 
 
-class _Replica:
-    """Log, state and results of one partition in this file.
-
-    The log has one replica: this file. What it is given comes back as committed in the same `Ready`, so that persisting
-    and applying fall into one transaction, and the entries need not outlive it.
-    """
-
-    def __init__(
-        self, connection: apsw.Connection, partition: PartitionId, inline_ids: InlineIds
-    ) -> None:
-        self._applier = Applier(connection, partition, inline_ids)
-        self.state = self._applier.state
-        self._ready: Ready | None = None
-        state = self.state
-        epoch = Epoch(state.epoch)
-        self._log = PartitionLog(
-            LogConfig(replica=LOCAL),
-            LogState(
-                hard_state=HardState(epoch, LOCAL if epoch else NO_REPLICA, state.applied),
-                applied=state.applied,
-                compacted_index=state.applied,
-                compacted_epoch=epoch,
-                membership=Membership((LOCAL,)),
-            ),
-        )
-        # Alone, nobody but this file can have been promised the next epoch.
-        refusal = self._log.become_leader(Epoch(epoch + 1), NO_TIME)
-        check(refusal is None, "a log of one replica refused to be led")
-
-    def propose(self, payload: _Payload) -> Ready:
-        """Put the commands of a batch into the log as one entry, and return what is to be done."""
-        first = self._log.propose([payload], NO_TIME)
-        check(isinstance(first, int), "a log of one replica refused an entry")
-        self._ready = self._log.take_ready()
-        if self._ready.hard_state is not None:
-            self.state.epoch = self._ready.hard_state.epoch
-        return self._ready
-
-    def advance(self) -> None:
-        """Tell the log that all of it is durable."""
-        if self._ready is not None:
-            self._log.advance(self._ready)
-            self._ready = None
-
-    def finish_entry(self, index: int, at: Instant) -> None:
-        """Move results, cursors and counters; the last step before COMMIT."""
-        self._applier.finish_entry(index, at)
-        self.state.flush()
-
-    def read_ahead(self, commands: Sequence[Command]) -> None:
-        """Read at once what the commands of a batch will look at."""
-        self._applier.read_ahead(commands)
-
-    def answer(self, command: Command) -> Answer:
-        """Apply a command, or find what it was answered before."""
-        return self._applier.answer(command)
-
-
 class Transactor:
     """Carries batches out on the writer's connection."""
 
@@ -135,9 +56,7 @@ class Transactor:
         self._full_as_such = FullAsSuch(connection)
         self._stats = stats
         self._inline_ids = InlineIds(connection)
-        self._replicas: dict[PartitionId, _Replica] = {}
-        self._touched: list[_Replica] = []
-        """Whose logs have to hear that the open transaction is durable."""
+        self._appliers: dict[PartitionId, Applier] = {}
         self._applied_count = 0
         self._apply_s = 0.0
         self._committing_since_s = 0.0
@@ -177,7 +96,7 @@ class Transactor:
                 self._roll_back()
                 raise MixedError(_without_results(answers)) from None
             except apsw.Error:
-                self._replicas.clear()
+                self._appliers.clear()
                 raise
             else:
                 return [answer for answer in answers if answer is not None]
@@ -189,13 +108,11 @@ class Transactor:
             with self._full_as_such:
                 self._connection.execute("COMMIT")
         except apsw.Error:
-            self._replicas.clear()
+            self._appliers.clear()
             raise
 
     def confirm(self) -> None:
-        """Hear that what was committed is durable; the next batch comes after that."""
-        for replica in self._touched:
-            replica.advance()
+        """Count the committed batch, which is now durable."""
         self._stats.count_batch(
             self._applied_count,
             apply_s=self._apply_s,
@@ -234,71 +151,62 @@ class Transactor:
         self, batch: Sequence[tuple[PartitionId, Command]], answers: list[Answer | None]
     ) -> None:
         started = perf_counter()
-        payloads: dict[PartitionId, list[tuple[int, Command]]] = {}
+        entries: dict[PartitionId, dict[int, Command]] = {}
         for position, (partition, command) in enumerate(batch):
             if answers[position] is None:
-                payloads.setdefault(partition, []).append((position, command))
+                entries.setdefault(partition, {})[position] = command
         self._connection.execute("BEGIN IMMEDIATE")
-        for partition, payload in payloads.items():
-            self._apply(partition, tuple(payload), answers)
-        self._touched = [self._replicas[partition] for partition in payloads]
+        for partition, entry in entries.items():
+            self._apply(partition, entry, answers)
         self._applied_count = len(batch)
         self._apply_s = perf_counter() - started
 
     def _apply(
-        self, partition: PartitionId, payload: _Payload, answers: list[Answer | None]
+        self, partition: PartitionId, entry: dict[int, Command], answers: list[Answer | None]
     ) -> None:
-        replica = self._replica(partition, payload[0][0])
-        ready = replica.propose(payload)
-        for entry in ready.committed:
-            if entry.kind is not EntryKind.COMMAND:
-                continue
-            check(entry.payload is payload, "a log of one replica returned another entry")
-            if len(payload) > 1:
-                replica.read_ahead([command for _, command in payload])
-            for position, command in payload:
-                answers[position] = self._answer(replica, position, command)
-            self._finish(replica, entry.index, payload)
-
-    @staticmethod
-    def _finish(replica: _Replica, index: int, payload: _Payload) -> None:
-        """Write what the commands of an entry changed; their rows go to SQLite here, many in a statement."""
-        try:
-            replica.finish_entry(index, max(command.at for _, command in payload))
-        except Exception as error:
-            if isinstance(error, apsw.Error) and not isinstance(error, FAULTS_OF_COMMAND):
-                raise
-            if len(payload) > 1:
-                raise _UnclearError from error
-            raise _PoisonError(payload[0][0], _bug(error)) from error
-
-    def _replica(self, partition: PartitionId, position: int) -> _Replica:
-        replica = self._replicas.get(partition)
-        if replica is None:
+        """Apply the commands of one partition, given by their positions in the batch."""
+        commands = list(entry.values())
+        applier = self._appliers.get(partition) or self._open(partition, next(iter(entry)))
+        if len(commands) > 1:
+            applier.read_ahead(commands)
+        for position, command in entry.items():
             try:
-                replica = _Replica(self._connection, partition, self._inline_ids)
+                answers[position] = applier.answer(command)
             except ObjstoreError as error:
                 raise _PoisonError(position, error) from error
-            self._replicas[partition] = replica
-        return replica
-
-    @staticmethod
-    def _answer(replica: _Replica, position: int, command: Command) -> Answer:
+            except Exception as error:
+                if _is_fault_of_file(error):
+                    raise
+                raise _PoisonError(position, _bug(error)) from error
         try:
-            return replica.answer(command)
+            applier.finish_entry(applier.state.applied + 1, max([each.at for each in commands]))
+            applier.state.flush()  # buffered rows reach SQLite only here
+        except Exception as error:
+            if _is_fault_of_file(error):
+                raise
+            if len(commands) > 1:
+                raise _UnclearError from error
+            raise _PoisonError(next(iter(entry)), _bug(error)) from error
+
+    def _open(self, partition: PartitionId, position: int) -> Applier:
+        """Load a partition and begin a new epoch in it, whose first log position is a leader's empty entry."""
+        try:
+            applier = Applier(self._connection, partition, self._inline_ids)
         except ObjstoreError as error:
             raise _PoisonError(position, error) from error
-        except apsw.Error as error:
-            if isinstance(error, FAULTS_OF_COMMAND):
-                raise _PoisonError(position, _bug(error)) from error
-            raise
-        except Exception as error:
-            raise _PoisonError(position, _bug(error)) from error
+        applier.state.epoch += 1
+        applier.state.applied += 1
+        self._appliers[partition] = applier
+        return applier
 
     def _roll_back(self) -> None:
-        self._replicas.clear()
+        self._appliers.clear()
         if self._connection.in_transaction:
             self._connection.execute("ROLLBACK")
+
+
+def _is_fault_of_file(error: Exception) -> bool:
+    return isinstance(error, apsw.Error) and not isinstance(error, FAULTS_OF_COMMAND)
 
 
 def _bug(error: Exception) -> InvariantError:

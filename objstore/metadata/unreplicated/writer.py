@@ -9,8 +9,8 @@ every commit if other processes read the file or asynchronous sync is unavailabl
 Either the event loop or the thread owns the file at any time.
 
 Guarantees
-    * A single command is committed at once. Commands that arrive during a commit share the next commit and its one fsync. The
-      results of a batch return to the event loop in one call.
+    * A single command is committed at once. Commands that arrive during a commit, or under load shortly after it
+      (`CommitBatching`), share the next commit and its one fsync. The results of a batch return to the event loop in one call.
     * A commit is neither acknowledged nor visible before it is durable: readers are held at the previous snapshot.
     * The queue is bounded in commands and bytes; beyond that it raises `SlowDown` (trap T17).
     * When SQLite reports a drive error, the outcome is unknown. All waiting and later callers get `DriveUnavailable`, `on_fatal`
@@ -29,10 +29,12 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from queue import SimpleQueue
-from typing import Final, NamedTuple, Protocol, cast
+from typing import Final, Protocol, cast
 
 import apsw
+from msgspec import Struct
 
+from objstore.metadata.batching import CommitBatching
 from objstore.metadata.sqlite.file import open_catalog_writer
 from objstore.metadata.sqlite.reserve import Reserve
 from objstore.metadata.sqlite.wal_limiter import WalLimiter
@@ -48,7 +50,6 @@ from objstore.metadata.state_machine.commands import (
 from objstore.metadata.unreplicated.checkpointer import Checkpointer
 from objstore.metadata.unreplicated.kernel_sync import KernelSync, WalSync
 from objstore.metadata.unreplicated.transaction import Answer, MixedError, Transactor
-from objstore.metadata.version_cache import Touched, VersionCache
 from objstore.model.errors import DriveUnavailable, ObjstoreError, SlowDown, StorageFull
 from objstore.model.limits import MIB
 from objstore.model.names import PartitionId
@@ -102,7 +103,7 @@ def _takes_long(command: Command) -> bool:
     )
 
 
-class _Waiting(NamedTuple):
+class _Waiting(Struct, frozen=True):
     partition: PartitionId
     command: Command
     future: asyncio.Future[CommandResult]
@@ -131,13 +132,11 @@ class CatalogWriter:
         self._transactor = Transactor(self._connection, self.stats)
         self._waiting: deque[_Waiting] = deque()
         self._queued_bytes = 0
+        self._batching = CommitBatching(self._on_batch_due)
         self._loop: asyncio.AbstractEventLoop | None = None
         self._failure: Exception | None = None
         self._is_closing = False
         self._snapshot: Snapshot = _Nobody()
-        self.versions = VersionCache(0)
-        """What the owner remembers of this file; it hears of every change before that can be seen."""
-        self._touched: Touched = frozenset()
         self._open_sync = open_sync
         self._sync: WalSync | None = None
         self._is_free = True
@@ -190,10 +189,13 @@ class CatalogWriter:
         self._queued_bytes += weight
         self._waiting.append(_Waiting(partition, command, future, weight))
         if self._is_free:
-            self._is_free = False
-            # Not at once: requests that are read in this turn of the loop share the commit.
-            self._loop.call_soon(self._go_on)
+            self._batching.schedule(len(self._waiting))
         return future
+
+    def _on_batch_due(self) -> None:
+        if self._is_free:
+            self._is_free = False
+            self._go_on()
 
     # --- event loop: the file is ours
 
@@ -206,10 +208,8 @@ class CatalogWriter:
         if not batch:
             self._rest()
             return
+        self._batching.note_started()
         sync = self._sync_for(batch)
-        self._touched = self.versions.begin_change(
-            (item.partition, (item.command,)) for item in batch
-        )
         if any(_takes_long(item.command) for item in batch):
             self._jobs.put(partial(self._carry_out, batch))
             return
@@ -315,11 +315,15 @@ class CatalogWriter:
     def _hand_back(self, batch: Sequence[_Waiting], answers: Sequence[Answer]) -> None:
         """Answer a batch and go on with the next one."""
         self._deliver(batch, answers)
-        self.versions.end_change(self._touched)
+        queued = len(self._waiting)
+        self._batching.note_committed(len(batch), queued)
         if self._failure is None and self._checkpointer.tend():
             self._jobs.put(partial(self._checkpoint, self._checkpoint_if_due))
-        else:
+        elif self._failure or self._is_closing or not queued or self._batching.is_due(queued):
             self._go_on()
+        else:
+            self._rest()
+            self._batching.schedule(queued)
 
     def _begin_anew(self) -> None:
         """Go on after a checkpoint that everybody waited for, whatever came of it: a reader may be in the way for long."""

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import nullcontext
-
 import pytest
 
 from objstore.consensus import Entry, EntryKind, Epoch, Membership, ReplicaId, Snapshot
@@ -34,9 +32,6 @@ class Effects:
 
     def report(self, report):
         self.reports.append(report)
-
-    def changing(self, _changes):
-        return nullcontext()
 
 
 @pytest.fixture

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import nullcontext
-
 import msgspec
 import pytest
 
@@ -44,9 +42,6 @@ class Effects:
 
     def report(self, report):
         self.reports.append(report)
-
-    def changing(self, _changes):
-        return nullcontext()
 
 
 class Follower:

@@ -1,0 +1,72 @@
+"""Commit batching: decides when the queued commands of a catalog file are committed.
+
+A commit costs about as much CPU time as ten small commands, so the cost of a write depends on how many share one. Clients that
+got their responses together send their next requests at about the same time. For a short window after a commit, the next one
+therefore waits until most of them are back.
+
+The window is twice as long as the last commit took, and at most `WAIT_MAX_S`. One or two clients never wait, and neither does a
+command that arrives at an idle file.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from time import monotonic
+from typing import Final
+
+__all__ = ["CommitBatching"]
+
+WAIT_MAX_S: Final = 0.005
+EXPECTED_MAX: Final = 32
+"""A batch of this size never waits for more commands."""
+
+
+class CommitBatching:
+    """Calls `commit` on the event loop when a batch is due. It may find the queue empty."""
+
+    def __init__(self, commit: Callable[[], None]) -> None:
+        self._commit = commit
+        self._expected = 0
+        self._started_s = 0.0
+        self._until_s = 0.0
+        self._timer: asyncio.TimerHandle | None = None
+        self._is_scheduled = False
+
+    def is_due(self, queued: int) -> bool:
+        """Return whether this many commands are committed without waiting for more."""
+        return queued >= self._expected or monotonic() >= self._until_s
+
+    def schedule(self, queued: int) -> None:
+        """Commit at the end of this event loop iteration if the batch is due, and otherwise at the end of the window."""
+        if self._is_scheduled:
+            return
+        if self.is_due(queued):
+            self._cancel_timer()
+            self._is_scheduled = True
+            asyncio.get_running_loop().call_soon(self._run)
+        elif self._timer is None:
+            wait_s = self._until_s - monotonic()
+            self._timer = asyncio.get_running_loop().call_later(wait_s, self._run)
+
+    def note_started(self) -> None:
+        """Record the start of a commit. Under load, later commands wait for its end, but no longer than `WAIT_MAX_S`."""
+        self._started_s = monotonic()
+        self._until_s = self._started_s + WAIT_MAX_S
+
+    def note_committed(self, answered: int, queued: int) -> None:
+        """Open the window after a commit. The caller must `schedule` the commands that are queued."""
+        self._cancel_timer()
+        now = monotonic()
+        # Not all of them: the slowest clients would delay the rest, and the server would idle during the commit.
+        self._expected = min(EXPECTED_MAX, (answered + queued) * 3 // 4)
+        self._until_s = now + min(WAIT_MAX_S, 2 * (now - self._started_s))
+
+    def _run(self) -> None:
+        self._timer, self._is_scheduled = None, False
+        self._commit()
+
+    def _cancel_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None

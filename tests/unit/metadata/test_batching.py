@@ -1,0 +1,78 @@
+"""Commit batching: which commands wait for others, and for how long."""
+
+from __future__ import annotations
+
+import asyncio
+from types import SimpleNamespace
+
+import pytest
+
+from objstore.metadata import batching
+from objstore.metadata.batching import EXPECTED_MAX, WAIT_MAX_S, CommitBatching
+
+
+@pytest.fixture
+def clock(monkeypatch):
+    clock = SimpleNamespace(now=100.0)
+    monkeypatch.setattr(batching, "monotonic", lambda: clock.now)
+    return clock
+
+
+def after_commit(clock, answered, *, queued=0, took_s=0.001, commit=print):
+    policy = CommitBatching(commit)
+    policy.note_started()
+    clock.now += took_s
+    policy.note_committed(answered, queued)
+    return policy
+
+
+@pytest.mark.parametrize("clients", [1, 2])
+def test_one_or_two_clients_never_wait(clock, clients):
+    policy = after_commit(clock, clients)
+    assert policy.is_due(1)
+    policy.note_started()
+    assert policy.is_due(1)
+
+
+def test_a_batch_waits_for_most_clients_of_the_last_one(clock):
+    policy = after_commit(clock, 14, queued=2)
+    assert not policy.is_due(11)
+    assert policy.is_due(12)
+    assert after_commit(clock, 500).is_due(EXPECTED_MAX)
+
+
+@pytest.mark.parametrize(("took_s", "window_s"), [(0.001, 0.002), (1.0, WAIT_MAX_S)])
+def test_the_window_follows_the_commit_time_and_is_bounded(clock, took_s, window_s):
+    policy = after_commit(clock, 16, took_s=took_s)
+    clock.now += window_s * 0.9
+    assert not policy.is_due(1)
+    clock.now += window_s * 0.2
+    assert policy.is_due(1)
+
+
+def test_an_incomplete_batch_is_committed_when_the_window_ends(clock):
+    async def scenario():
+        committed = asyncio.Event()
+        after_commit(clock, 16, commit=committed.set).schedule(1)
+        assert not committed.is_set()
+        await asyncio.wait_for(committed.wait(), 60)
+
+    asyncio.run(scenario())
+
+
+def test_a_complete_batch_is_committed_once_without_waiting(clock, monkeypatch):
+    monkeypatch.setattr(batching, "WAIT_MAX_S", 3600.0)
+
+    async def scenario():
+        commits = []
+        policy = after_commit(clock, 4, took_s=1000.0, commit=lambda: commits.append(1))
+        for queued in (1, 2):
+            policy.schedule(queued)
+        await asyncio.sleep(0)
+        assert not commits
+        for queued in (3, 4):
+            policy.schedule(queued)
+        await asyncio.sleep(0)
+        assert commits == [1]
+
+    asyncio.run(scenario())
