@@ -23,7 +23,6 @@ from objstore.metadata.replicas.local_coordinator import LocalCoordinator
 from objstore.metadata.replicas.store import ReplicaStore
 from objstore.metadata.replicas.survey import can_do_without
 from objstore.metadata.replicas.transport import LocalTransport
-from objstore.metadata.version_cache import VERSION_CACHE_BYTES
 from objstore.model.instant import Clock
 from objstore.model.names import DriveId, NodeId, PartitionId
 from objstore.placement import METADATA_PARTITIONS, Ring
@@ -54,8 +53,8 @@ class NodeReplicas(ReplicaStores):
         self._ring: Ring | None = None
         self.coordinator = LocalCoordinator(control, {})
         self.coordinator.away = frozenset(map(ReplicaId, unnamed))
-        self.catalog = ReplicatedCatalog(self.coordinator, kept_bytes=VERSION_CACHE_BYTES)
-        super().__init__(self.coordinator, self.catalog, LocalTransport())
+        self.catalog = ReplicatedCatalog(self.coordinator)
+        super().__init__(self.coordinator, LocalTransport())
 
     async def open(self, sites: Sequence[DataDirectory], *, fresh: Collection[DriveId]) -> None:
         """Open the stores of the sites that are in service, and name leaders; `fresh` are drives without a past."""

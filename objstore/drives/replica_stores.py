@@ -9,7 +9,6 @@ import structlog
 
 from objstore.consensus import ReplicaId
 from objstore.drives.directories import DataDirectory
-from objstore.metadata.replicas.catalog import ReplicatedCatalog
 from objstore.metadata.replicas.host import ReplicaHost
 from objstore.metadata.replicas.store import ReplicaStore
 from objstore.metadata.replicas.transport import LocalTransport
@@ -27,14 +26,11 @@ _log: Final = structlog.get_logger("objstore.replicas")
 class ReplicaStores:
     """The replica stores that `DriveMonitor` takes out of service and back."""
 
-    def __init__(
-        self, host: ReplicaHost, catalog: ReplicatedCatalog, transport: LocalTransport
-    ) -> None:
+    def __init__(self, host: ReplicaHost, transport: LocalTransport) -> None:
         """No store is open at first."""
         self.stamp: Clock | None = None
         """Whose time entries have, where gateways are on other machines, too."""
         self._host = host
-        self._catalog = catalog
         self._transport = transport
         self._unusable: dict[DriveId, Exception] = {}
         self._left: dict[DriveId, ReplicaStore] = {}
@@ -106,7 +102,6 @@ class ReplicaStores:
             _log.error("replica_store_unusable", directory=site.path, cause=str(error))
             self._unusable[site.drive_id] = error
             return None
-        store.versions = self._catalog.versions
         store.stamp_by(self.stamp)
         store.start()
         return store

@@ -19,7 +19,6 @@ from objstore.membership.drive_rollback import rebuild_if_rolled_back, register_
 from objstore.membership.local_replicas import LocalReplicas
 from objstore.metadata.nodes.bootstrap import FOUNDED, missing_founders
 from objstore.metadata.nodes.node import CatalogNode
-from objstore.metadata.version_cache import VERSION_CACHE_BYTES
 from objstore.observability.health import Readiness
 from objstore.placement import Ring
 from objstore.rpc.client import RemoteNode
@@ -44,7 +43,6 @@ async def open_catalog(
         sites.node_id,
         peers.others,
         lambda name: peers.watch.health(name) >= Health.DOWN,
-        kept_bytes=VERSION_CACHE_BYTES,
     )
     stack.push_async_callback(node.close)
     replicas = LocalReplicas(node, patient, sites)

@@ -40,7 +40,7 @@ class LocalReplicas(ReplicaStores):
 
     def __init__(self, node: CatalogNode, control: ControlStore, sites: DataDirectories) -> None:
         """Make it; nothing is open."""
-        super().__init__(node.host, node.local, node.transport)
+        super().__init__(node.host, node.transport)
         self.stamp = sites.clock
         self.node = node
         self._control = control

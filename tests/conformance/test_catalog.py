@@ -23,7 +23,6 @@ from objstore.metadata.state_machine.commands import (
     SetTags,
     SetVersioning,
 )
-from objstore.metadata.version_cache import VERSION_CACHE_BYTES, VersionCache
 from objstore.metadata.workers.replicas import FollowedReplicas
 from objstore.metadata.workers.serving_board import ServingBoard
 from objstore.metadata.workers.writer import RemoteStore, register_writer
@@ -53,8 +52,7 @@ KEY = b"k"
 @asynccontextmanager
 async def open_sql(directory):
     async with CatalogStore(directory / "catalog.sqlite", on_fatal=lambda _error: None) as store:
-        versions = store.writer.versions = VersionCache(VERSION_CACHE_BYTES)
-        yield SqlCatalog([store], versions)
+        yield SqlCatalog([store])
 
 
 @asynccontextmanager

@@ -59,7 +59,7 @@ def test_objects_expire_by_all_of_their_tags_and_their_own_age(run):
         tags = "<Tag><Key>a</Key><Value>1</Value></Tag><Tag><Key>b</Key><Value>2</Value></Tag>"
         await set_rule(web, "<Expiration><Days>3</Days></Expiration>", f"<And>{tags}</And>")
         await advance(web, 3)
-        assert (await web.ask("GET", "/box/both")).status == 200  # Also fills the version cache.
+        assert (await web.ask("GET", "/box/both")).status == 200
         await web.ask("PUT", "/box/again", (), both, b"same")
         await web.ask("DELETE", "/box/untagged", (("tagging", ""),))
         await advance(web, 1)

@@ -86,7 +86,7 @@ async def open_multidrive(
     )
     process.stack.push_async_callback(replicas.close)
     await replicas.open(directories.sites, fresh=fresh)
-    await process.start(replicas.coordinator.run, replicas.catalog.run)
+    await process.start(replicas.coordinator.run)
     rings = await open_rings(control, directories.drives)
     directories.end_founding()
     root_keys = await load_root_keys(settings, control, directories)

@@ -17,7 +17,6 @@ from objstore.drives.degraded import Availability
 from objstore.drives.directories import DataDirectories
 from objstore.metadata.lookups import CatalogStore, SqlCatalog
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
-from objstore.metadata.version_cache import VERSION_CACHE_BYTES, VersionCache
 from objstore.model.errors import ObjstoreError
 from objstore.model.limits import INLINE_BYTES_ALONE
 from objstore.model.startup import StartupError
@@ -79,8 +78,7 @@ async def open_single(
             kept_bytes=KEPT_BYTES,
             reserve_bytes=directories.reserve_bytes,
         )
-    versions = store.writer.versions = VersionCache(VERSION_CACHE_BYTES)
-    catalog = SqlCatalog([await process.stack.enter_async_context(store)], versions)
+    catalog = SqlCatalog([await process.stack.enter_async_context(store)])
     rings = await open_rings(control, directories.drives)
     directories.end_founding()
     root_keys = await load_root_keys(settings, control, directories)

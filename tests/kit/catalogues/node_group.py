@@ -158,7 +158,7 @@ class GroupNode:
         self.control = control
         await stack.enter_async_context(_running(control.follow()))
         peers: Sequence[RemoteNode] = list(self.links.values())
-        node = CatalogNode(control, self.name, peers, self._is_down, kept_bytes=64 * 1024)
+        node = CatalogNode(control, self.name, peers, self._is_down)
         node.catalog.retry_timeout_s = 600.0
         self.node, self.router = node, router_with(node.register)
         stack.push_async_callback(node.close)
@@ -169,7 +169,6 @@ class GroupNode:
             on_report=node.host.on_report,
             on_failure=node.host.on_failure,
         )
-        store.versions = node.local.versions
         store.start()
         stack.push_async_callback(store.close)
         await stack.enter_async_context(_running(node.run([self._group.publish])))

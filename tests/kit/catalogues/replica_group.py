@@ -19,8 +19,6 @@ from objstore.model.names import PartitionId
 
 __all__ = ["ReplicaGroup", "open_group"]
 
-KEPT_BYTES = 64 * 1024
-"""Little, so that tests see it overflow."""
 _RETRY_TIMEOUT_S = 600.0
 """On a busy machine every store looks slow at times. Whoever is to be refused is refused without any patience."""
 
@@ -42,7 +40,7 @@ class ReplicaGroup:
         self.names = tuple(ReplicaId(f"d{number}") for number in range(3))
         self.transport = LocalTransport()
         self.keeper = LocalCoordinator(control, self.wanted(self.names))
-        self.catalog = ReplicatedCatalog(self.keeper, kept_bytes=KEPT_BYTES)
+        self.catalog = ReplicatedCatalog(self.keeper)
         self.keeper.retry_timeout_s = self.catalog.retry_timeout_s = _RETRY_TIMEOUT_S
 
     def wanted(self, names: tuple[ReplicaId, ...]) -> dict[PartitionId, tuple[ReplicaId, ...]]:
@@ -62,7 +60,6 @@ class ReplicaGroup:
             vfs=self._vfs,
             kept_bytes=self._kept_bytes,
         )
-        store.versions = self.catalog.versions
         store.start()
         return store
 
@@ -88,7 +85,7 @@ async def open_group(
     async with SqliteControlStore.open(directory / "control.sqlite") as control:
         group = ReplicaGroup(directory, control, vfs=vfs, kept_bytes=kept_bytes)
         await group.start()
-        jobs = asyncio.gather(group.keeper.run(), group.catalog.run())
+        jobs = asyncio.gather(group.keeper.run())
         try:
             yield group
         finally:

@@ -6,7 +6,6 @@ import asyncio
 
 from objstore.drives.directories import DataDirectory
 from objstore.drives.replica_stores import ReplicaStores
-from objstore.metadata.replicas.catalog import ReplicatedCatalog
 from objstore.metadata.replicas.host import ReplicaHost
 from objstore.metadata.replicas.transport import LocalTransport
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
@@ -19,7 +18,7 @@ def test_a_store_joins_leaves_and_is_missed_when_it_is_gone(tmp_path):
 
     async def scenario():
         host = ReplicaHost({}, {})
-        stores = ReplicaStores(host, ReplicatedCatalog(host), LocalTransport())
+        stores = ReplicaStores(host, LocalTransport())
         site = DataDirectory(tmp_path, DriveId("drive"), drive=object())
         stores.join(site, is_new=True)
         assert [store.replica for store in host.stores] == ["drive"]
