@@ -36,6 +36,8 @@ class ChecksumType(Enum):
     FULL_OBJECT = "FULL_OBJECT"
     COMPOSITE = "COMPOSITE"
 
+    __hash__ = object.__hash__
+
 
 class Checksum(msgspec.Struct, frozen=True, array_like=True):
     """A digest with its meaning. `parts_count` is 0 for FULL_OBJECT."""

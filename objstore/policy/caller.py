@@ -52,9 +52,15 @@ class Caller:
     session: tuple[Policy, ...] | None = None
     temporary: Temporary | None = None
     """None for a long-term access key."""
+    has_limits: bool = field(init=False, repr=False, compare=False)
+    """An identity policy, a permissions boundary or a session policy applies."""
     _surely: dict[str, tuple[str, ...]] = field(
         default_factory=dict, init=False, repr=False, compare=False
     )
+
+    def __post_init__(self) -> None:
+        has_limits = bool(self.policies) or self.boundary is not None or self.session is not None
+        object.__setattr__(self, "has_limits", has_limits)
 
     def rights(self, owner_account: str | None, resource: Policy | None = None) -> Rights:
         """Return the policies that apply when this caller acts on a resource of an account."""
@@ -90,11 +96,6 @@ class Caller:
         """What he is called: a session of a role by its own name, where `aws:PrincipalArn` is that of the role."""
         names = self.principal.names.items()
         return next((name for name, reach in names if reach >= Reach.PARENT), "anonymous")
-
-    @property
-    def has_limits(self) -> bool:
-        """Tell whether any policy speaks of him."""
-        return bool(self.policies) or self.boundary is not None or self.session is not None
 
 
 def account_caller(identity: Identity) -> Caller:

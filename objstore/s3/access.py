@@ -7,10 +7,12 @@ identity, because browsers never sign it (s3 rule 6.5.2).
 
 from __future__ import annotations
 
+import dataclasses
 import re
-from dataclasses import replace
 from functools import lru_cache
 from typing import Final
+
+from msgspec.structs import replace
 
 from objstore.model.errors import AccessDenied, InvalidBucketOwnerAccountId
 from objstore.model.names import CanonicalId
@@ -20,7 +22,7 @@ from objstore.policy.decision import Decision, Rights, decide
 from objstore.policy.document import compile_bucket_policy
 from objstore.policy.principals import meaning
 from objstore.policy.statement import Policy, Question, Statement
-from objstore.s3.acl import lists_of, owner_of, takes_acls
+from objstore.s3.acl import WITH_LISTS, lists_of, owner_of, takes_acls
 from objstore.s3.auth_context import AuthorizationContext, Fact, FactAway, actions_of, resource_of
 from objstore.s3.operation import Access
 
@@ -30,6 +32,7 @@ __all__ = [
     "authorise",
     "check_expected_owner",
     "decision_on",
+    "is_unrestricted",
     "may_read_tags",
     "policy_of",
     "require",
@@ -37,6 +40,7 @@ __all__ = [
     "rights_on",
 ]
 
+_PUBLIC: Final = Access.PUBLIC
 _ACCOUNT_ID: Final = re.compile(r"[0-9]{12}", re.ASCII)
 
 
@@ -53,11 +57,11 @@ class Refusal(Exception):
 def authorise(asked: AuthorizationContext) -> None:
     """Let the request through or raise `AccessDenied`. Raises `FactAway` where a policy asks for what is not at hand."""
     access = asked.operation.access
-    if access is Access.PUBLIC:
+    if access is _PUBLIC:
         return
     if asked.bucket is None and access is not Access.ACCOUNT:
         _require_administrator(asked.caller)
-    if _is_free(asked.caller, asked.bucket):
+    if is_unrestricted(asked.caller, asked.bucket):
         return
     is_judged_by_key = asked.operation.name == "DeleteObjects" and asked.key is None
     if is_judged_by_key and (asked.caller.has_limits or _may_let_in(asked.bucket)):
@@ -73,7 +77,7 @@ def _may_surely(asked: AuthorizationContext) -> bool:
     caller, bucket = asked.caller, asked.bucket
     if bucket is None or bucket.policy or bucket.owner != caller.principal.account:
         return False
-    if takes_acls(bucket):
+    if bucket.ownership in WITH_LISTS:
         return False
     resource = resource_of(asked)
     for action in actions_of(asked):  # noqa: SIM110 - a generator takes longer, and this is for every request
@@ -84,7 +88,7 @@ def _may_surely(asked: AuthorizationContext) -> bool:
 
 def require(asked: AuthorizationContext, action: str) -> None:
     """Raise `AccessDenied` unless the caller has one permission, given in lower case."""
-    if not _is_free(asked.caller, asked.bucket):
+    if not is_unrestricted(asked.caller, asked.bucket):
         _require(asked, action)
 
 
@@ -99,18 +103,18 @@ def about(
 ) -> AuthorizationContext:
     """Add the tags, ACL and owner of the addressed object, or of a missing one."""
     if version is None:
-        return asked._replace(object_tags=(), object_acl="", object_owner=bucket.owner)
+        return replace(asked, object_tags=(), object_acl="", object_owner=bucket.owner)
     owner = owner_of(bucket, version)
-    return asked._replace(object_tags=version.tags, object_acl=version.acl, object_owner=owner)
+    return replace(asked, object_tags=version.tags, object_acl=version.acl, object_owner=owner)
 
 
 def may_read_tags(
     asked: AuthorizationContext, bucket: BucketRecord, version: ObjectVersion
 ) -> bool:
-    """Tell whether a caller who reads an object may also see its tags. Can raise `FactAway` on the fast path."""
+    """Tell whether a caller who reads an object may also see its tags."""
     action = "s3:getobjecttagging" if asked.version_id is None else "s3:getobjectversiontagging"
     return (
-        _is_free(asked.caller, bucket)
+        is_unrestricted(asked.caller, bucket)
         or decision_on(about(asked, bucket, version), action).is_allowed
     )
 
@@ -145,7 +149,7 @@ _CHANGES_OF_OBJECTS: Final = frozenset({"PutObjectAcl", "PutObjectTagging", "Del
 def _of_writer(rights: Rights, owner: CanonicalId) -> Rights:
     """Return what speaks of an object that belongs to its writer: a bucket's policy only refuses there (s3 rule 6.2.2)."""
     policy = rights.resource
-    denials = None if policy is None else replace(policy, statements=_denials(policy))
+    denials = None if policy is None else dataclasses.replace(policy, statements=_denials(policy))
     return rights._replace(owner_account=owner, resource=denials)
 
 
@@ -198,14 +202,14 @@ def _compiled(text: bytes, bucket: str, ids: tuple[tuple[str, str], ...]) -> Pol
     return meaning(compile_bucket_policy(text, bucket), ids)
 
 
-def _is_free(caller: Caller, bucket: BucketRecord | None) -> bool:
-    """Tell the ordinary case quickly: no policy anywhere, and an owner with what is his own."""
+def is_unrestricted(caller: Caller, bucket: BucketRecord | None) -> bool:
+    """Tell whether the caller may do everything with the bucket: it is the owner or root, and no policy applies."""
     principal = caller.principal
     if not principal.is_account or caller.has_limits:
         return False
     if bucket is None:
         return True
-    if bucket.policy or takes_acls(bucket):
+    if bucket.policy or bucket.ownership in WITH_LISTS:
         return principal.is_administrator and not bucket.policy
     return principal.is_administrator or bucket.owner == principal.account
 

@@ -165,6 +165,8 @@ def acl_of(headers: Mapping[str, str]) -> str:
 
     One that headers grant piece by piece holds just that (s3 rule 4.18.8).
     """
+    if _HEADERS.isdisjoint(headers):
+        return ""
     grants = [
         (_grantee(header, text), permission)
         for header, permission in GRANT_HEADERS.items()

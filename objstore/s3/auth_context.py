@@ -6,11 +6,13 @@ tags in an unread request document, the lookup raises `FactAway`. The caller the
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from enum import Enum
 from types import MappingProxyType
-from typing import Final, NamedTuple
+from typing import Final
 from urllib.parse import parse_qsl
+
+import msgspec
 
 from objstore.model.instant import MS_PER_DAY, Instant
 from objstore.model.names import CanonicalId
@@ -37,6 +39,9 @@ __all__ = [
 ]
 
 
+_SERVICE: Final = Scope.SERVICE
+
+
 class Fact(Enum):
     """What may have to be fetched before a request can be judged."""
 
@@ -44,7 +49,6 @@ class Fact(Enum):
     OBJECT_OWNER = "whose the object is"
     DOCUMENT = "the document of the request"
     UPLOAD = "the encryption of the multipart upload"
-    WHOLE_REQUEST = "what a recognised request does not show"
 
 
 class FactAway(Exception):
@@ -55,7 +59,7 @@ class FactAway(Exception):
         self.fact = fact
 
 
-class Signed(NamedTuple):
+class Signed(msgspec.Struct, frozen=True, gc=False):
     """How a request was signed."""
 
     mechanism: Mechanism = Mechanism.ANONYMOUS
@@ -63,7 +67,7 @@ class Signed(NamedTuple):
     """`yyyymmddThhmmssZ`; empty where the mechanism has none."""
 
 
-class AuthorizationContext(NamedTuple):
+class AuthorizationContext(msgspec.Struct, frozen=True, gc=False):
     """The properties of a request that authorization rules and policy conditions can inspect."""
 
     caller: Caller
@@ -73,11 +77,10 @@ class AuthorizationContext(NamedTuple):
     key: bytes | None
     """None for an operation on the bucket."""
     request: S3Request
-    """Its method, query and headers. Target and signature may be those of an earlier one that was like it."""
     now: Instant
     signed: Signed = Signed()
-    peer: str | None = None
-    """Address of the client; None for a recognised request, which shows only what it has in common with the earlier one."""
+    peer: str = ""
+    """The client's IP address; empty if it is unknown."""
     version_id: str | None = None
     object_tags: Tags | None = None
     object_acl: str | None = None
@@ -124,23 +127,24 @@ class AuthorizationContext(NamedTuple):
         return None
 
 
-def actions_of(asked: AuthorizationContext) -> Iterable[str]:
-    """Return the permissions that the request takes, in lower case (s3 rule 6.3.10)."""
-    operation = asked.operation
+def actions_of(asked: AuthorizationContext) -> list[str]:
+    """Return the permissions that the request needs, in lower case (s3 rule 6.3.10)."""
+    operation, headers = asked.operation, asked.request.headers
     has_version = asked.version_id is not None
-    own = Further(operation.action, version_action=operation.version_action)
-    yield action_of(own, has_version=has_version)
-    headers = asked.request.headers
+    actions = [((has_version and operation.version_action) or operation.action).lower()]
     for further in operation.further:
-        if further.is_in_document:
-            continue
-        if not further.headers or any(_asks_for(headers, name) for name in further.headers):
-            yield action_of(further, has_version=has_version)
+        is_needed = not further.headers
+        for name in further.headers:
+            if name in headers and _asks_for(headers, name):
+                is_needed = True
+        if is_needed and not further.is_in_document:
+            actions.append(action_of(further, has_version=has_version))
+    return actions
 
 
 def _asks_for(headers: Mapping[str, str], name: str) -> bool:
     """Return whether a header needs its permission. A flag that is `false` requests nothing."""
-    return name in headers and (name not in _FLAGS or headers[name].lower() != "false")
+    return name not in _FLAGS or headers[name].lower() != "false"
 
 
 _FLAGS: Final = (BYPASS_HEADER, "x-amz-bucket-object-lock-enabled")
@@ -154,7 +158,7 @@ def action_of(permission: Further, *, has_version: bool) -> str:
 
 def resource_of(asked: AuthorizationContext) -> str:
     """Return the ARN of what is addressed."""
-    if asked.operation.scope is Scope.SERVICE:
+    if asked.operation.scope is _SERVICE:
         return "arn:aws:s3:::*"
     name = asked.request.bucket if asked.bucket is None else asked.bucket.name
     if asked.key is None:
@@ -172,8 +176,6 @@ def _header(asked: AuthorizationContext, name: str) -> tuple[str, ...] | None:
 
 def _payload_hash(asked: AuthorizationContext) -> str | None:
     """Return `x-amz-content-sha256`. A presigned URL has an unsigned payload without saying so."""
-    if asked.peer is None:
-        raise FactAway(Fact.WHOLE_REQUEST)
     is_presigned = asked.signed.mechanism in (Mechanism.V4_PRESIGNED, Mechanism.V2_PRESIGNED)
     return "UNSIGNED-PAYLOAD" if is_presigned else asked.request.headers.get("x-amz-content-sha256")
 
@@ -186,16 +188,8 @@ def _of_query(name: str) -> Callable[[AuthorizationContext], str | None]:
     return lambda asked: asked.request.query.get(name)
 
 
-def _peer(asked: AuthorizationContext) -> str | None:
-    if asked.peer is None:
-        raise FactAway(Fact.WHOLE_REQUEST)
-    return asked.peer or None
-
-
 def _age_ms(asked: AuthorizationContext) -> str | None:
     """Return how old the signature is."""
-    if asked.peer is None:
-        raise FactAway(Fact.WHOLE_REQUEST)
     if _is_from_console(asked):
         return "0"
     if asked.signed.mechanism is Mechanism.ANONYMOUS:
@@ -308,7 +302,7 @@ _FACTS: Final[Mapping[str, Callable[[AuthorizationContext], str | None]]] = {
     ),
     "aws:resourceaccount": _owner_account,
     "aws:securetransport": lambda asked: "true" if asked.request.raw.scheme == "https" else "false",
-    "aws:sourceip": _peer,
+    "aws:sourceip": lambda asked: asked.peer or None,
     "aws:useragent": _of_header("user-agent"),
     "aws:viaawsservice": lambda _: "false",
     "aws:principalisawsservice": lambda _: "false",

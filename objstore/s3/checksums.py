@@ -24,6 +24,7 @@ from objstore.model.errors import (
     NotImplementedByStore,
 )
 from objstore.model.limits import SINGLE_PUT_BYTES_MAX
+from objstore.s3.header_plan import CHECKSUM_PREFIX, PLANS
 from objstore.s3.request import Headers, S3Request
 
 __all__ = [
@@ -42,13 +43,17 @@ _ALGORITHMS: Final[Mapping[str, ChecksumAlgorithm]] = {
     algorithm.value: algorithm for algorithm in ChecksumAlgorithm
 }
 
-_PREFIX: Final = "x-amz-checksum-"
-_NOT_VALUES: Final = frozenset(
-    {"x-amz-checksum-algorithm", "x-amz-checksum-type", "x-amz-checksum-mode"}
-)
+_BY_HEADER: Final = {CHECKSUM_PREFIX + name: algorithm for name, algorithm in _ALGORITHMS.items()}
+_HEADER_NAMES: Final = {algorithm: name.encode() for name, algorithm in _BY_HEADER.items()}
+_TYPE_HEADERS: Final = {
+    kind: (b"x-amz-checksum-type", kind.value.encode()) for kind in ChecksumType
+}
+_FULL_OBJECT: Final = ChecksumType.FULL_OBJECT
+_COMPOSITE: Final = ChecksumType.COMPOSITE
+
 _STREAMING: Final = "STREAMING-"
 _TRAILER_SUFFIX: Final = "-TRAILER"
-_DIGITS: Final = re.compile(r"[0-9]{1,19}", re.ASCII)
+_SIZE_DIGITS_MAX: Final = 19
 _COMPOSITE_VALUE: Final = re.compile(r"([A-Za-z0-9+/=]+)-([1-9][0-9]{0,4})", re.ASCII)
 _MULTIPLE_TEXT: Final = (
     "Expecting a single x-amz-checksum- header. Multiple checksum Types are not allowed."
@@ -93,18 +98,21 @@ def expected_checksums(
         # Of the transfer codings only this one says where a body ends (RFC 9112 section 6.1).
         raise NotImplementedByStore(header="Transfer-Encoding")
     speaks_of_object = request.method == "POST" and "uploadId" in request.query
-    checksum = None if speaks_of_object else _value_header(headers)
-    trailer = _trailer_algorithm(headers)
+    checksum = None
+    if not speaks_of_object and (found := _single_value_header(headers)):
+        algorithm, value = found
+        checksum = Checksum(algorithm, _FULL_OBJECT, _checksum_value(algorithm, value))
+    trailer = _trailer_algorithm(headers) if "x-amz-trailer" in headers else None
     if checksum is not None and trailer is not None:
         raise BadRequestError(_MULTIPLE_TEXT)
     expectations = BodyExpectations(
-        content_md5=_content_md5(headers),
-        checksum=checksum,
-        trailer_algorithm=trailer,
-        size_bytes=_announced_size(headers, size_bytes_max, is_required=is_length_required),
+        _content_md5(headers["content-md5"]) if "content-md5" in headers else None,
+        checksum,
+        trailer,
+        _announced_size(headers, size_bytes_max, is_required=is_length_required),
     )
-    if not speaks_of_object:
-        _check_sdk_algorithm(headers, expectations.algorithm)
+    if "x-amz-sdk-checksum-algorithm" in headers and not speaks_of_object:
+        _check_sdk_algorithm(headers["x-amz-sdk-checksum-algorithm"], expectations.algorithm)
     return expectations
 
 
@@ -112,7 +120,7 @@ def require_digest(headers: Headers) -> None:
     """Raise `BadRequestError` unless a digest of the body is announced (s3 rule 3.1.2)."""
     if "content-md5" in headers or "x-amz-trailer" in headers:
         return
-    if any(name.startswith(_PREFIX) and name not in _NOT_VALUES for name in headers):
+    if PLANS[tuple(headers)].checksums:
         return
     raise BadRequestError(
         "Missing required header for this request: Content-MD5 OR x-amz-checksum-*"
@@ -122,65 +130,44 @@ def require_digest(headers: Headers) -> None:
 # --- values -----------------------------------------------------------------------------------------------------
 
 
-def _algorithm_of_header(name: str) -> ChecksumAlgorithm:
-    """Return the algorithm of a header name `x-amz-checksum-<alg>`. Raises `BadRequestError` for unknown ones."""
-    algorithm = _ALGORITHMS.get(name.removeprefix(_PREFIX))
-    if algorithm is None:
-        raise BadRequestError(
-            "The algorithm type you specified in x-amz-checksum- header is invalid."
-        )
-    return algorithm
-
-
 def _checksum_value(algorithm: ChecksumAlgorithm, text: str) -> bytes:
     """Return the raw digest of a header value. Raises `BadRequestError` (s3 rule 3.3.2)."""
     digest = decode_digest(algorithm, text)
     if digest is None:
-        raise BadRequestError(f"Value for {_PREFIX}{algorithm.value} header is invalid.")
+        raise BadRequestError(f"Value for {CHECKSUM_PREFIX}{algorithm.value} header is invalid.")
     return digest
 
 
 def _single_value_header(headers: Headers) -> tuple[ChecksumAlgorithm, str] | None:
     """Find the one header that carries a checksum value. Raises `BadRequestError` for several or unknown ones."""
     found: tuple[ChecksumAlgorithm, str] | None = None
-    for name, value in headers.items():
-        if not name.startswith(_PREFIX) or name in _NOT_VALUES:
-            continue
-        algorithm = _algorithm_of_header(name)
+    for name in PLANS[tuple(headers)].checksums:
+        algorithm = _BY_HEADER.get(name)
+        if algorithm is None:
+            raise BadRequestError(
+                "The algorithm type you specified in x-amz-checksum- header is invalid."
+            )
         if found is not None:
             raise BadRequestError(_MULTIPLE_TEXT)
-        found = algorithm, value
+        found = algorithm, headers[name]
     return found
 
 
-def _value_header(headers: Headers) -> Checksum | None:
-    found = _single_value_header(headers)
-    if found is None:
-        return None
-    algorithm, value = found
-    return Checksum(algorithm, ChecksumType.FULL_OBJECT, _checksum_value(algorithm, value))
-
-
-def _content_md5(headers: Headers) -> bytes | None:
-    value = headers.get("content-md5")
-    if value is None:
-        return None
+def _content_md5(value: str) -> bytes:
     digest = decode_digest(ChecksumAlgorithm.MD5, value)
     if digest is None:
         raise InvalidDigest("The Content-MD5 you specified was invalid.", content_md5=value)
     return digest
 
 
-def _trailer_algorithm(headers: Headers) -> ChecksumAlgorithm | None:
+def _trailer_algorithm(headers: Headers) -> ChecksumAlgorithm:
     """Read `x-amz-trailer` (s3 rule 2.4.6)."""
-    value = headers.get("x-amz-trailer")
-    if value is None:
-        return None
-    names = [name.strip().lower() for name in value.split(",")]
-    if len(names) > 1 and all(name.startswith(_PREFIX) for name in names):
-        raise BadRequestError(_MULTIPLE_TEXT)
-    algorithm = _ALGORITHMS.get(names[0].removeprefix(_PREFIX))
-    if len(names) > 1 or not names[0].startswith(_PREFIX) or algorithm is None:
+    value = headers["x-amz-trailer"]
+    algorithm = _BY_HEADER.get(value.strip().lower())
+    if algorithm is None:
+        names = [name.strip().lower() for name in value.split(",")]
+        if len(names) > 1 and all(name.startswith(CHECKSUM_PREFIX) for name in names):
+            raise BadRequestError(_MULTIPLE_TEXT)
         raise BadRequestError("The value specified in the x-amz-trailer header is not supported")
     if not headers.get("x-amz-content-sha256", "").endswith(_TRAILER_SUFFIX):
         # Accepted, the promised checksum would never come and the body would pass unverified.
@@ -188,17 +175,14 @@ def _trailer_algorithm(headers: Headers) -> ChecksumAlgorithm | None:
     return algorithm
 
 
-def _check_sdk_algorithm(headers: Headers, sent: ChecksumAlgorithm | None) -> None:
+def _check_sdk_algorithm(value: str, sent: ChecksumAlgorithm | None) -> None:
     """Hold `x-amz-sdk-checksum-algorithm` against what was sent (s3 rule 3.3.3)."""
-    value = headers.get("x-amz-sdk-checksum-algorithm")
-    if value is None:
-        return
     if sent is None:
         raise BadRequestError(
             "x-amz-sdk-checksum-algorithm specified, but no corresponding x-amz-checksum-* or "
             "x-amz-trailer headers were found."
         )
-    if value.lower() != sent.value:
+    if _ALGORITHMS.get(value.lower()) is not sent:
         raise BadRequestError("Value for x-amz-sdk-checksum-algorithm header is invalid.")
 
 
@@ -213,7 +197,7 @@ def _announced_size(headers: Headers, size_bytes_max: int, *, is_required: bool)
         if not is_required:
             return 0
         raise MissingContentLength
-    if _DIGITS.fullmatch(value) is None:
+    if not (value.isdigit() and value.isascii() and len(value) <= _SIZE_DIGITS_MAX):
         raise InvalidArgument(
             "The length of the body must be a whole number.",
             argument_name=name,
@@ -295,7 +279,7 @@ def object_checksum(headers: Headers) -> Checksum | None:
 def checksum_text(checksum: Checksum) -> str:
     """Return the value as headers and documents show it; composite ones end in `-<parts>` (s3 rule 3.4.5)."""
     text = encode_digest(checksum.digest)
-    if checksum.type is ChecksumType.COMPOSITE and checksum.parts_count:
+    if checksum.parts_count and checksum.type is _COMPOSITE:
         return f"{text}-{checksum.parts_count}"
     return text
 
@@ -304,7 +288,5 @@ def checksum_headers(checksum: Checksum | None) -> list[tuple[bytes, bytes]]:
     """Return `x-amz-checksum-<alg>` and `x-amz-checksum-type` (s3 rule 3.4.1); nothing for None."""
     if checksum is None:
         return []
-    return [
-        (f"{_PREFIX}{checksum.algorithm.value}".encode(), checksum_text(checksum).encode()),
-        (b"x-amz-checksum-type", checksum.type.value.encode()),
-    ]
+    value = checksum_text(checksum).encode()
+    return [(_HEADER_NAMES[checksum.algorithm], value), _TYPE_HEADERS[checksum.type]]

@@ -11,7 +11,7 @@ headers instead: `header_delete_marker` (a version ID), `header_last_modified` (
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from functools import lru_cache
 from typing import Final
 
 from msgspec import Struct, structs
@@ -21,7 +21,7 @@ from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Instant
 from objstore.s3.dates import http_date
 from objstore.s3.reply import HeaderPairs, Reply
-from objstore.s3.xml import tag
+from objstore.s3.xml import escape_text, tag
 
 __all__ = ["ERROR_CODES", "S3ErrorCode", "error_code", "error_document", "error_reply"]
 
@@ -415,10 +415,14 @@ def error_code(error: ObjstoreError | type[ObjstoreError]) -> S3ErrorCode:
     An error with the detail `component` has a message that was written for clients, so it is shown.
     """
     kind = error if isinstance(error, type) else type(error)
-    row = next(ERROR_CODES[ancestor] for ancestor in kind.__mro__ if ancestor in ERROR_CODES)
+    row = ERROR_CODES.get(kind) or _inherited_code(kind)
     if row.is_internal and not isinstance(error, type) and "component" in error.detail:
         return structs.replace(row, is_internal=False)
     return row
+
+
+def _inherited_code(kind: type[ObjstoreError]) -> S3ErrorCode:
+    return next(ERROR_CODES[ancestor] for ancestor in kind.__mro__ if ancestor in ERROR_CODES)
 
 
 def error_reply(
@@ -450,17 +454,12 @@ def error_document(error: ObjstoreError, *, resource: str, request_id: str, host
     """
     row = error_code(error)
     message = row.message if row.is_internal else error.message or row.message
-    children = "".join(
-        (
-            tag("Code", row.code),
-            tag("Message", _shown(message)),
-            *_detail_children(error, row),
-            tag("Resource", _shown(resource)),
-            tag("RequestId", request_id),
-            tag("HostId", host_id),
-        )
-    )
-    return f'<?xml version="1.0" encoding="UTF-8"?>\n<Error>{children}</Error>'.encode()
+    return (
+        f'<?xml version="1.0" encoding="UTF-8"?>\n<Error><Code>{row.code}</Code>'
+        f"<Message>{_shown(message)}</Message>{'' if row.is_internal else _details(error)}"
+        f"<Resource>{_shown(resource)}</Resource><RequestId>{escape_text(request_id)}</RequestId>"
+        f"<HostId>{escape_text(host_id)}</HostId></Error>"
+    ).encode()
 
 
 # --- details -----------------------------------------------------------------
@@ -482,26 +481,30 @@ _ELEMENT_NAMES: Final = {
 """Details whose element is not just the Pascal-case form."""
 
 
-def _detail_children(error: ObjstoreError, row: S3ErrorCode) -> Iterator[str]:
-    if row.is_internal:
-        return
+def _details(error: ObjstoreError) -> str:
+    elements = ""
     for name, value in error.detail.items():
         if not name.startswith(_HEADER_PREFIX):
-            text = value if isinstance(value, int) else _shown(value)
-            yield tag(_ELEMENT_NAMES.get(name) or _pascal(name), text)
+            element = _element_name(name)
+            if isinstance(value, int):
+                elements += tag(element, value)
+            else:
+                elements += f"<{element}>{_shown(value)}</{element}>"
+    return elements
 
 
 def _shown(text: str) -> str:
-    """Return the text without what XML 1.0 forbids.
+    """Return the text escaped, and without the characters that XML 1.0 forbids.
 
     In a listing such characters become references that lenient parsers read back. A document that a
     strict parser refuses would cost the client the code of its error, and here they only explain.
     """
-    return _ILLEGAL.sub("\ufffd", text)
+    return escape_text(text if text.isprintable() else _ILLEGAL.sub("\ufffd", text))
 
 
-def _pascal(name: str) -> str:
-    return "".join(word.capitalize() for word in name.split("_"))
+@lru_cache(maxsize=256)
+def _element_name(detail: str) -> str:
+    return _ELEMENT_NAMES.get(detail) or "".join(word.capitalize() for word in detail.split("_"))
 
 
 def _headers(error: ObjstoreError, row: S3ErrorCode) -> HeaderPairs:

@@ -15,10 +15,10 @@ from unicodedata import category
 from objstore.model.errors import InvalidArgument, InvalidRedirectLocation, MetadataTooLarge
 from objstore.model.limits import REDIRECT_LOCATION_BYTES_MAX, USER_METADATA_BYTES_MAX
 from objstore.model.objects import SystemMetadata, UserMetadata
+from objstore.s3.header_plan import PLANS, USER_METADATA_PREFIX
 
 __all__ = [
     "DEFAULT_CONTENT_TYPE",
-    "USER_METADATA_PREFIX",
     "decode_words",
     "encode_words",
     "redirect_location",
@@ -28,12 +28,12 @@ __all__ = [
 
 DEFAULT_CONTENT_TYPE: Final = "binary/octet-stream"
 """S3 rule 4.4.2."""
-USER_METADATA_PREFIX: Final = "x-amz-meta-"
 
 _PREFIX_LENGTH: Final = len(USER_METADATA_PREFIX)
 _TOKEN: Final = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+", re.ASCII)
 _CONTROL: Final = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
 """Control characters that no header value may hold; a tab may stand in one."""
+_REDIRECT_HEADER: Final = "x-amz-website-redirect-location"
 _REDIRECT_STARTS: Final = ("/", "http://", "https://")
 _STREAM_CODING: Final = "aws-chunked"
 
@@ -48,19 +48,19 @@ def system_metadata(headers: Mapping[str, str]) -> SystemMetadata:
     `InvalidRedirectLocation`.
     """
     return SystemMetadata(
-        content_type=_verbatim(headers, "content-type"),
-        cache_control=_verbatim(headers, "cache-control"),
-        content_disposition=_verbatim(headers, "content-disposition"),
-        content_encoding=_content_encoding(headers),
-        content_language=_verbatim(headers, "content-language"),
-        expires=_verbatim(headers, "expires"),
-        website_redirect_location=redirect_location(headers),
+        _verbatim(headers, "content-type"),
+        _verbatim(headers, "cache-control") if "cache-control" in headers else None,
+        _verbatim(headers, "content-disposition") if "content-disposition" in headers else None,
+        _content_encoding(headers) if "content-encoding" in headers else None,
+        _verbatim(headers, "content-language") if "content-language" in headers else None,
+        _verbatim(headers, "expires") if "expires" in headers else None,
+        redirect_location(headers) if _REDIRECT_HEADER in headers else None,
     )
 
 
 def redirect_location(headers: Mapping[str, str]) -> str | None:
     """Take `x-amz-website-redirect-location`. Raises `InvalidRedirectLocation` (s3 rule 4.4.4)."""
-    value = _verbatim(headers, "x-amz-website-redirect-location")
+    value = _verbatim(headers, _REDIRECT_HEADER)
     if value is None:
         return None
     if not value.startswith(_REDIRECT_STARTS):
@@ -78,7 +78,7 @@ def _verbatim(headers: Mapping[str, str], name: str) -> str | None:
     value = headers.get(name)
     if not value:
         return None
-    if _CONTROL.search(value) is not None:
+    if not value.isprintable() and _CONTROL.search(value) is not None:
         raise InvalidArgument(
             "Header value contains control characters.", argument_name=name, argument_value=value
         )
@@ -88,6 +88,8 @@ def _verbatim(headers: Mapping[str, str], name: str) -> str | None:
 def _content_encoding(headers: Mapping[str, str]) -> str | None:
     """Take Content-Encoding without `aws-chunked`, which describes the transfer (s3 rule 2.4.9)."""
     value = _verbatim(headers, "content-encoding")
+    if value == _STREAM_CODING:
+        return None
     if value is None or _STREAM_CODING not in value.lower():
         return value
     kept = [coding.strip() for coding in value.split(",")]
@@ -106,10 +108,8 @@ def user_metadata(headers: Mapping[str, str], *, decodes_words: bool = True) -> 
     """
     found: list[tuple[str, str]] = []
     size = 0
-    for header, value in headers.items():
-        if not header.startswith(USER_METADATA_PREFIX):
-            continue
-        name = header[_PREFIX_LENGTH:]
+    for header in PLANS[tuple(headers)].metadata:
+        name, value = header[_PREFIX_LENGTH:], headers[header]
         if _TOKEN.fullmatch(name) is None:
             raise InvalidArgument(
                 "Metadata names must be valid header names.",
@@ -136,7 +136,6 @@ _CHARSETS: Final = {
     "ascii": "ascii",
     "iso-8859-1": "latin-1",
 }
-_PLAIN: Final = re.compile(r"[ -~]*", re.ASCII)
 _Q_TABLE: Final = {
     byte: chr(byte) if 0x21 <= byte <= 0x7E and chr(byte) not in "=?_" else f"={byte:02X}"
     for byte in range(256)
@@ -166,7 +165,7 @@ def _decode_word(match: re.Match[str]) -> str:
 
 def encode_words(value: str) -> str:
     """Return the value as a header shows it (s3 rule 4.6.3): plain, or one encoded word in UTF-8."""
-    if _PLAIN.fullmatch(value) is not None:
+    if value.isascii() and value.isprintable():
         return value
     raw = value.encode("utf-8", "surrogatepass")
     if any(category(character) == "Cc" for character in value):

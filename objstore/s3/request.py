@@ -7,13 +7,12 @@ lookup. Nothing here decodes a body.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import NamedTuple
 
 import msgspec
 
 from objstore.model.names import ObjectKey
 
-__all__ = ["DisplayNames", "Headers", "Query", "RawRequest", "S3Request", "Transport"]
+__all__ = ["DisplayNames", "Headers", "Query", "RawRequest", "S3Request"]
 
 Headers = Mapping[str, str]
 """Lower-case names; repeated headers joined with `,`; values decoded as UTF-8, or as Latin-1 where that fails."""
@@ -34,13 +33,6 @@ class RawRequest(msgspec.Struct, frozen=True, gc=False):
     """`http` or `https`, as the client used it."""
     tls_version: str = ""
     """`1.2` or `1.3`; empty without TLS and for a request that a trusted proxy forwarded."""
-
-
-class Transport(NamedTuple):
-    """The fields of `RawRequest` that do not come from the bytes of the request alone."""
-
-    scheme: str
-    tls_version: str = ""
 
 
 class Query(msgspec.Struct, frozen=True, gc=False):

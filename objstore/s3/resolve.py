@@ -113,7 +113,22 @@ _PLAIN_ROWS: Final = {
     for (method, level, flag), rows in _ROWS.items()
     if not flag
 }
-"""Rows for requests without any query: the common case."""
+"""Rows for requests without a query."""
+_DEFAULT_ROWS: Final = {
+    method: rows[-1]
+    for (method, level), rows in _PLAIN_ROWS.items()
+    if level == _OBJECT and rows and not rows[-1].discriminators_count
+}
+"""By method, the object operation that a request selects unless a header or a parameter selects another."""
+_SELECTING_HEADERS: Final = frozenset(_SOURCES).union(*(row.headers for row in OPERATIONS))
+_NEUTRAL_PARAMETERS: Final = frozenset(
+    {
+        _OPERATION,
+        *("X-Amz-Algorithm", "X-Amz-Content-Sha256", "X-Amz-Credential", "X-Amz-Date"),
+        *("X-Amz-Expires", "X-Amz-Security-Token", "X-Amz-Signature", "X-Amz-SignedHeaders"),
+    }
+)
+"""Common parameters that select no operation."""
 _TAKEN: Final = {
     operation.name: frozenset((*operation.query, *operation.parameters, *dict(operation.values)))
     for operation in OPERATIONS
@@ -129,6 +144,15 @@ def resolve(request: S3Request) -> Operation:
     wrong combinations (s3 rule 1.4.4) and `NotImplementedByStore` for writes to unknown
     sub-resources.
     """
+    parameters = request.query.first
+    if (
+        request.key is not None
+        and _NEUTRAL_PARAMETERS.issuperset(parameters)
+        and _SELECTING_HEADERS.isdisjoint(request.headers)
+    ):
+        default = _DEFAULT_ROWS.get(request.method)
+        if default is not None and parameters.get(_OPERATION, default.name) == default.name:
+            return default
     operation = _row_of(request)
     if request.key is None and request.is_host_open:
         require_level(request, operation)

@@ -1,6 +1,6 @@
 """The checks that can deny a well-formed, authenticated request.
 
-The full pipeline, the fast path and the console all use this one list.
+The S3 pipeline and the console both use this list.
 """
 
 from __future__ import annotations
@@ -32,8 +32,9 @@ What a rule would have to wait for is `FactAway`: the pipeline fetches it and as
 
 
 def _is_for_its_owner(asked: AuthorizationContext) -> None:
-    if asked.bucket is not None:
-        check_expected_owner(asked.request.headers.get("x-amz-expected-bucket-owner"), asked.bucket)
+    expected = asked.request.headers.get("x-amz-expected-bucket-owner")
+    if expected is not None and asked.bucket is not None:
+        check_expected_owner(expected, asked.bucket)
 
 
 def _has_an_initiator(asked: AuthorizationContext) -> None:

@@ -3,18 +3,16 @@
 It works on the raw bytes of the request target, because signatures and keys need them as sent. A key is percent-decoded once and
 never normalized: slashes are not merged and dot segments are not resolved. The query is also decoded here; `resolve` interprets
 its names.
-
-Every request is parsed here, so the common case (path style, no percent-encoding, UTF-8 headers) has a shortcut.
 """
 
 from __future__ import annotations
 
 import re
+from binascii import a2b_qp
 from collections.abc import Sequence
 from itertools import chain
 from types import MappingProxyType
 from typing import Final
-from urllib.parse import unquote_to_bytes
 
 from objstore.model.errors import (
     BadRequestError,
@@ -27,6 +25,7 @@ from objstore.model.limits import HEADER_SECTION_BYTES_MAX, KEY_BYTES_MAX
 from objstore.model.names import ObjectKey
 from objstore.s3.control import ACCOUNT, addressed
 from objstore.s3.hosts import HostNames, read_host
+from objstore.s3.memo import Memo
 from objstore.s3.request import Headers, Query, RawRequest, S3Request
 
 __all__ = ["parse_headers", "parse_query", "parse_target", "percent_decode"]
@@ -39,6 +38,10 @@ _ONCE_ONLY: Final = ("host", "content-length")
 _HEADER_LINE_EXTRA_BYTES: Final = 2
 """A line has `: ` and a line end: four bytes, of which the join below brings two."""
 _URI_SHOWN_CHARACTERS_MAX: Final = 2048
+_PLUS: Final = ord("+")
+_PERCENT: Final = ord("%")
+"""Testing bytes for an integer is several times as fast as testing for `b"%"`."""
+_flatten: Final = chain.from_iterable
 
 
 def parse_target(raw: RawRequest, names: HostNames = _NO_NAMES) -> S3Request:
@@ -55,22 +58,25 @@ def parse_target(raw: RawRequest, names: HostNames = _NO_NAMES) -> S3Request:
     in_host, is_host_open = read_host(host, names)
     path = raw.raw_path[1:]
     if in_host is None:
-        bucket_bytes, slash, key_bytes = path.partition(b"/")
-        bucket = _decoded(bucket_bytes, path).decode("utf-8")
-        if not bucket and slash:
+        bucket_bytes, slash, key = path.partition(b"/")
+        if not bucket_bytes and slash:
             raise InvalidBucketName(bucket_name="")
+        bucket = _decoded(bucket_bytes, path).decode()
     else:
-        bucket, key_bytes = in_host, path
+        bucket, key = in_host, path
+    key = _decoded(key, path)
+    if len(key) > KEY_BYTES_MAX:
+        raise KeyTooLong(size=len(key), max_size_allowed=KEY_BYTES_MAX)
     request = S3Request(
-        raw=raw,
-        method=raw.method,
-        bucket=bucket or None,
-        key=_key(key_bytes, path) if key_bytes else None,
-        query=parse_query(raw.raw_query) if raw.raw_query else _NO_QUERY,
-        headers=headers,
-        is_virtual_host=in_host is not None,
-        is_host_open=is_host_open,
-        host=host,
+        raw,
+        raw.method,
+        bucket or None,
+        ObjectKey(key) if key else None,
+        _QUERIES[raw.raw_query],
+        headers,
+        in_host is not None,
+        is_host_open,
+        host,
     )
     return addressed(request) if ACCOUNT in headers else request
 
@@ -83,26 +89,20 @@ def percent_decode(encoded: bytes) -> bytes:
 
     Raises `InvalidUri` for a malformed escape (s3 rule 1.2.7).
     """
-    if b"%" not in encoded:
+    if _PERCENT not in encoded:
         return encoded
     if _MALFORMED_ESCAPE.search(encoded) is not None:
         raise _invalid(encoded)
-    return unquote_to_bytes(encoded)
-
-
-def _key(encoded: bytes, path: bytes) -> ObjectKey:
-    key = _decoded(encoded, path)
-    if len(key) > KEY_BYTES_MAX:
-        raise KeyTooLong(size=len(key), max_size_allowed=KEY_BYTES_MAX)
-    return ObjectKey(key)
+    # Quoted-printable is the same encoding with `=` for `%`, and its decoder is written in C.
+    return a2b_qp(encoded.replace(b"=", b"=3D").replace(b"%", b"="))
 
 
 def _decoded(encoded: bytes, path: bytes) -> bytes:
     """Decode a piece of the path; it must be UTF-8 and hold no NUL (s3 rules 1.2.7 and 1.2.9)."""
-    piece = percent_decode(encoded)
+    piece = percent_decode(encoded) if _PERCENT in encoded else encoded
     if not piece.isascii():
         _require_utf8(piece, path)
-    if b"\0" in piece:
+    if 0 in piece:
         raise _invalid(path)
     return piece
 
@@ -155,9 +155,12 @@ def parse_query(raw_query: bytes) -> Query:
     """Decode a query string; `+` is a space here. Raises `InvalidUri`."""
     pairs = []
     for piece in raw_query.split(b"&"):
-        if piece:
-            name, _, value = piece.partition(b"=")
-            pairs.append((_query_text(name), _query_text(value)))
+        if _PERCENT in piece or _PLUS in piece or not piece.isascii():
+            encoded_name, _, encoded_value = piece.partition(b"=")
+            pairs.append((_query_text(encoded_name), _query_text(encoded_value)))
+        elif piece:
+            name, _, value = piece.decode().partition("=")
+            pairs.append((name, value))
     if not pairs:
         return _NO_QUERY
     first = dict(pairs)
@@ -166,9 +169,12 @@ def parse_query(raw_query: bytes) -> Query:
     return Query(tuple(pairs), first)
 
 
+_QUERIES: Final = Memo(parse_query, key_size_max=32)
+"""Short queries repeat, such as the `x-id=GetObject` that AWS's SDKs append."""
+
+
 def _query_text(encoded: bytes) -> str:
-    if b"+" in encoded:
-        encoded = encoded.replace(b"+", b" ")
+    encoded = encoded.replace(b"+", b" ")
     try:
         return percent_decode(encoded).decode("utf-8")
     except UnicodeDecodeError as error:
@@ -185,16 +191,17 @@ def parse_headers(pairs: Sequence[tuple[bytes, bytes]]) -> Headers:
     Content-Length: two parties that each believe another one of them would disagree about what the
     request is.
     """
-    joined = b"\0".join(chain.from_iterable(pairs))
+    joined = b"\0".join(_flatten(pairs))
     if len(joined) + _HEADER_LINE_EXTRA_BYTES * len(pairs) > HEADER_SECTION_BYTES_MAX:
         raise HeaderSectionTooLarge(max_size_allowed=HEADER_SECTION_BYTES_MAX)
     # One join, one decode and one split cost a third of decoding header by header. A NUL inside a
     # header shows as a wrong number of pieces.
     try:
-        pieces = joined.decode("utf-8").split("\0")
+        pieces = joined.decode().split("\0")
     except UnicodeDecodeError:
         return _headers_with_care(pairs)
-    headers = dict(zip(pieces[::2], pieces[1::2], strict=False))
+    alternating = iter(pieces)
+    headers = dict(zip(alternating, alternating))  # noqa: B905 - the lengths are compared below
     if len(headers) == len(pairs) and len(pieces) == 2 * len(pairs):
         return headers
     return _headers_with_care(pairs)

@@ -10,11 +10,13 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Final, cast
 
+from msgspec.structs import replace
+
 from objstore.model.encryption import Encryption
 from objstore.model.errors import AccessDenied, InvariantError, NoSuchKey
 from objstore.model.names import ObjectKey, UploadId, VersionId
 from objstore.model.objects import BucketRecord, ObjectVersion, Tags
-from objstore.s3.access import about, authorise, may_read_tags, require
+from objstore.s3.access import about, authorise, is_unrestricted, may_read_tags, require
 from objstore.s3.acl import takes_acls
 from objstore.s3.auth_context import AuthorizationContext, Fact, FactAway, action_of
 from objstore.s3.decode.address import key_of, upload_of
@@ -36,6 +38,15 @@ FindUpload = Callable[[BucketRecord, ObjectKey, UploadId], Awaitable[Encryption 
 class Permits:
     """Asks the rules for one request; satisfies `objstore.service.ports.Permission`."""
 
+    __slots__ = (
+        "_asked",
+        "_find_upload",
+        "_find_version",
+        "_on_object",
+        "_read",
+        "_waits_for_document",
+    )
+
     def __init__(
         self,
         asked: AuthorizationContext,
@@ -44,7 +55,7 @@ class Permits:
     ) -> None:
         self._find_upload = find_upload
         if find_upload is not None and asked.operation.name in _CONTINUE_UPLOAD:
-            asked = asked._replace(upload_headers=None)
+            asked = replace(asked, upload_headers=None)
         self._asked = asked
         self._find_version = find_version
         self._read = asked
@@ -58,23 +69,27 @@ class Permits:
     async def to_begin(self) -> None:
         """Judge the request before its body is read. Raises what the first rule has against it."""
         try:
-            await self._ask(judge, self._asked)
-        except FactAway:
-            self._waits_for_document = True
+            judge(self._asked)
+        except (AccessDenied, FactAway) as refusal:
+            try:
+                await self._ask_again(judge, self._asked, refusal)
+            except FactAway:
+                self._waits_for_document = True
 
     async def to_go_on(self, typed: Any) -> None:
         """Judge what only the document says."""
         tags: Tags = getattr(typed, "tags", ())
         location = getattr(typed, "location_constraint", None) or ""
         lock = getattr(typed, "lock", None)
-        asked = self._asked = self._asked._replace(
-            request_tags=tags, location=location, request_lock=lock
+        asked = self._asked = replace(
+            self._asked, request_tags=tags, location=location, request_lock=lock
         )
         if self._waits_for_document:
             await self._ask(judge, asked)
-        for further in asked.operation.further:
-            if further.is_in_document and tags:
-                await self.to_perform(further.action.lower())
+        if tags:
+            for further in asked.operation.further:
+                if further.is_in_document:
+                    await self.to_perform(further.action.lower())
 
     async def to_perform(self, action: str) -> None:
         """Authorize one lower-case action on the request's target."""
@@ -82,7 +97,7 @@ class Permits:
 
     async def to_touch(self, key: ObjectKey, version_id: str | None, etag: str | None) -> None:
         """See `Permission`."""
-        asked = self._asked._replace(key=key, version_id=version_id, entry_etag=etag)
+        asked = replace(self._asked, key=key, version_id=version_id, entry_etag=etag)
         await self._ask(authorise, asked)
 
     async def to_copy(
@@ -93,7 +108,7 @@ class Permits:
         if of_source is None:
             raise InvariantError("an operation copies that names no permission for it")
         action = action_of(of_source, has_version=version_id is not None)
-        self._read = self._asked._replace(bucket=bucket, key=key, version_id=version_id)
+        self._read = replace(self._asked, bucket=bucket, key=key, version_id=version_id)
         self._on_object = None
         await self._ask(partial(require, action=action), self._read)
 
@@ -108,7 +123,8 @@ class Permits:
 
     def may_on_listed(self, action: str, version: ObjectVersion, *, is_named: bool) -> bool:
         """See `Permission`."""
-        read = self._asked._replace(
+        read = replace(
+            self._asked,
             operation=OPERATIONS_BY_NAME["GetObject"],
             key=version.key,
             version_id=version.version_id if is_named else None,
@@ -127,15 +143,15 @@ class Permits:
 
     def to_change_policy(self, bucket: BucketRecord) -> None:
         """See `Permission`."""
-        require(self._asked._replace(bucket=bucket), "s3:putbucketpolicy")
+        require(replace(self._asked, bucket=bucket), "s3:putbucketpolicy")
 
     def may_know_what_is_missing(self) -> bool:
         """Tell whether the caller may list the names among which one was not found (s3 rule 6.3.11)."""
         read = self._read
-        if read.key is None or read.bucket is None:
+        if read.key is None or read.bucket is None or is_unrestricted(read.caller, read.bucket):
             return True
-        listing = read._replace(
-            key=None, version_id=None, prefix=read.key.decode("utf-8", "replace")
+        listing = replace(
+            read, key=None, version_id=None, prefix=read.key.decode("utf-8", "replace")
         )
         try:
             require(listing, "s3:listbucket")
@@ -146,22 +162,30 @@ class Permits:
     async def _ask(
         self, rule: Callable[[AuthorizationContext], None], asked: AuthorizationContext
     ) -> None:
-        """Ask, and fetch what the object itself may say: its tags, or a list of access that lets the caller in."""
         try:
             rule(asked)
         except (AccessDenied, FactAway) as refusal:
-            if asked.bucket is None or asked.key is None:
-                raise
-            if isinstance(refusal, FactAway) and refusal.fact is Fact.UPLOAD:
-                await self._ask(rule, await self._with_upload(asked))
-                return
-            is_lister = _is_refused_read(refusal, asked) and self.may_know_what_is_missing()
-            if not (is_lister or _may_change(refusal, asked.bucket)):
-                raise
-            found = await self._find_version(asked.bucket, ObjectKey(asked.key), asked.version_id)
-            asked = await self._with_upload(asked)  # The second evaluation cannot wait for it.
-            self._on_object = rule, asked
-            self._ask_about(found, rule, asked)
+            await self._ask_again(rule, asked, refusal)
+
+    async def _ask_again(
+        self,
+        rule: Callable[[AuthorizationContext], None],
+        asked: AuthorizationContext,
+        refusal: AccessDenied | FactAway,
+    ) -> None:
+        """Fetch the upload or the object and evaluate the rule again. Raises `refusal` if neither could change the result."""
+        if asked.bucket is None or asked.key is None:
+            raise refusal
+        if isinstance(refusal, FactAway) and refusal.fact is Fact.UPLOAD:
+            await self._ask(rule, await self._with_upload(asked))
+            return
+        is_lister = _is_refused_read(refusal, asked) and self.may_know_what_is_missing()
+        if not (is_lister or _may_change(refusal, asked.bucket)):
+            raise refusal
+        found = await self._find_version(asked.bucket, ObjectKey(asked.key), asked.version_id)
+        asked = await self._with_upload(asked)  # The second evaluation cannot wait for it.
+        self._on_object = rule, asked
+        self._ask_about(found, rule, asked)
 
     async def _with_upload(self, asked: AuthorizationContext) -> AuthorizationContext:
         """Add the encryption of the upload that the request continues, because parts carry no encryption headers."""
@@ -170,8 +194,8 @@ class Permits:
         if self._asked.upload_headers is None:
             bucket, request = cast("BucketRecord", self._asked.bucket), self._asked.request
             encryption = await self._find_upload(bucket, key_of(request), upload_of(request))
-            self._asked = self._asked._replace(upload_headers=method_headers(encryption))
-        return asked._replace(upload_headers=self._asked.upload_headers)
+            self._asked = replace(self._asked, upload_headers=method_headers(encryption))
+        return replace(asked, upload_headers=self._asked.upload_headers)
 
     def _ask_about(
         self,

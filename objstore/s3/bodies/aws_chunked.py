@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import hashlib
 import re
-from enum import Enum
 from typing import Final, TypeAlias
 
 from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
@@ -42,13 +41,16 @@ Buffer: TypeAlias = bytes | bytearray | memoryview
 _CHUNK_HEADER: Final = re.compile(rb"([0-9a-fA-F]{1,16})(?:;chunk-signature=([0-9a-f]{64}))?\r\n")
 _LINE_END: Final = b"\r\n"
 _TRAILER_SIGNATURE: Final = b"x-amz-trailer-signature"
+_TRAILER_NAMES: Final = {
+    algorithm: f"x-amz-checksum-{algorithm.value}".encode() for algorithm in ChecksumAlgorithm
+}
+_FULL_OBJECT: Final = ChecksumType.FULL_OBJECT
 
-
-class _State(Enum):
-    HEADER = "inside a chunk header"
-    DATA = "inside chunk data"
-    DATA_END = "inside the CRLF after chunk data"
-    TAIL = "after the last chunk"
+# The states of the decoder, as an error message names them.
+_HEADER: Final = "inside a chunk header"
+_DATA: Final = "inside chunk data"
+_DATA_END: Final = "inside the CRLF after chunk data"
+_TAIL: Final = "after the last chunk"
 
 
 class AwsChunkedDecoder:
@@ -63,7 +65,7 @@ class AwsChunkedDecoder:
         "_chain",
         "_hash",
         "_line",
-        "_line_end_seen",
+        "_line_end",
         "_remaining",
         "_signature",
         "_size",
@@ -84,12 +86,14 @@ class AwsChunkedDecoder:
         self._trailer_algorithm = trailer_algorithm
         self._size_expected = size_bytes
         self._size = 0
-        self._state = _State.HEADER
+        self._state: str = _HEADER
         self._line = bytearray()
-        self._line_end_seen = 0
+        self._line_end: bytes = _LINE_END
+        """The part of the CRLF after chunk data that has not arrived yet."""
         self._remaining = 0
         self._signature = b""
-        self._hash = hashlib.sha256()
+        self._hash: hashlib._Hash | None = None
+        """The SHA-256 of the current chunk so far, in a signed stream."""
         self._tail = bytearray()
 
     @classmethod
@@ -123,17 +127,18 @@ class AwsChunkedDecoder:
         """
         view = memoryview(data)
         pieces: list[memoryview] = []
-        position = 0
-        while position < len(view):
-            if self._state is _State.DATA:
+        position, end = 0, len(view)
+        while position < end:
+            state = self._state
+            if state == _DATA:
                 piece = view[position : position + self._remaining]
                 self._take(piece)
                 pieces.append(piece)
                 position += len(piece)
-            elif self._state is _State.HEADER:
-                position += self._read_header(view[position:])
-            elif self._state is _State.DATA_END:
-                position += self._read_line_end(view[position:])
+            elif state == _HEADER:
+                position = self._read_header(view, position)
+            elif state == _DATA_END:
+                position = self._read_line_end(view, position)
             else:
                 self._read_tail(view[position:])
                 break
@@ -145,12 +150,12 @@ class AwsChunkedDecoder:
         Raises `IncompleteBody` for an early end or another length than announced, `MalformedTrailer`
         or `SignatureDoesNotMatch` for the trailer, `BadRequestError` for a value that is no digest.
         """
-        if self._state is not _State.TAIL:
-            raise IncompleteBody(f"the body ended {self._state.value}")
+        if self._state != _TAIL:
+            raise IncompleteBody(f"the body ended {self._state}")
         if self._size_expected is not None and self._size != self._size_expected:
             raise IncompleteBody("the body is shorter than x-amz-decoded-content-length")
-        trailers = _parse_tail(bytes(self._tail))
-        if self._chain is not None:
+        trailers = {} if self._tail == _LINE_END else _parse_tail(bytes(self._tail))
+        if trailers and self._chain is not None:
             self._check_trailer_signature(self._chain, trailers)
         return self._checksum(trailers)
 
@@ -158,63 +163,69 @@ class AwsChunkedDecoder:
 
     def _take(self, piece: memoryview) -> None:
         self._remaining -= len(piece)
-        if self._chain is not None:
+        if not self._remaining:
+            self._state = _DATA_END
+        if self._chain is None:
+            return
+        if self._hash is None:
+            self._hash = hashlib.sha256(piece)
+        else:
             self._hash.update(piece)
-        if self._remaining == 0:
-            self._state = _State.DATA_END
-            if self._chain is not None:
-                self._chain.check_chunk(self._hash.digest(), self._signature)
+        if not self._remaining:
+            self._chain.check_chunk(self._hash.digest(), self._signature)
+            self._hash = None
 
-    def _read_header(self, view: memoryview) -> int:
-        """Take bytes up to the end of the line; return how many."""
-        window = bytes(view[: CHUNK_HEADER_BYTES_MAX + 1])
+    def _read_header(self, view: memoryview, position: int) -> int:
+        """Consume bytes up to the end of the line, and return the position after them."""
+        header = None if self._line else _CHUNK_HEADER.match(view, position)
+        if header is not None:
+            self._begin_chunk(header)
+            return header.end()
+        # The line is split between two inputs, or malformed.
+        window = bytes(view[position : position + CHUNK_HEADER_BYTES_MAX + 1])
         taken = window.find(b"\n") + 1 or len(window)
         self._line += window[:taken]
         if len(self._line) > CHUNK_HEADER_BYTES_MAX:
             raise IncompleteBody("a chunk header is too long")
         if self._line.endswith(b"\n"):
-            line = bytes(self._line)
+            header = _CHUNK_HEADER.fullmatch(bytes(self._line))
+            if header is None:
+                raise IncompleteBody("a chunk header is malformed")
             self._line.clear()
-            self._begin_chunk(line)
-        return taken
+            self._begin_chunk(header)
+        return position + taken
 
-    def _begin_chunk(self, line: bytes) -> None:
-        header = _CHUNK_HEADER.fullmatch(line)
-        if header is None:
-            raise IncompleteBody("a chunk header is malformed")
-        self._signature = header.group(2) or b""
+    def _begin_chunk(self, header: re.Match[bytes]) -> None:
+        digits, self._signature = header.groups(b"")
         if self._chain is not None and not self._signature:
             raise IncompleteBody("a chunk of a signed stream carries no signature")
-        size = int(header.group(1), 16)
+        size = int(digits, 16)
         self._size += size
-        self._check_size()
-        if size > 0:
-            self._remaining = size
-            self._state = _State.DATA
-            if self._chain is not None:
-                self._hash = hashlib.sha256()
-            return
-        self._state = _State.TAIL
-        if self._chain is not None:
-            self._chain.check_chunk(EMPTY_SHA256, self._signature)
-
-    def _check_size(self) -> None:
-        # Judged from the header, before any of the data is taken.
+        # The size is checked before any of the data is accepted.
         if self._size_expected is not None and self._size > self._size_expected:
             raise IncompleteBody("the body is longer than x-amz-decoded-content-length")
         if self._size > SINGLE_PUT_BYTES_MAX:
             raise EntityTooLarge(proposed_size=self._size, max_size_allowed=SINGLE_PUT_BYTES_MAX)
+        if size:
+            self._remaining = size
+            self._state = _DATA
+            return
+        self._state = _TAIL
+        if self._chain is not None:
+            self._chain.check_chunk(EMPTY_SHA256, self._signature)
 
-    def _read_line_end(self, view: memoryview) -> int:
-        taken = min(len(view), len(_LINE_END) - self._line_end_seen)
-        expected = _LINE_END[self._line_end_seen : self._line_end_seen + taken]
-        if view[:taken] != expected:
+    def _read_line_end(self, view: memoryview, position: int) -> int:
+        """Consume the CRLF after chunk data, or as much of it as has arrived, and return the position after it."""
+        expected = self._line_end
+        found = view[position : position + len(expected)].tobytes()
+        if found == expected:
+            self._line_end = _LINE_END
+            self._state = _HEADER
+        elif expected.startswith(found):
+            self._line_end = expected[len(found) :]
+        else:
             raise IncompleteBody("the length of a chunk does not match its header")
-        self._line_end_seen += taken
-        if self._line_end_seen == len(_LINE_END):
-            self._line_end_seen = 0
-            self._state = _State.HEADER
-        return taken
+        return position + len(found)
 
     # --- trailer -------------------------------------------------------------------------------
 
@@ -238,13 +249,13 @@ class AwsChunkedDecoder:
             if trailers:
                 raise MalformedTrailer("the trailer was not announced by x-amz-trailer")
             return None
-        name = f"x-amz-checksum-{algorithm.value}"
-        if list(trailers) != [name.encode("ascii")]:
+        name = _TRAILER_NAMES[algorithm]
+        if len(trailers) != 1 or name not in trailers:
             raise MalformedTrailer("the trailer is not the one that x-amz-trailer announced")
-        digest = decode_digest(algorithm, trailers[name.encode("ascii")])
+        digest = decode_digest(algorithm, trailers[name])
         if digest is None:
-            raise BadRequestError(f"Value for {name} trailing header is invalid.")
-        return Checksum(algorithm, ChecksumType.FULL_OBJECT, digest)
+            raise BadRequestError(f"Value for {name.decode()} trailing header is invalid.")
+        return Checksum(algorithm, _FULL_OBJECT, digest)
 
 
 def _parse_tail(tail: bytes) -> dict[bytes, bytes]:

@@ -31,7 +31,7 @@ def key_of(request: S3Request) -> ObjectKey:
 
 def version_of(request: S3Request) -> VersionId | None:
     """Return `versionId`. Raises `InvalidArgument` for a malformed one (s3 rule 4.15.6)."""
-    text = request.query.get("versionId")
+    text = request.query.first.get("versionId")
     return None if text is None else parse_version_id(text)
 
 

@@ -18,13 +18,14 @@ from objstore.s3.inputs import ReadConditions
 from objstore.s3.request import Headers
 
 __all__ = [
+    "NO_READ_CONDITIONS",
     "delete_conditions",
     "read_conditions",
     "refuse_write_conditions",
     "write_conditions",
 ]
 
-_NO_READ_CONDITIONS: Final = ReadConditions()
+NO_READ_CONDITIONS: Final = ReadConditions()
 _NO_CONDITIONS: Final = Conditions()
 _CONDITION_NAMES: Final = frozenset(
     {"if-match", "if-none-match", "if-modified-since", "if-unmodified-since"}
@@ -41,7 +42,7 @@ _DELETE_ONLY: Final = ("x-amz-if-match-last-modified-time", "x-amz-if-match-size
 def read_conditions(headers: Headers) -> ReadConditions:
     """Read the four conditions of a GET or HEAD; dates that cannot be parsed are ignored (s3 rule 4.1.4)."""
     if _CONDITION_NAMES.isdisjoint(headers):
-        return _NO_READ_CONDITIONS
+        return NO_READ_CONDITIONS
     return ReadConditions(
         if_match=parse_etags(headers.get("if-match")),
         if_none_match=parse_etags(headers.get("if-none-match")),

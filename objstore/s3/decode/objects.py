@@ -26,9 +26,15 @@ from objstore.s3.conditional import strip_etag
 from objstore.s3.copy_source import copy_source
 from objstore.s3.decode import unsupported as refusals
 from objstore.s3.decode.address import bucket_of, document_of, key_of, required, version_of
-from objstore.s3.decode.conditions import delete_conditions, read_conditions, write_conditions
+from objstore.s3.decode.conditions import (
+    NO_READ_CONDITIONS,
+    delete_conditions,
+    read_conditions,
+    write_conditions,
+)
 from objstore.s3.decode.new_object import new_object
 from objstore.s3.encryption import customer_key
+from objstore.s3.header_plan import PLANS
 from objstore.s3.inputs import (
     CopyDestination,
     CopyObjectInput,
@@ -37,10 +43,12 @@ from objstore.s3.inputs import (
     DeleteObjectsInput,
     GetObjectAttributesInput,
     GetObjectInput,
+    NewObject,
     ObjectInput,
     PostObjectInput,
     PutObjectInput,
 )
+from objstore.s3.metadata import system_metadata, user_metadata
 from objstore.s3.object_lock import bypass_of
 from objstore.s3.ranges import parse
 from objstore.s3.request import Headers, Query, S3Request
@@ -71,6 +79,8 @@ _OVERRIDES: Final = {
         "expires",
     )
 }
+_NO_OVERRIDES: Final[tuple[tuple[str, str], ...]] = ()
+_READ_PARAMETERS: Final = frozenset({"partNumber", "versionId", *_OVERRIDES})
 _DAYS: Final = re.compile(r"0*[1-9][0-9]{0,8}", re.ASCII)
 _ATTRIBUTES: Final = frozenset({"ETag", "Checksum", "ObjectParts", "StorageClass", "ObjectSize"})
 
@@ -94,6 +104,9 @@ def restore_object(request: S3Request, document: Element | None) -> ObjectInput:
 def put_object(request: S3Request, _document: Element | None) -> PutObjectInput:
     """Read PutObject; the body comes beside it (s3 rules 4.4 to 4.8)."""
     headers = request.headers
+    if not PLANS[tuple(headers)].has_options:
+        new = NewObject(system_metadata(headers), user_metadata(headers))
+        return PutObjectInput(bucket_of(request), key_of(request), new)
     refusals.refuse(headers, refusals.WRITE_HEADERS)
     return PutObjectInput(
         bucket_of(request), key_of(request), new_object(headers), write_conditions(headers)
@@ -120,30 +133,38 @@ _FORM_STATUSES: Final = {"200": 200, "201": 201}
 def get_object(request: S3Request, _document: Element | None) -> GetObjectInput:
     """Read GetObject or HeadObject (s3 rules 4.1 to 4.3)."""
     headers, query = request.headers, request.query
-    refusals.refuse(headers, refusals.READ_HEADERS)
-    part_number = None
-    if "partNumber" in query:
-        part_number = parse_part_number(query.get("partNumber"))
-        if "range" in headers:
-            raise BadRequestError("Cannot specify both Range header and partNumber query parameter")
+    has_options = PLANS[tuple(headers)].has_options
+    if has_options:
+        refusals.refuse(headers, refusals.READ_HEADERS)
+    part_number, version_id, overrides = None, None, _NO_OVERRIDES
+    if not _READ_PARAMETERS.isdisjoint(query.first):
+        part_number = _part_number(request)
+        version_id, overrides = version_of(request), _overrides(query)
     return GetObjectInput(
-        bucket=bucket_of(request),
-        key=key_of(request),
-        version_id=version_of(request),
-        conditions=read_conditions(headers),
-        range=parse(headers.get("range")),
-        if_range=headers.get("if-range"),
-        part_number=part_number,
-        wants_checksum=headers.get("x-amz-checksum-mode", "").upper() == "ENABLED",
-        overrides=_overrides(query),
-        customer_key=customer_key(headers),
+        bucket_of(request),
+        key_of(request),
+        version_id,
+        read_conditions(headers) if has_options else NO_READ_CONDITIONS,
+        parse(headers["range"]) if "range" in headers else None,
+        headers.get("if-range"),
+        part_number,
+        headers.get("x-amz-checksum-mode", "").upper() == "ENABLED",
+        overrides,
+        customer_key(headers) if has_options else None,
     )
+
+
+def _part_number(request: S3Request) -> int | None:
+    if "partNumber" not in request.query:
+        return None
+    number = parse_part_number(request.query.get("partNumber"))
+    if "range" in request.headers:
+        raise BadRequestError("Cannot specify both Range header and partNumber query parameter")
+    return number
 
 
 def _overrides(query: Query) -> tuple[tuple[str, str], ...]:
     """Read the `response-*` parameters (s3 rule 4.3); an empty one changes nothing."""
-    if _OVERRIDES.keys().isdisjoint(query.first):
-        return ()
     found = []
     for name, header in _OVERRIDES.items():
         value = query.get(name)

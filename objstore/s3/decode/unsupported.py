@@ -17,6 +17,7 @@ from objstore.model.errors import (
 )
 from objstore.s3.acl import CANNED
 from objstore.s3.arguments import invalid_argument
+from objstore.s3.header_plan import SNOWBALL_HEADER
 from objstore.s3.request import Headers
 
 __all__ = [
@@ -101,7 +102,7 @@ WRITE_HEADERS: Final[Mapping[str, Rule]] = {
     f"{_LOCK}-event-hold-duration-years": _never,
     # Without append, ignoring it would overwrite the object with its own tail (s3 rule 8.3.1).
     "x-amz-write-offset-bytes": _never,
-    "x-amz-meta-snowball-auto-extract": _auto_extract,
+    SNOWBALL_HEADER: _auto_extract,
     **ACCESS_HEADERS,
 }
 """For everything that makes an object."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import Final
 from urllib.parse import urlencode
 
@@ -49,8 +48,6 @@ __all__ = [
 ]
 
 _ACCEPT_RANGES: Final = (b"Accept-Ranges", b"bytes")
-_NO_OVERRIDES: Final[Mapping[str, str]] = {}
-_DEFAULT_SYSTEM: Final = SystemMetadata()
 
 
 # --- reads ------------------------------------------------------------------------------------------------------
@@ -63,12 +60,32 @@ def object_head(output: ObjectHead, request: S3Request) -> Reply:
         return _not_modified(version, output.version_id)
     headers = _validators(version)
     headers.append(_ACCEPT_RANGES)
-    headers += _stored_headers(version.system, output.overrides)
-    headers += [_metadata_header(name, value) for name, value in version.user]
-    headers += version_header(output.version_id)
-    headers += checksum_headers(output.checksum)
-    if version.encryption is not None:
-        headers += encryption_headers(version.encryption, request)
+    system = version.system
+    if output.overrides or system != SystemMetadata(system.content_type):
+        headers += _stored_headers(system, output.overrides)
+    else:
+        headers.append((b"Content-Type", (system.content_type or DEFAULT_CONTENT_TYPE).encode()))
+    for name, value in version.user:
+        headers.append((f"x-amz-meta-{name}".encode(), encode_words(value).encode()))
+    if output.version_id is not None:
+        headers += version_header(output.version_id)
+    if output.checksum is not None:
+        headers += checksum_headers(output.checksum)
+    if version.encryption or version.tags or version.lock or version.storage_class != STANDARD:
+        headers += _attribute_headers(version, request)
+    if output.parts_count is not None:
+        headers.append((b"x-amz-mp-parts-count", b"%d" % output.parts_count))
+    if not output.is_partial:
+        return Reply(200, headers, b"", output.length)
+    if output.length:
+        text = content_range(output.start, output.length, version.size)
+        headers.append((b"Content-Range", text.encode()))
+    return Reply(206, headers, b"", output.length)
+
+
+def _attribute_headers(version: ObjectVersion, request: S3Request) -> HeaderPairs:
+    """Return the headers of the attributes that most objects lack."""
+    headers = encryption_headers(version.encryption, request)
     if version.storage_class != STANDARD:
         headers.append((b"x-amz-storage-class", shown_class(version.storage_class).encode()))
         if version.storage_class in ARCHIVES:
@@ -77,14 +94,7 @@ def object_head(output: ObjectHead, request: S3Request) -> Reply:
         headers.append((b"x-amz-tagging-count", b"%d" % len(version.tags)))
     if version.lock is not None:
         headers += lock_headers(version.lock)
-    if output.parts_count is not None:
-        headers.append((b"x-amz-mp-parts-count", b"%d" % output.parts_count))
-    if not output.is_partial:
-        return Reply(200, headers, content_length=output.length)
-    if output.length:
-        text = content_range(output.start, output.length, version.size)
-        headers.append((b"Content-Range", text.encode()))
-    return Reply(206, headers, content_length=output.length)
+    return headers
 
 
 def _not_modified(version: ObjectVersion, version_id: VersionId | None) -> Reply:
@@ -106,9 +116,7 @@ def _validators(version: ObjectVersion) -> HeaderPairs:
 
 def _stored_headers(system: SystemMetadata, overrides: tuple[tuple[str, str], ...]) -> HeaderPairs:
     """Return the system headers as stored, or as the request wants them instead (s3 rules 4.3.1, 4.4.1)."""
-    if not overrides and system == _DEFAULT_SYSTEM:
-        return [(b"Content-Type", DEFAULT_CONTENT_TYPE.encode())]
-    wanted = dict(overrides) if overrides else _NO_OVERRIDES
+    wanted = dict(overrides)
     stored = (
         (b"Content-Type", "content-type", system.content_type or DEFAULT_CONTENT_TYPE),
         (b"Cache-Control", "cache-control", system.cache_control),
@@ -125,10 +133,6 @@ def _stored_headers(system: SystemMetadata, overrides: tuple[tuple[str, str], ..
         elif value:
             headers.append((shown, value.encode()))
     return headers
-
-
-def _metadata_header(name: str, value: str) -> tuple[bytes, bytes]:
-    return f"x-amz-meta-{name}".encode(), encode_words(value).encode()
 
 
 def get_object_attributes(output: GetObjectAttributesOutput, _request: S3Request) -> Reply:
@@ -188,9 +192,12 @@ def _attribute_part(part: Part) -> str:
 def put_object(output: PutObjectOutput, request: S3Request) -> Reply:
     """Answer PutObject: headers only (s3 rule 4.4.6)."""
     headers = [(b"ETag", f'"{output.etag}"'.encode())]
-    headers += checksum_headers(output.checksum)
-    headers += version_header(output.version_id)
-    headers += encryption_headers(output.encryption, request)
+    if output.checksum is not None:
+        headers += checksum_headers(output.checksum)
+    if output.version_id is not None:
+        headers += version_header(output.version_id)
+    if output.encryption is not None:
+        headers += encryption_headers(output.encryption, request)
     return Reply(200, headers)
 
 

@@ -15,7 +15,6 @@ from objstore.s3.signature.outcome import (
     RegionPolicy,
 )
 from objstore.s3.signature.presigned import hoisted_headers
-from objstore.s3.signature.repeated import SignedForm
 
 __all__ = [
     "SIGNATURE_FIELDS",
@@ -28,7 +27,6 @@ __all__ = [
     "Payload",
     "PayloadMode",
     "RegionPolicy",
-    "SignedForm",
     "SignedParts",
     "SigningKey",
     "SigningKeyCache",

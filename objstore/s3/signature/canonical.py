@@ -4,25 +4,28 @@ The result is byte for byte the text that a correct S3 client signed (s3 rules 2
 *sent*: paths are not normalized and header values stay bytes. Validation, such as which headers must be signed and the allowed
 clock skew, is left to `v4` and `presigned`.
 
-S3 encodes a path once (other services twice) and removes no dot segments. In the common case the target has only unreserved
-characters and is already canonical, which one regular expression detects.
+S3 encodes a path once (other services twice) and removes no dot segments.
 """
 
 from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from operator import itemgetter
 from typing import Final, TypeAlias
 from urllib.parse import unquote_to_bytes
 
 import msgspec
 
+from objstore.s3.memo import Memo
+
 __all__ = [
+    "SIGNED_HEADERS",
     "HeaderPairs",
     "QueryPairs",
+    "SignedHeaders",
     "SignedParts",
-    "canonical_headers",
     "canonical_path",
     "canonical_query",
     "canonical_request",
@@ -39,7 +42,7 @@ QueryPairs: TypeAlias = list[tuple[bytes, bytes]]
 """Encoded name and encoded value in canonical spelling, in order of arrival."""
 
 
-class SignedParts(msgspec.Struct, frozen=True):
+class SignedParts(msgspec.Struct, frozen=True, gc=False):
     """What a signature may cover. All bytes are as received; the method is upper case."""
 
     method: str
@@ -55,6 +58,9 @@ class SignedParts(msgspec.Struct, frozen=True):
 _UNRESERVED: Final = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-._~"
 _PLAIN_PATH: Final = re.compile(rb"[A-Za-z0-9\-._~/]*")
 _PLAIN_COMPONENT: Final = re.compile(rb"[A-Za-z0-9\-._~]*")
+_CANONICAL_PARAMETER: Final = re.compile(rb"[\w.~-]*=[\w.~-]*(?:%2F[\w.~-]*)*")
+"""Most parameters are sent in canonical spelling, and escape nothing but slashes."""
+_PERCENT: Final = ord("%")
 _ENCODED: Final = tuple(
     bytes([byte]) if byte in _UNRESERVED else b"%%%02X" % byte for byte in range(256)
 )
@@ -70,7 +76,10 @@ def encode_component(raw: bytes) -> bytes:
 
 def decode_component(encoded: bytes) -> bytes:
     """Percent-decode once; a malformed escape stays as it is."""
-    return unquote_to_bytes(encoded) if b"%" in encoded else encoded
+    if _PERCENT not in encoded:
+        return encoded
+    decoded = encoded.replace(b"%2F", b"/")  # the only escape in a credential
+    return unquote_to_bytes(decoded) if _PERCENT in decoded else decoded
 
 
 def canonical_path(raw_path: bytes) -> bytes:
@@ -94,13 +103,15 @@ def query_pairs(query: bytes) -> QueryPairs:
     pairs: QueryPairs = []
     for parameter in query.split(b"&"):
         name, _, value = parameter.partition(b"=")
-        pairs.append((_canonical_component(name), _canonical_component(value)))
+        if _CANONICAL_PARAMETER.fullmatch(parameter) is None:
+            name, value = _canonical_component(name), _canonical_component(value)
+        pairs.append((name, value))
     return pairs
 
 
 def canonical_query(pairs: Iterable[tuple[bytes, bytes]]) -> bytes:
     """Sort encoded pairs by name, then value, bytewise, and join them; duplicates stay."""
-    return b"&".join([name + b"=" + value for name, value in sorted(pairs)])
+    return b"&".join(map(b"=".join, sorted(pairs)))
 
 
 def join_headers(headers: HeaderPairs) -> dict[bytes, bytes]:
@@ -114,15 +125,39 @@ def join_headers(headers: HeaderPairs) -> dict[bytes, bytes]:
     return {name: b",".join(values) for name, values in gathered.items()}
 
 
-def canonical_headers(names: Iterable[bytes], values: Mapping[bytes, bytes]) -> bytes:
-    """Return a line `name:value` for each name, values trimmed and white space folded (2.2.5).
+class SignedHeaders:
+    """A SignedHeaders list, prepared for building the canonical headers of many requests (s3 rule 2.2.5)."""
 
-    A signed header that did not arrive counts as empty, so the signature fails unless the client
-    signed it as empty.
-    """
-    return b"".join(
-        [b"%b:%b\n" % (name, b" ".join(values.get(name, b"").split())) for name in names]
-    )
+    __slots__ = ("_ordered", "_pick", "_template", "names", "text")
+
+    def __init__(self, sent: bytes) -> None:
+        ordered = self._ordered = sorted(sent.lower().split(b";"))
+        self.names = frozenset(ordered)
+        self.text = b";".join(ordered)
+        """The list as it is signed: lower case and sorted."""
+        self._template = b"".join([name.replace(b"%", b"%%") + b":%b\n" for name in ordered])
+        self._pick: Callable[[Mapping[bytes, bytes]], tuple[bytes, ...]] = (
+            itemgetter(*ordered) if len(ordered) > 1 else lambda headers: (headers[ordered[0]],)
+        )
+
+    def lines(self, headers: Mapping[bytes, bytes]) -> bytes:
+        """Return a line `name:value` for each name, with values trimmed and white space folded.
+
+        A signed header that did not arrive counts as empty, so the signature fails unless the client signed it as empty.
+        """
+        try:
+            values = self._pick(headers)
+        except KeyError:
+            values = tuple([headers.get(name, b"") for name in self._ordered])
+        # If folding leaves all values together unchanged, it leaves each of them unchanged.
+        joined = b" ".join(values)
+        if b" ".join(joined.split()) != joined:
+            values = tuple([b" ".join(value.split()) for value in values])
+        return self._template % values
+
+
+SIGNED_HEADERS: Final = Memo(SignedHeaders, key_size_max=512)
+"""Prepared lists by the text that the client sent."""
 
 
 def canonical_request(

@@ -7,6 +7,7 @@ framing.
 from __future__ import annotations
 
 import hmac
+from binascii import b2a_hex
 from collections.abc import Iterable
 from typing import Final
 
@@ -26,7 +27,7 @@ def chunk_string_to_sign(
     timestamp: bytes, scope: bytes, previous: bytes, data_sha256: bytes
 ) -> bytes:
     """Return the text that the signature of one chunk covers; the digest is raw."""
-    data_hash = data_sha256.hex().encode("ascii")
+    data_hash = b2a_hex(data_sha256)
     return b"\n".join((_PAYLOAD, timestamp, scope, previous, _EMPTY, data_hash))
 
 

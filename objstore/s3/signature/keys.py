@@ -39,13 +39,14 @@ def derive_signing_key(secret: str, *, date: str, region: str, service: str = SE
 class SigningKey:
     """A key ready for use: the two hashes of HMAC-SHA256 that depend on it alone are done once. Never print it."""
 
-    __slots__ = ("_inner", "_outer")
+    __slots__ = ("_inner", "_outer", "is_cached")
 
     def __init__(self, key: bytes) -> None:
         check(len(key) <= _HASH_BLOCK_BYTES, "a longer key of HMAC is hashed first")
         padded = key.ljust(_HASH_BLOCK_BYTES, b"\0")
         self._inner = hashlib.sha256(bytes([byte ^ 0x36 for byte in padded]))
         self._outer = hashlib.sha256(bytes([byte ^ 0x5C for byte in padded]))
+        self.is_cached = False
 
     def sign(self, text: bytes) -> bytes:
         """Return HMAC-SHA256 (RFC 2104) in lower-case hex.
@@ -57,7 +58,7 @@ class SigningKey:
         inner.update(text)
         outer = self._outer.copy()
         outer.update(inner.digest())
-        return outer.hexdigest().encode("ascii")
+        return outer.hexdigest().encode()
 
 
 class SigningKeyCache:
@@ -95,3 +96,4 @@ class SigningKeyCache:
         if len(keys) >= self._capacity:
             del keys[next(iter(keys))]
         keys[name] = key
+        key.is_cached = True

@@ -7,8 +7,10 @@ fields of a browser upload are examined later, when the form is read (`authentic
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from typing import Final
+
+import msgspec
 
 from objstore.model.errors import (
     AuthorizationQueryParametersError,
@@ -16,7 +18,14 @@ from objstore.model.errors import (
     InvalidArgument,
 )
 from objstore.model.instant import Instant
-from objstore.s3.signature.canonical import QueryPairs, SignedParts, join_headers, query_pairs
+from objstore.s3.memo import Memo
+from objstore.s3.signature.canonical import (
+    QueryPairs,
+    SignedParts,
+    canonical_query,
+    join_headers,
+    query_pairs,
+)
 from objstore.s3.signature.credentials import CredentialSource
 from objstore.s3.signature.form import authenticate_form
 from objstore.s3.signature.keys import SigningKeyCache
@@ -25,21 +34,42 @@ from objstore.s3.signature.outcome import (
     UNSIGNED,
     Anonymous,
     Authenticated,
-    Mechanism,
     RegionPolicy,
     parse_payload,
 )
 from objstore.s3.signature.presigned import PRESIGNED_MARKERS, authenticate_presigned
-from objstore.s3.signature.repeated import SignedForm
 from objstore.s3.signature.v2 import V2_MARKERS, authenticate_header_v2, authenticate_presigned_v2
 from objstore.s3.signature.v4 import authenticate_header
 from objstore.s3.signature.verify import Trust
 
-__all__ = ["Authenticator", "choose_mechanism", "is_presigned"]
+__all__ = ["Authenticator", "is_presigned"]
 
-_V4: Final = b"AWS4-HMAC-SHA256"
+_V4_PREFIX: Final = b"AWS4-HMAC-SHA256 "
 _V2: Final = b"AWS"
 _V4A: Final = b"AWS4-ECDSA-P256-SHA256"
+_V4_MARKER_NAMES: Final = frozenset(name.decode() for name in PRESIGNED_MARKERS)
+_V2_MARKER_NAMES: Final = frozenset(name.decode() for name in V2_MARKERS)
+
+
+class _Query(msgspec.Struct, frozen=True, gc=False):
+    """A query string as authentication reads it."""
+
+    pairs: QueryPairs
+    has_v4_signature: bool
+    has_v2_signature: bool
+    canonical: bytes
+    """Empty for a presigned URL, whose canonical query omits the signature."""
+
+
+def _parse_query(raw_query: bytes) -> _Query:
+    pairs = query_pairs(raw_query)
+    names = dict(pairs)
+    has_v4_signature = not PRESIGNED_MARKERS.isdisjoint(map(bytes.lower, names))
+    canonical = b"" if has_v4_signature else canonical_query(pairs)
+    return _Query(pairs, has_v4_signature, not V2_MARKERS.isdisjoint(names), canonical)
+
+
+_QUERIES: Final = Memo(_parse_query, key_size_max=32)
 
 
 class Authenticator:
@@ -67,19 +97,21 @@ class Authenticator:
         not proven (s3 rules 2.1 to 2.3). The body is not looked at.
         """
         headers = join_headers(parts.headers)
-        pairs = query_pairs(parts.query)
-        mechanism = choose_mechanism(headers, pairs)
-        if mechanism is Mechanism.V4_HEADER:
-            return authenticate_header(parts, headers, pairs, self._trust, now=now)
-        if mechanism is Mechanism.V4_PRESIGNED:
-            return authenticate_presigned(parts, headers, pairs, self._trust, now=now)
-        if mechanism is Mechanism.V2_PRESIGNED:
+        query = _QUERIES[parts.query]
+        authorization = headers.get(b"authorization")
+        if query.has_v4_signature or query.has_v2_signature:
+            _require_one_mechanism(query, authorization)
+            if query.has_v4_signature:
+                return authenticate_presigned(parts, headers, query.pairs, self._trust, now=now)
             return authenticate_presigned_v2(parts, headers, self._trust, now=now)
-        if mechanism is Mechanism.V2_HEADER:
-            if not self._allows_v2_header:
-                raise BadRequestError(MECHANISM_NOT_SUPPORTED)
-            return authenticate_header_v2(parts, headers, self._trust, now=now)
-        return _anonymous(headers)
+        if not authorization:
+            return _anonymous(headers)
+        if authorization.startswith(_V4_PREFIX):
+            return authenticate_header(parts, headers, query.canonical, self._trust, now=now)
+        _require_v2_header(authorization)
+        if not self._allows_v2_header:
+            raise BadRequestError(MECHANISM_NOT_SUPPORTED)
+        return authenticate_header_v2(parts, headers, self._trust, now=now)
 
     def authenticate_form(self, fields: Mapping[str, str]) -> Authenticated | Anonymous:
         """Verify the signature in the fields of a browser's upload; errors as `objstore.s3.signature.form` has them."""
@@ -93,62 +125,47 @@ class Authenticator:
         Errors as `authenticate`.
         """
         headers = join_headers(parts.headers)
-        pairs = query_pairs(parts.query)
+        query = _QUERIES[parts.query]
         digest = hashlib.sha256(body).hexdigest().encode("ascii")
         if b"authorization" not in headers:
-            if _query_mechanism(pairs) is not Mechanism.V4_PRESIGNED:
+            _require_one_mechanism(query, None)
+            if not query.has_v4_signature:
                 return None
             return authenticate_presigned(
-                parts, headers, pairs, self._trust, now=now, digest=digest
+                parts, headers, query.pairs, self._trust, now=now, digest=digest
             )
-        return authenticate_header(parts, headers, pairs, self._trust, now=now, payload_line=digest)
+        canonical = canonical_query(query.pairs)
+        return authenticate_header(
+            parts, headers, canonical, self._trust, now=now, payload_line=digest
+        )
 
-    def form_of(self, parts: SignedParts, fields: Sequence[bytes]) -> SignedForm:
-        """Return the form of a request that `authenticate` has verified by its header (see `SignedForm`)."""
-        return SignedForm(parts, self._trust, fields)
 
-
-def choose_mechanism(headers: dict[bytes, bytes], pairs: QueryPairs) -> Mechanism:
-    """Return the mechanism of a request.
-
-    Raises `InvalidArgument` for several at once or an unreadable Authorization header, and
-    `BadRequestError` for mechanisms that this store does not take (s3 rules 2.1.1, 2.1.2, 2.7.1).
-    """
-    authorization = headers.get(b"authorization", b"")
-    in_query = _query_mechanism(pairs) if pairs else Mechanism.ANONYMOUS
-    if not authorization:
-        return in_query
-    if in_query is not Mechanism.ANONYMOUS:
+def _require_one_mechanism(query: _Query, authorization: bytes | None) -> None:
+    """Reject a presigned URL that carries a second signature (s3 rule 2.1.1)."""
+    if query.has_v4_signature and query.has_v2_signature:
+        raise AuthorizationQueryParametersError(
+            "Only one auth mechanism allowed: the query carries the parameters of two."
+        )
+    if authorization:
         raise _bad_authorization(
             "Only one auth mechanism allowed; only the X-Amz-Algorithm query parameter, Signature "
             "query string parameter or the Authorization header should be specified",
             authorization,
         )
+
+
+def _require_v2_header(authorization: bytes) -> None:
+    """Reject an Authorization header that is unreadable or of an unsupported type (s3 rules 2.1.2, 2.7.1)."""
     kind, space, _ = authorization.partition(b" ")
     if not space:
         raise _bad_authorization(
             "Authorization header is invalid -- one and only one ' ' (space) required.",
             authorization,
         )
-    if kind == _V4:
-        return Mechanism.V4_HEADER
-    if kind == _V2:
-        return Mechanism.V2_HEADER
     if kind == _V4A:
         raise BadRequestError(MECHANISM_NOT_SUPPORTED)
-    raise _bad_authorization("Unsupported Authorization Type", authorization)
-
-
-def _query_mechanism(pairs: QueryPairs) -> Mechanism:
-    names = [name for name, _ in pairs]
-    presigned = not PRESIGNED_MARKERS.isdisjoint([name.lower() for name in names])
-    if not V2_MARKERS.isdisjoint(names):
-        if presigned:
-            raise AuthorizationQueryParametersError(
-                "Only one auth mechanism allowed: the query carries the parameters of two."
-            )
-        return Mechanism.V2_PRESIGNED
-    return Mechanism.V4_PRESIGNED if presigned else Mechanism.ANONYMOUS
+    if kind != _V2:
+        raise _bad_authorization("Unsupported Authorization Type", authorization)
 
 
 def is_presigned(names: Iterable[str]) -> bool:
@@ -156,9 +173,10 @@ def is_presigned(names: Iterable[str]) -> bool:
 
     Decoded, as the signature sees them: `X%2DAmz-Signature` is one too, and its `x-amz-*` neighbours count as headers.
     """
-    return any(
-        name.lower().encode() in PRESIGNED_MARKERS or name.encode() in V2_MARKERS for name in names
-    )
+    for name in names:  # noqa: SIM110 - a generator takes twice as long
+        if name.lower() in _V4_MARKER_NAMES or name in _V2_MARKER_NAMES:
+            return True
+    return False
 
 
 def _bad_authorization(text: str, authorization: bytes) -> InvalidArgument:

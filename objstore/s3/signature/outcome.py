@@ -5,11 +5,13 @@ Values only. `Authenticated` holds key material, which its text representation o
 
 from __future__ import annotations
 
+from binascii import a2b_hex
 from enum import Enum
 from typing import Final
 
 import msgspec
 
+from objstore.model.digests import EMPTY_SHA256
 from objstore.model.errors import BadRequestError, InvalidArgument
 from objstore.s3.signature.keys import SERVICE, SigningKey
 
@@ -44,22 +46,14 @@ class PayloadMode(Enum):
     STREAMING_SIGNED_TRAILER = "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER"
     STREAMING_UNSIGNED_TRAILER = "STREAMING-UNSIGNED-PAYLOAD-TRAILER"
 
-    @property
-    def is_chunked(self) -> bool:
-        """Whether the body is aws-chunked, whatever Content-Encoding says (s3 rule 2.4.1)."""
-        return self in _CHUNKED
-
-    @property
-    def is_signed_stream(self) -> bool:
-        """Whether every chunk carries a signature."""
-        return self in _SIGNED_STREAMS
+    def __init__(self, value: str) -> None:
+        self.is_chunked = value.startswith("STREAMING-")
+        """The body is aws-chunked, whatever Content-Encoding says (s3 rule 2.4.1)."""
+        self.is_signed_stream = value.startswith("STREAMING-AWS4-")
+        """Every chunk carries a signature."""
 
 
-_SIGNED_STREAMS: Final = (PayloadMode.STREAMING_SIGNED, PayloadMode.STREAMING_SIGNED_TRAILER)
-_CHUNKED: Final = (*_SIGNED_STREAMS, PayloadMode.STREAMING_UNSIGNED_TRAILER)
-
-
-class Payload(msgspec.Struct, frozen=True):
+class Payload(msgspec.Struct, frozen=True, gc=False):
     """The mode, and for SIGNED_HEX the 32 bytes that the SHA-256 of the body must equal."""
 
     mode: PayloadMode
@@ -68,16 +62,15 @@ class Payload(msgspec.Struct, frozen=True):
 
 UNSIGNED: Final = Payload(PayloadMode.UNSIGNED)
 
-_NAMED: Final = {
-    mode.value.encode("ascii"): Payload(mode)
-    for mode in PayloadMode
-    if mode is not PayloadMode.SIGNED_HEX
+_SIGNED_HEX: Final = PayloadMode.SIGNED_HEX
+_CONSTANTS: Final = {
+    EMPTY_SHA256.hex().encode(): Payload(_SIGNED_HEX, EMPTY_SHA256),
+    **{mode.value.encode(): Payload(mode) for mode in PayloadMode if mode is not _SIGNED_HEX},
 }
 _ECDSA: Final = (
     b"STREAMING-AWS4-ECDSA-P256-SHA256-PAYLOAD",
     b"STREAMING-AWS4-ECDSA-P256-SHA256-PAYLOAD-TRAILER",
 )
-_HEX_DIGITS: Final = frozenset(b"0123456789abcdefABCDEF")
 
 MECHANISM_NOT_SUPPORTED: Final = (
     "The authorization mechanism you have provided is not supported. Please use AWS4-HMAC-SHA256."
@@ -89,11 +82,14 @@ def parse_payload(value: bytes) -> Payload:
 
     Raises `InvalidArgument` for an unknown value and `BadRequestError` for the ECDSA forms.
     """
-    if len(value) == 64 and _HEX_DIGITS.issuperset(value):
-        return Payload(PayloadMode.SIGNED_HEX, bytes.fromhex(value.decode("ascii")))
-    named = _NAMED.get(value)
-    if named is not None:
-        return named
+    constant = _CONSTANTS.get(value)
+    if constant is not None:
+        return constant
+    if len(value) == 64:
+        try:
+            return Payload(_SIGNED_HEX, a2b_hex(value))
+        except ValueError:
+            pass
     if value in _ECDSA:
         raise BadRequestError(MECHANISM_NOT_SUPPORTED)
     raise InvalidArgument(
@@ -105,13 +101,13 @@ def parse_payload(value: bytes) -> Payload:
     )
 
 
-class Anonymous(msgspec.Struct, frozen=True):
+class Anonymous(msgspec.Struct, frozen=True, gc=False):
     """Nobody signed; the body may still announce its framing or digest."""
 
     payload: Payload
 
 
-class Authenticated(msgspec.Struct, frozen=True):
+class Authenticated(msgspec.Struct, frozen=True, gc=False):
     """A verified signature. What the holder of the key may do is decided elsewhere."""
 
     mechanism: Mechanism

@@ -8,7 +8,7 @@ precedence.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from typing import Final
 
 from objstore.model.errors import (
@@ -19,6 +19,7 @@ from objstore.model.errors import (
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.limits import CLOCK_SKEW_MS_MAX, PRESIGNED_EXPIRES_S_MAX
 from objstore.s3.signature.canonical import (
+    SIGNED_HEADERS,
     QueryPairs,
     SignedParts,
     canonical_query,
@@ -39,7 +40,6 @@ from objstore.s3.signature.verify import (
     Claim,
     Trust,
     check_all_signed,
-    signed_names_of,
     verify,
 )
 
@@ -60,8 +60,9 @@ PRESIGNED_MARKERS: Final = frozenset((b"x-amz-algorithm", b"x-amz-credential", b
 """Any of these names, in any case, makes a request a presigned one."""
 
 _SSE_C: Final = b"x-amz-server-side-encryption-customer-"
-_UNSIGNED: Final = (b"x-amz-content-sha256",)
-_UNSIGNED_WITH_SSE_C: Final = (*_UNSIGNED, _SSE_C + b"key", _SSE_C + b"key-md5")
+_SSE_C_ALGORITHM: Final = _SSE_C + b"algorithm"
+_UNSIGNED: Final = frozenset({b"x-amz-content-sha256"})
+_UNSIGNED_WITH_SSE_C: Final = _UNSIGNED | {_SSE_C + b"key", _SSE_C + b"key-md5"}
 """A signer can require SSE-C without knowing the key (s3 rule 2.3.7)."""
 _SIGNED_HEADERS: Final = re.compile(rb"[!-~]+")
 _EXPIRES: Final = re.compile(rb"-?[0-9]+")
@@ -94,16 +95,13 @@ def authenticate_presigned(
     signed_text = parameters[b"x-amz-signedheaders"]
     if _SIGNED_HEADERS.fullmatch(signed_text) is None:
         raise AuthorizationQueryParametersError("X-Amz-SignedHeaders is not a list of header names")
-    signed_names = signed_names_of(signed_text)
-    tolerated = _UNSIGNED_WITH_SSE_C if _SSE_C + b"algorithm" in signed_names else _UNSIGNED
-    check_all_signed(headers, signed_names, tolerated=tolerated)
-    payload_line, payload = _payload(parameters, headers, signed_names)
-    payload_line = digest or payload_line
-    query = canonical_query(
-        (name, value) for name, value in pairs if name.lower() != b"x-amz-signature"
-    )
+    signed = SIGNED_HEADERS[signed_text]
+    tolerated = _UNSIGNED_WITH_SSE_C if _SSE_C_ALGORITHM in signed.names else _UNSIGNED
+    check_all_signed(headers, signed.names | tolerated)
+    payload_line, payload = _payload(parameters, headers, signed.names)
+    query = canonical_query([pair for pair in pairs if pair[0].lower() != b"x-amz-signature"])
     signature = parameters[b"x-amz-signature"]
-    claim = Claim(scope, timestamp, signed_names, payload_line, query, signature)
+    claim = Claim(scope, timestamp, signed, digest or payload_line, query, signature)
     key = verify(parts, headers, claim, trust)
     token = parameters.get(b"x-amz-security-token", headers.get(b"x-amz-security-token"))
     return Authenticated(
@@ -130,7 +128,7 @@ def _parameters(pairs: QueryPairs) -> dict[bytes, bytes]:
                 f"{name.decode('ascii')} must appear in the query string only once"
             )
         found[lower] = decode_component(value)
-    if not all(found.get(name) for name in _REQUIRED):
+    if not all(map(found.get, _REQUIRED)):
         raise AuthorizationQueryParametersError(
             "Query-string authentication version 4 requires the X-Amz-Algorithm, X-Amz-Credential, "
             "X-Amz-Signature, X-Amz-Date, X-Amz-SignedHeaders, and X-Amz-Expires parameters."
@@ -181,7 +179,7 @@ def _expires_s(text: bytes) -> int:
 def _payload(
     parameters: Mapping[bytes, bytes],
     headers: Mapping[bytes, bytes],
-    signed_names: tuple[bytes, ...],
+    signed_names: Container[bytes],
 ) -> tuple[bytes, Payload]:
     """Return the line that was signed and how the body is to be read (s3 rule 2.3.5).
 
@@ -194,7 +192,7 @@ def _payload(
         signed = header
     line = b"UNSIGNED-PAYLOAD" if signed is None else signed
     payload = parse_payload(line)
-    if payload == UNSIGNED and header is not None:
+    if header is not None and payload == UNSIGNED:
         return line, parse_payload(header)
     return line, payload
 
@@ -212,7 +210,10 @@ def hoisted_headers(query: bytes) -> list[tuple[bytes, bytes]]:
     one URL write headers into the answers of other requests.
     """
     hoisted: list[tuple[bytes, bytes]] = []
-    for encoded_name, encoded_value in query_pairs(query):
+    others = [
+        term for term in query.split(b"&") if term.partition(b"=")[0].lower() not in _PARAMETERS
+    ]
+    for encoded_name, encoded_value in query_pairs(b"&".join(others)):
         name = encoded_name.lower()
         is_header = name.startswith(b"x-amz-") or name in _CONDITIONS
         if not is_header or name in _PARAMETERS or b"%" in name:

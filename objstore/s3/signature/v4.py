@@ -7,43 +7,28 @@ key, signature. The body is not read here; it is compared with its announced dig
 
 from __future__ import annotations
 
-import re
 from typing import Final
 
-from objstore.model.errors import (
-    BadRequestError,
-)
+from objstore.model.errors import BadRequestError
 from objstore.model.instant import Instant
-from objstore.s3.signature.canonical import QueryPairs, SignedParts, canonical_query
+from objstore.s3.signature.canonical import SIGNED_HEADERS, SignedHeaders, SignedParts
 from objstore.s3.signature.outcome import Authenticated, Mechanism, parse_payload
-from objstore.s3.signature.scope import HEADER_BLAME, parse_scope
-from objstore.s3.signature.timestamps import (
-    format_basic,
-    parse_basic,
-    parse_http_date,
-)
-from objstore.s3.signature.verify import (
-    Claim,
-    Trust,
-    check_all_signed,
-    check_request_time,
-    signed_names_of,
-    verify,
-)
+from objstore.s3.signature.scope import HEADER_BLAME, Scope, parse_scope
+from objstore.s3.signature.timestamps import format_basic, parse_basic, parse_http_date
+from objstore.s3.signature.verify import Claim, Trust, check_all_signed, check_request_time, verify
 
-__all__ = ["authenticate_header", "authorization_components"]
+__all__ = ["authenticate_header"]
 
-_USUAL: Final = re.compile(
-    rb"AWS4-HMAC-SHA256 +Credential=([!-+\--~]+), *"
-    rb"SignedHeaders=([!-+\--~]+), *Signature=([!-+\--~]+)"
-)
+_MECHANISM: Final = Mechanism.V4_HEADER
 _COMPONENTS: Final = (b"Credential", b"SignedHeaders", b"Signature")
+_PREFIX_BYTES_MAX: Final = 768
+_PREFIXES_MAX: Final = 1024
 
 
 def authenticate_header(
     parts: SignedParts,
     headers: dict[bytes, bytes],
-    pairs: QueryPairs,
+    canonical_query: bytes,
     trust: Trust,
     *,
     now: Instant,
@@ -53,20 +38,27 @@ def authenticate_header(
 
     `payload_line` is the hash of a body that was read already: only S3 has it in a header.
     """
-    credential, signed_text, signature = authorization_components(headers[b"authorization"])
-    scope = parse_scope(credential, trust.region, HEADER_BLAME)
+    authorization = headers[b"authorization"]
+    # Everything before the signature repeats in a client's requests for a day.
+    prefix, _, signature = authorization.rpartition(b"=")
+    known = trust.authorizations.get(prefix) if signature.isalnum() else None
+    if known is None:
+        scope, signed, signature = _parse_authorization(authorization, trust)
+    else:
+        scope, signed = known
     payload_line = payload_line or headers.get(b"x-amz-content-sha256")
     if payload_line is None:
         raise BadRequestError("Missing required header for this request: x-amz-content-sha256")
     payload = parse_payload(payload_line)
     timestamp = _check_date(headers, scope.date, now)
-    signed_names = signed_names_of(signed_text)
-    check_all_signed(headers, signed_names)
-    claim = Claim(scope, timestamp, signed_names, payload_line, canonical_query(pairs), signature)
+    check_all_signed(headers, signed.names)
+    claim = Claim(scope, timestamp, signed, payload_line, canonical_query, signature)
     key = verify(parts, headers, claim, trust)
+    if known is None:
+        _remember(prefix, claim, trust)
     token = headers.get(b"x-amz-security-token")
     return Authenticated(
-        Mechanism.V4_HEADER,
+        _MECHANISM,
         scope.access_key,
         payload,
         signature,
@@ -77,11 +69,8 @@ def authenticate_header(
     )
 
 
-def authorization_components(authorization: bytes) -> tuple[bytes, bytes, bytes]:
-    """Return credential, SignedHeaders and signature; raises `AuthorizationHeaderMalformed`."""
-    usual = _USUAL.fullmatch(authorization)
-    if usual is not None:
-        return usual.group(1), usual.group(2), usual.group(3)
+def _parse_authorization(authorization: bytes, trust: Trust) -> tuple[Scope, SignedHeaders, bytes]:
+    """Return scope, signed headers and signature. Raises `AuthorizationHeaderMalformed`."""
     found: dict[bytes, bytes] = {}
     for component in authorization.partition(b" ")[2].split(b","):
         name, equals, value = component.strip().partition(b"=")
@@ -92,7 +81,16 @@ def authorization_components(authorization: bytes) -> tuple[bytes, bytes, bytes]
     for name in _COMPONENTS:
         if name not in found:
             raise HEADER_BLAME.error(f"missing {name.decode('ascii')}.")
-    return found[b"Credential"], found[b"SignedHeaders"], found[b"Signature"]
+    scope = parse_scope(found[b"Credential"], trust.region, HEADER_BLAME)
+    return scope, SIGNED_HEADERS[found[b"SignedHeaders"]], found[b"Signature"]
+
+
+def _remember(prefix: bytes, claim: Claim, trust: Trust) -> None:
+    """Cache the parsed form of a verified Authorization header whose last component is the signature."""
+    if prefix.endswith((b",Signature", b", Signature")) and len(prefix) <= _PREFIX_BYTES_MAX:
+        if len(trust.authorizations) >= _PREFIXES_MAX:
+            trust.authorizations.clear()
+        trust.authorizations[prefix] = claim.scope, claim.signed
 
 
 def _check_date(headers: dict[bytes, bytes], credential_date: str, now: Instant) -> bytes:
@@ -101,7 +99,7 @@ def _check_date(headers: dict[bytes, bytes], credential_date: str, now: Instant)
     signed_at = parse_http_date(headers.get(b"date", b"")) if text is None else parse_basic(text)
     signed_at = check_request_time(signed_at, now)
     timestamp = format_basic(signed_at) if text is None else text
-    if timestamp[:8] != credential_date.encode("ascii"):
+    if timestamp[:8] != credential_date.encode():
         raise HEADER_BLAME.error(
             f'Invalid credential date "{credential_date}". This date is not the same as '
             f'X-Amz-Date: "{timestamp[:8].decode("ascii")}".'

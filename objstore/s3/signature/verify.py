@@ -1,16 +1,16 @@
 """SigV4 signature comparison, shared by Authorization headers and presigned URLs.
 
-The comparison takes constant time (s3 rule 2.1.5). After a mismatch it is retried with the path as sent (2.2.3) and with the host
-as the client may have known it (2.2.6). The error shows what the server computed, but never the correct signature. A signing key
-is cached only after it has verified a signature.
+The comparison takes constant time (s3 rule 2.1.5). It first uses the path as sent, which is what SDKs sign. After a mismatch it
+is retried with the canonical path (2.2.3) and with the host as the client may have known it (2.2.6). The error shows what the
+server computed, but never the correct signature. A signing key is cached only after it has verified a signature.
 """
 
 from __future__ import annotations
 
-import hmac
 import re
-from collections.abc import Iterable
-from functools import lru_cache
+from collections.abc import Container, Iterable
+from hashlib import sha256
+from hmac import compare_digest
 from itertools import product
 from typing import Final
 
@@ -26,11 +26,10 @@ from objstore.model.instant import Instant
 from objstore.model.limits import CLOCK_SKEW_MS_MAX
 from objstore.s3.errors import error_code
 from objstore.s3.signature.canonical import (
+    SignedHeaders,
     SignedParts,
-    canonical_headers,
     canonical_path,
     canonical_request,
-    hash_of_text,
 )
 from objstore.s3.signature.credentials import CredentialSource
 from objstore.s3.signature.keys import SigningKey, SigningKeyCache
@@ -49,7 +48,6 @@ __all__ = [
 ]
 
 ALGORITHM: Final = b"AWS4-HMAC-SHA256"
-_KNOWN_BYTES_MAX: Final = 512
 _DEFAULT_PORTS: Final = (b":80", b":443")
 _PORT: Final = re.compile(rb":[0-9]*\Z")
 _CODINGS: Final = (b"identity", b"gzip")
@@ -71,41 +69,27 @@ class Trust(msgspec.Struct, frozen=True):
     region: RegionPolicy = RegionPolicy()
     public_host: bytes = b""
     """What clients of a proxy sign, whatever host the proxy sends; empty where nobody said."""
+    authorizations: dict[bytes, tuple[Scope, SignedHeaders]] = msgspec.field(default_factory=dict)
+    """Parsed Authorization headers, by their text up to the signature. An entry holds no key and grants nothing."""
 
 
-class Claim(msgspec.Struct, frozen=True):
+class Claim(msgspec.Struct, frozen=True, gc=False):
     """What a request says about its own signature; nothing of it is believed yet."""
 
     scope: Scope
     timestamp: bytes
-    signed_names: tuple[bytes, ...]
-    """Lower case, ascending, each once."""
+    signed: SignedHeaders
     payload_line: bytes
     canonical_query: bytes
     signature: bytes
 
 
-def signed_names_of(text: bytes) -> tuple[bytes, ...]:
-    """Return the names of a SignedHeaders list in canonical order (s3 rule 2.2.5)."""
-    # Nobody has proven who he is yet: what is kept must be small.
-    return _known_names(text) if len(text) <= _KNOWN_BYTES_MAX else _names(text)
-
-
-def _names(text: bytes) -> tuple[bytes, ...]:
-    return tuple(sorted(text.lower().split(b";")))
-
-
-_known_names = lru_cache(maxsize=512)(_names)
-
-
-def check_all_signed(
-    headers: dict[bytes, bytes], signed_names: tuple[bytes, ...], *, tolerated: Iterable[bytes] = ()
-) -> None:
+def check_all_signed(headers: Iterable[bytes], signed: Container[bytes]) -> None:
     """Raise `AccessDenied` for an unsigned `host` or `x-amz-*` header (2.2.6, 2.2.7, 2.3.7)."""
-    signed = {*tolerated, *signed_names}
-    unsigned = [name for name in headers if name[:6] == b"x-amz-" and name not in signed]
-    if b"host" not in signed:
-        unsigned.insert(0, b"host")
+    unsigned = [] if b"host" in signed else [b"host"]
+    for name in headers:
+        if name not in signed and name[:6] == b"x-amz-":
+            unsigned.append(name)  # noqa: PERF401 - a comprehension is a function call in Python 3.11
     if unsigned:
         raise AccessDenied(
             "There were headers present in the request which were not signed",
@@ -128,7 +112,7 @@ def check_request_time(signed_at: Instant | None, now: Instant) -> Instant:
 
 def string_to_sign(timestamp: bytes, scope: bytes, request: bytes) -> bytes:
     """Return the text whose HMAC is the signature (s3 rule 2.2.12)."""
-    return b"\n".join((ALGORITHM, timestamp, scope, hash_of_text(request)))
+    return b"\n".join((ALGORITHM, timestamp, scope, sha256(request).hexdigest().encode()))
 
 
 def verify(
@@ -144,23 +128,38 @@ def verify(
     if secret is None:
         raise InvalidAccessKeyId(aws_access_key_id=scope.access_key)
     key = trust.keys.key_for(secret, date=scope.date, region=scope.region)
-    lines = canonical_headers(claim.signed_names, headers)
-    request = _request(parts, canonical_path(parts.raw_path), lines, claim)
-    to_sign = string_to_sign(claim.timestamp, scope.text, request)
-    matches = hmac.compare_digest(key.sign(to_sign), claim.signature)
+    signed = claim.signed
+    request = canonical_request(
+        parts.method,
+        parts.raw_path,
+        claim.canonical_query,
+        signed.lines(headers),
+        signed.text,
+        claim.payload_line,
+    )
+    expected = key.sign(string_to_sign(claim.timestamp, scope.text, request))
+    matches = compare_digest(expected, claim.signature)
     if not matches and not _matches_otherwise(parts, headers, claim, key, trust):
-        error = signature_mismatch(claim.signature, to_sign, scope.access_key, request)
-        if not _PROXY_HEADERS.isdisjoint(headers):
-            error.message = f"{error_code(error).message} {_PROXY_ADVICE}"
-        raise error
-    trust.keys.keep(key, secret=secret, date=scope.date, region=scope.region)
+        raise _mismatch(parts, headers, claim)
+    if not key.is_cached:
+        trust.keys.keep(key, secret=secret, date=scope.date, region=scope.region)
     return key
 
 
+def _mismatch(
+    parts: SignedParts, headers: dict[bytes, bytes], claim: Claim
+) -> SignatureDoesNotMatch:
+    request = _request(parts, canonical_path(parts.raw_path), claim.signed.lines(headers), claim)
+    to_sign = string_to_sign(claim.timestamp, claim.scope.text, request)
+    error = signature_mismatch(claim.signature, to_sign, claim.scope.access_key, request)
+    if not _PROXY_HEADERS.isdisjoint(headers):
+        error.message = f"{error_code(error).message} {_PROXY_ADVICE}"
+    return error
+
+
 def _request(parts: SignedParts, path: bytes, lines: bytes, claim: Claim) -> bytes:
-    signed = b";".join(claim.signed_names)
     return canonical_request(
-        parts.method, path, claim.canonical_query, lines, signed, claim.payload_line
+        parts.method, path, claim.canonical_query, lines, claim.signed.text, claim.payload_line
     )
 
 
@@ -177,13 +176,13 @@ def _matches_otherwise(
         # With a bucket in the host that arrived, the path that was signed would name another object.
         hosts += _spellings(trust.public_host)
     codings = [headers.get(b"accept-encoding", b"")]
-    if b"accept-encoding" in claim.signed_names:
+    if b"accept-encoding" in claim.signed.names:
         codings += _CODINGS
     # Some clients leave `=`, `:`, `@` and their like unescaped and sign what they send (2.2.3).
     paths = dict.fromkeys((canonical_path(parts.raw_path), parts.raw_path))
     for host, coding in product(dict.fromkeys(hosts), dict.fromkeys(codings)):
         written = {**headers, b"host": host, b"accept-encoding": coding}
-        lines = canonical_headers(claim.signed_names, written)
+        lines = claim.signed.lines(written)
         if _matches_a_path(parts, paths, lines, claim, key):
             return True
     return False
@@ -196,7 +195,7 @@ def _matches_a_path(
         to_sign = string_to_sign(
             claim.timestamp, claim.scope.text, _request(parts, path, lines, claim)
         )
-        if hmac.compare_digest(key.sign(to_sign), claim.signature):
+        if compare_digest(key.sign(to_sign), claim.signature):
             return True
     return False
 

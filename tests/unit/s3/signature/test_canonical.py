@@ -3,7 +3,7 @@
 import pytest
 
 from objstore.s3.signature.canonical import (
-    canonical_headers,
+    SignedHeaders,
     canonical_path,
     canonical_query,
     canonical_request,
@@ -63,12 +63,25 @@ def test_repeated_headers_join_in_order():
     """The name appears once, values trimmed and joined with a comma (s3 rule 2.2.5)."""
     headers = [(b"b", b" 1 "), (b"a", b"x"), (b"b", b""), (b"b", b"2  3")]
     assert join_headers(headers) == {b"b": b"1,,2  3", b"a": b"x"}
-    assert canonical_headers([b"a", b"b", b"c"], join_headers(headers)) == b"a:x\nb:1,,2 3\nc:\n"
+    assert SignedHeaders(b"a;b;c").lines(join_headers(headers)) == b"a:x\nb:1,,2 3\nc:\n"
+
+
+def test_signed_names_are_sorted_and_in_lower_case():
+    """See s3 rule 2.2.5."""
+    assert SignedHeaders(b"X-Amz-Date;HOST").text == b"host;x-amz-date"
+
+
+@pytest.mark.parametrize("value", [b"", b" ", b" x", b"x ", b"x  y", b"x\ty", b"x y", b"%b"])
+@pytest.mark.parametrize("name", [b"a%", b"b", b"c"])
+def test_white_space_is_folded_in_any_position(name, value):
+    headers = {b"a%": b"1", b"b": b"2", b"c": b"3", name: value}
+    expected = b"".join(b"%b:%b\n" % (n, b" ".join(v.split())) for n, v in headers.items())
+    assert SignedHeaders(b"c;b;a%").lines(headers) == expected
 
 
 def test_folded_continuation_cannot_forge_a_line():
     """A value with a line break would otherwise add a header to the signed text."""
-    assert canonical_headers([b"a"], {b"a": b"1\r\nb:2"}) == b"a:1 b:2\n"
+    assert SignedHeaders(b"a").lines({b"a": b"1\r\nb:2"}) == b"a:1 b:2\n"
 
 
 def test_shape_of_the_canonical_request():

@@ -356,7 +356,7 @@ def test_signatures_are_compared_in_constant_time(monkeypatch):
         compared.append((left, right))
         return real(left, right)
 
-    monkeypatch.setattr(verify.hmac, "compare_digest", spy)
+    monkeypatch.setattr(verify, "compare_digest", spy)
     good = signed()
     authenticate(good)
     provided = header(good, b"authorization").rpartition(b"=")[2]
@@ -521,3 +521,39 @@ def test_huge_inputs_are_refused_in_linear_time():
             authenticate(changed(parts, b"authorization", value))
     many = [*parts.headers, *[(b"x-dup", b"v")] * 50_000]
     assert authenticate(SignedParts("PUT", parts.raw_path, b"", many)).access_key == ACCESS_KEY
+
+
+def test_a_cached_authorization_header_grants_nothing():
+    """After a request was verified, one with the same credential and signed headers is still checked in full."""
+    secrets = {ACCESS_KEY: SECRET}
+    users = Users()
+    users.secret_of = secrets.get
+    authenticator = Authenticator(users, SigningKeyCache())
+    good = signed()
+    authorization = header(good, b"authorization")
+    for parts, error in [
+        (changed(good, b"authorization", authorization[:-64] + b"0" * 64), SignatureDoesNotMatch),
+        (changed(good, b"authorization", authorization + b",x"), AuthorizationHeaderMalformed),
+        (changed(good, b"authorization", authorization[:-64]), AuthorizationHeaderMalformed),
+        (changed(good, b"x-amz-acl", b"public-read"), AccessDenied),
+        (changed(good, b"host", b"elsewhere"), SignatureDoesNotMatch),
+    ]:
+        authenticator.authenticate(good, now=NOW)
+        with pytest.raises(error):
+            authenticator.authenticate(parts, now=NOW)
+    with pytest.raises(RequestTimeTooSkewed):
+        authenticator.authenticate(good, now=Instant(NOW + 3_600_000))
+    secrets[ACCESS_KEY] = "rotated"
+    with pytest.raises(SignatureDoesNotMatch):
+        authenticator.authenticate(good, now=NOW)
+    secrets.clear()
+    with pytest.raises(InvalidAccessKeyId):
+        authenticator.authenticate(good, now=NOW)
+
+
+def test_the_cache_of_authorization_headers_is_bounded(monkeypatch):
+    monkeypatch.setattr("objstore.s3.signature.v4._PREFIXES_MAX", 2)
+    authenticator = Authenticator(Users(), SigningKeyCache())
+    for name in ("a", "b", "c", "d" * 1000):
+        authenticator.authenticate(signed(headers=[(f"x-amz-meta-{name}", "1")]), now=NOW)
+    assert len(authenticator._trust.authorizations) == 1

@@ -8,15 +8,8 @@ from objstore.model.errors import AccessDenied
 from objstore.s3.signature.verify import (
     check_all_signed,
     signature_mismatch,
-    signed_names_of,
     string_to_sign,
 )
-
-
-def test_signed_names_are_brought_into_order():
-    """Lower case and ascending, whatever came (s3 rule 2.2.5)."""
-    assert signed_names_of(b"host;x-amz-date") == (b"host", b"x-amz-date")
-    assert signed_names_of(b"X-Amz-Date;HOST") == (b"host", b"x-amz-date")
 
 
 def test_only_amz_headers_and_host_must_be_signed():
