@@ -63,7 +63,7 @@ async def list_accessible(
 def _is_accessible(context: AuthorizationContext, bucket: BucketRecord) -> bool:
     for name, prefix in (("ListObjectsV2", ""), ("GetBucketLocation", None)):
         operation = OPERATIONS_BY_NAME[name]
-        probe = context._replace(operation=operation, bucket=bucket, prefix=prefix)
+        probe = replace(context, operation=operation, bucket=bucket, prefix=prefix)
         try:
             if decision_on(probe, operation.action.lower()).is_allowed:
                 return True

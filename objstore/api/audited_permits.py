@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from msgspec.structs import replace
+
 from objstore.model.errors import AccessDenied
 from objstore.model.names import ObjectKey, VersionId
 from objstore.model.objects import BucketRecord
@@ -43,14 +45,14 @@ class AuditedPermits(Permits):
         self._is_authorized = True
 
     async def to_touch(self, key: ObjectKey, version_id: str | None, etag: str | None) -> None:
-        context = self._asked._replace(key=key, version_id=version_id, entry_etag=etag)
+        context = replace(self._asked, key=key, version_id=version_id, entry_etag=etag)
         with self._logged(context, _action(context.operation, version_id)):
             await super().to_touch(key, version_id, etag)
 
     async def to_copy(
         self, bucket: BucketRecord, key: ObjectKey, version_id: VersionId | None
     ) -> None:
-        context = self._asked._replace(bucket=bucket, key=key, version_id=version_id)
+        context = replace(self._asked, bucket=bucket, key=key, version_id=version_id)
         with self._logged(context, "s3:GetObjectVersion" if version_id else "s3:GetObject"):
             await super().to_copy(bucket, key, version_id)
 

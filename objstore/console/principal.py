@@ -79,7 +79,9 @@ class AdminPrincipal:
     ) -> bool:
         """Tell whether an S3 action is allowed on an object. Its owner, ACL and tags are read if a policy depends on them."""
         context = self._context(_operation_of(action, "GetObject"), bucket)
-        permits = Permits(context._replace(key=key, version_id=version_id), find_version)
+        permits = Permits(
+            msgspec.structs.replace(context, key=key, version_id=version_id), find_version
+        )
         try:
             await permits.to_perform(action.lower())
         except (AccessDenied, FactAway, NoSuchKey):
