@@ -37,9 +37,14 @@ class FrameStream:
         self._sending: list[bytes | bytearray] = []
 
     @property
+    def unsent_bytes(self) -> int:
+        """What earlier loop iterations have sent and the socket has not accepted yet."""
+        return self._writer.transport.get_write_buffer_size()
+
+    @property
     def is_congested(self) -> bool:
         """Tell whether the other side is behind with reading: wait for `room` before sending more."""
-        return self._writer.transport.get_write_buffer_size() > _CONGESTED_BYTES
+        return self.unsent_bytes > _CONGESTED_BYTES
 
     async def receive(self) -> list[Frame]:
         """Return the next whole frames, none at the end of the stream; raise `OSError` or `CorruptRecord`."""

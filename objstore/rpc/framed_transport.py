@@ -17,9 +17,11 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
+from math import inf
+from typing import Any, Final, NamedTuple, TypeVar
 
 from objstore import tracing
 from objstore.model.errors import (
@@ -30,6 +32,7 @@ from objstore.model.errors import (
     Unavailable,
     UnknownFormat,
 )
+from objstore.model.limits import MIB
 from objstore.rpc.frame_stream import FrameStream
 from objstore.rpc.frames import (
     PROTOCOL_VERSION,
@@ -40,9 +43,19 @@ from objstore.rpc.frames import (
     Hello,
     Request,
 )
+from objstore.rpc.method import Method
+from objstore.rpc.router import Deferred
 from objstore.rpc.tcp import handed_over
 
 __all__ = ["FramedConnection", "Handler", "TransportLimits", "connect", "shake_hands"]
+
+T = TypeVar("T")
+R = TypeVar("R")
+
+_EXPIRY_INTERVAL_S: Final = 0.01
+"""The shortest time between two scans for expired calls."""
+_READ_AHEAD_BYTES: Final = MIB
+"""With the default limit, a burst of commands would pause and resume the socket."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,11 +64,21 @@ class TransportLimits:
 
     requests_max: int = 4_096
     """Callers that may wait on this side, and requests of the other side that are under way at the same time."""
+    unsent_bytes_max: int = 64 * MIB
+    """The size of the send buffer beyond which `submit` raises `SlowDown`."""
     handshake_s: float = 10.0
 
 
 Handler = Callable[[str, bytes], Awaitable[bytes]]
 """Serves one request: method name and body -> response body. Usually `Router.handle`."""
+
+
+class _Call(NamedTuple):
+    """A request that waits for its response."""
+
+    response: asyncio.Future[Any]
+    decode: Callable[[bytes], Any]
+    deadline: float
 
 
 class FramedConnection:
@@ -77,131 +100,206 @@ class FramedConnection:
         self._handle = handle
         self._limits = limits
         self._early = early
+        self._loop = asyncio.get_running_loop()
         self._last_id = 0
-        self._waiting: dict[int, asyncio.Future[bytes]] = {}
-        self._serving: dict[int, asyncio.Task[None]] = {}
+        self._waiting: dict[int, _Call] = {}
+        self._timer: asyncio.TimerHandle | None = None
+        """One timer serves the deadlines of all calls."""
+        self._timer_due = inf
+        self._serving: dict[int, asyncio.Future[Any]] = {}
         self._slots = asyncio.Semaphore(limits.requests_max)
+
+    # --- calls to the other side
 
     async def call(self, method: str, body: bytes = b"", *, deadline_s: float) -> bytes:
         """Return the response body. The module docstring lists the errors."""
-        if self.closed.is_set():
-            raise _lost(self.peer)
-        if len(self._waiting) >= self._limits.requests_max:
-            raise SlowDown
-        self._last_id += 1
-        request_id = self._last_id
-        loop = asyncio.get_running_loop()
-        response: asyncio.Future[bytes] = loop.create_future()
-        self._waiting[request_id] = response
-        # A timer of its own: asyncio.timeout costs a call several times as much.
-        timer = loop.call_later(deadline_s, self._expire, request_id)
+        request_id, response = self._expect(bytes, deadline_s)
         try:
             if self._stream.is_congested:
-                await self._enter(deadline_s)
+                await self._wait_for_room(deadline_s)
             self._stream.send(Request(request_id, method, body, tracing.traceparent()))
             return await response
         except asyncio.CancelledError:
             self._stream.send(Cancel(request_id))
             raise
         finally:
-            timer.cancel()
-            del self._waiting[request_id]
+            self._waiting.pop(request_id, None)
+            response.cancel()  # If it has an error that was never awaited, this keeps asyncio from logging it.
 
-    async def _enter(self, deadline_s: float) -> None:
-        """Wait until the other side takes more."""
+    def submit(self, method: Method[T, R], request: T) -> asyncio.Future[R]:
+        """Like `Method.call`, but send the request at once and return a future. Cancelling it does not cancel the handler.
+
+        Raises `SlowDown` instead of waiting if the other side is far behind.
+        """
+        if self._stream.unsent_bytes > self._limits.unsent_bytes_max:
+            raise SlowDown
+        body = method.request.encode(request)
+        request_id, response = self._expect(method.decode_response, method.timeout_s)
         try:
-            async with asyncio.timeout(deadline_s):
+            self._stream.send(Request(request_id, method.name, body, tracing.traceparent()))
+        except CorruptRecord:
+            del self._waiting[request_id]
+            raise
+        return response
+
+    def _expect(
+        self, decode: Callable[[bytes], R], timeout_s: float
+    ) -> tuple[int, asyncio.Future[R]]:
+        """Return the ID of a new request and the future of its response."""
+        if self.closed.is_set():
+            raise _lost(self.peer)
+        if len(self._waiting) >= self._limits.requests_max:
+            raise SlowDown
+        self._last_id += 1
+        response: asyncio.Future[R] = self._loop.create_future()
+        deadline = self._loop.time() + timeout_s
+        self._waiting[self._last_id] = _Call(response, decode, deadline)
+        if deadline < self._timer_due:
+            self._set_timer(deadline)
+        return self._last_id, response
+
+    async def _wait_for_room(self, timeout_s: float) -> None:
+        try:
+            async with asyncio.timeout(timeout_s):
                 await self._stream.room()
         except TimeoutError:
             raise Unavailable("the peer is not accepting requests", peer=self.peer) from None
 
-    def _expire(self, request_id: int) -> None:
-        response = self._pending(request_id)
-        if response is not None:
+    def _set_timer(self, due: float) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer_due = due
+        self._timer = None if due == inf else self._loop.call_at(due, self._expire)
+
+    def _expire(self) -> None:
+        now = max(self._loop.time(), self._timer_due)
+        for request_id in [key for key, call in self._waiting.items() if call.deadline <= now]:
             self._stream.send(Cancel(request_id))
-            response.set_exception(
-                Unavailable("the request timed out: the outcome is unknown", peer=self.peer)
-            )
+            error = Unavailable("the request timed out: the outcome is unknown", peer=self.peer)
+            self._fail(request_id, error)
+        earliest = min((call.deadline for call in self._waiting.values()), default=inf)
+        self._set_timer(max(earliest, now + _EXPIRY_INTERVAL_S))
+
+    def _complete(self, request_id: int, body: bytes) -> None:
+        call = self._waiting.pop(request_id, None)
+        if call is not None and not call.response.done():
+            try:
+                call.response.set_result(call.decode(body))
+            except Unavailable as malformed:
+                call.response.set_exception(malformed)
+
+    def _fail(self, request_id: int, error: ObjstoreError) -> None:
+        call = self._waiting.pop(request_id, None)
+        if call is not None and not call.response.done():
+            call.response.set_exception(error)
+
+    # --- the stream
 
     def close(self) -> None:
         """End the stream after what is already on its way out."""
         self._stream.close()
 
     async def run(self) -> None:
-        """Serve the stream until it ends, whoever ends it; raises nothing but cancellation."""
+        """Serve the stream until either side ends it. Raises nothing but cancellation."""
         try:
-            async with asyncio.TaskGroup() as group:
-                try:
-                    await self._read(group)
-                finally:
-                    self._end()
+            await self._read()
         finally:
-            self._stream.close()
+            try:
+                self._end()
+                await asyncio.gather(*self._serving.values(), return_exceptions=True)
+            finally:
+                self._stream.close()
 
-    async def _read(self, group: asyncio.TaskGroup) -> None:
-        try:
+    async def _read(self) -> None:
+        # A stream that cannot be decoded is treated like one that broke.
+        with suppress(OSError, CorruptRecord):
             frames = self._early or await self._stream.receive()
             while frames:
                 for frame in frames:
-                    await self._take(frame, group)
+                    if isinstance(frame, Request):
+                        await self._slots.acquire()
+                        self._serve(frame)
+                    else:
+                        self._take(frame)
                 frames = await self._stream.receive()
-        except (OSError, CorruptRecord):
-            # A stream that cannot be understood is as lost as one that broke: all who wait are told so.
-            return
 
-    def _end(self) -> None:
-        self.closed.set()
-        for response in self._waiting.values():
-            if not response.done():
-                response.set_exception(_lost(self.peer))
-        for task in self._serving.values():
-            task.cancel()
-
-    async def _take(self, frame: Frame, group: asyncio.TaskGroup) -> None:
+    def _take(self, frame: Answer | Failure | Cancel | Hello) -> None:
         match frame:
-            case Answer(request_id, body):
-                if (response := self._pending(request_id)) is not None:
-                    response.set_result(body)
-            case Failure(request_id):
-                if (response := self._pending(request_id)) is not None:
-                    response.set_exception(frame.error())
-            case Request():
-                await self._slots.acquire()
-                task = group.create_task(self._serve(frame))
-                self._serving[frame.request_id] = task
-                task.add_done_callback(partial(self._served, frame.request_id))
-            case Cancel(request_id):
-                if (work := self._serving.get(request_id)) is not None:
+            case Answer():
+                self._complete(frame.request_id, frame.body)
+            case Failure():
+                self._fail(frame.request_id, frame.error())
+            case Cancel():
+                if (work := self._serving.get(frame.request_id)) is not None:
                     work.cancel()
             case Hello():
                 raise CorruptRecord("the peer sent a second handshake")
 
-    def _pending(self, request_id: int) -> asyncio.Future[bytes] | None:
-        response = self._waiting.get(request_id)
-        return None if response is None or response.done() else response
+    def _end(self) -> None:
+        self.closed.set()
+        self._set_timer(inf)
+        for request_id in list(self._waiting):
+            self._fail(request_id, _lost(self.peer))
+        for work in self._serving.values():
+            work.cancel()
 
-    async def _serve(self, request: Request) -> None:
-        reply: Frame
+    # --- requests of the other side
+
+    def _serve(self, request: Request) -> None:
+        """Start the handler. A callback sends its response, so a `Deferred` needs no task."""
         try:
-            with tracing.remote_span(request.method, request.traceparent):
-                body = await self._handle(request.method, request.body)
-            reply = Answer(request.request_id, body)
-        except ObjstoreError as error:
-            reply = Failure.of(request.request_id, error)
-        except Exception as error:  # noqa: BLE001 - whatever it is, the caller must hear of it
-            reply = Failure.of(request.request_id, InvariantError(f"{request.method}: {error!r}"))
-        if self._stream.is_congested:
-            await self._stream.room()
+            if request.traceparent:
+                pending: Awaitable[bytes] = self._traced(request)
+            else:
+                pending = self._handle(request.method, request.body)
+        except Exception as error:  # noqa: BLE001 - the caller gets every error
+            self._send_response(request, _failure(request, error))
+            return
+        if not isinstance(pending, Deferred):
+            task = asyncio.ensure_future(pending)  # noqa: TID251 - `run` cancels and awaits it
+            pending = Deferred(task, bytes)
+        self._serving[request.request_id] = pending.future
+        pending.future.add_done_callback(partial(self._respond, request, pending.encode))
+
+    async def _traced(self, request: Request) -> bytes:
+        with tracing.remote_span(request.method, request.traceparent):
+            return await self._handle(request.method, request.body)
+
+    def _respond(
+        self, request: Request, encode: Callable[[T], bytes], work: asyncio.Future[T]
+    ) -> None:
+        if work.cancelled():
+            self._release(request)
+            return
         try:
-            self._stream.send(reply)
-        except CorruptRecord as error:  # the stream and its other requests are as well as before
+            response: Frame = Answer(request.request_id, encode(work.result()))
+        except Exception as error:  # noqa: BLE001 - the caller gets every error
+            response = _failure(request, error)
+        self._send_response(request, response)
+
+    def _send_response(self, request: Request, response: Frame) -> None:
+        """Send at once. While the other side is behind with reading, the request keeps its slot, which bounds the buffer."""
+        try:
+            self._stream.send(response)
+        except CorruptRecord as error:  # This does not affect the stream or its other requests.
             large = InvariantError(f"the response to {request.method} is too large: {error}")
             self._stream.send(Failure.of(request.request_id, large))
+        if self._stream.is_congested and not self.closed.is_set():
+            draining = self._loop.create_task(self._stream.room())
+            self._serving[request.request_id] = draining
+            draining.add_done_callback(lambda _: self._release(request))
+        else:
+            self._release(request)
 
-    def _served(self, request_id: int, _task: asyncio.Task[None]) -> None:
-        # Not in the task itself: one that is cancelled before its first step never runs.
+    def _release(self, request: Request) -> None:
+        self._serving.pop(request.request_id, None)
         self._slots.release()
-        del self._serving[request_id]
+
+
+def _failure(request: Request, error: Exception) -> Failure:
+    if not isinstance(error, ObjstoreError):
+        error = InvariantError(f"{request.method}: {error!r}")
+    return Failure.of(request.request_id, error)
 
 
 async def shake_hands(
@@ -238,7 +336,9 @@ async def connect(
 ) -> AsyncIterator[FramedConnection]:
     """Open the stream of a connected socket for the length of the block; raise `Unavailable` or `UnknownFormat`."""
     with handed_over(connected):
-        stream = FrameStream(*await asyncio.open_unix_connection(sock=connected))
+        stream = FrameStream(
+            *await asyncio.open_unix_connection(sock=connected, limit=_READ_AHEAD_BYTES)
+        )
     try:
         local = Hello(PROTOCOL_VERSION, cluster_id, name)
         connection = await shake_hands(stream, local, handle, limits)

@@ -89,7 +89,8 @@ class _Declaration(Generic[Request, Response]):
     def response(self) -> Codec[Response]:
         return _default_codec(get_args(self.__orig_class__)[1])
 
-    def _decode_response(self, data: Buffer) -> Response:
+    def decode_response(self, data: Buffer) -> Response:
+        """Raises `Unavailable` for a malformed response, because the outcome is unknown."""
         try:
             return self.response.decode(data)
         except Exception as error:
@@ -105,7 +106,7 @@ class Method(_Declaration[Request, Response]):
         body = self.request.encode(request)
         deadline_s = self.timeout_s if timeout_s is None else timeout_s
         with tracing.span(self.name, "client"):
-            return self._decode_response(await client.call(self.name, body, deadline_s=deadline_s))
+            return self.decode_response(await client.call(self.name, body, deadline_s=deadline_s))
 
     async def broadcast(
         self, clients: Iterable[AnyClient], request: Request, *, timeout_s: float | None = None
@@ -134,10 +135,8 @@ class SizedMethod(_Declaration[Request, Response]):
         with tracing.span(self.name, "client"):
             if len(body) > framed_bytes_max:
                 _, payload = await node.exchange(self.name, b"", [body], deadline_s=self.timeout_s)
-                return self._decode_response(payload)
-            return self._decode_response(
-                await node.call(self.name, body, deadline_s=self.timeout_s)
-            )
+                return self.decode_response(payload)
+            return self.decode_response(await node.call(self.name, body, deadline_s=self.timeout_s))
 
 
 class BulkMethod(_Declaration[Request, Response]):
@@ -151,7 +150,7 @@ class BulkMethod(_Declaration[Request, Response]):
             body, received = await client.exchange(
                 self.name, body, payload, deadline_s=self.timeout_s
             )
-        return self._decode_response(body), received
+        return self.decode_response(body), received
 
 
 def _default_codec(kind: Any) -> Codec[Any]:

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, Final, TypeAlias, TypeVar
+import asyncio
+from collections.abc import Awaitable, Callable, Generator, Sequence
+from dataclasses import dataclass
+from typing import Any, Final, Generic, TypeAlias, TypeVar
 
 from objstore.model.errors import InvariantError, ObjstoreError, Unavailable
 from objstore.rpc.client import Buffer
 from objstore.rpc.method import BulkMethod, Codec, Method, SizedMethod
 
-__all__ = ["Router", "is_unknown_method"]
+__all__ = ["Deferred", "Router", "is_unknown_method"]
 
 Request = TypeVar("Request")
 Response = TypeVar("Response")
@@ -19,6 +21,17 @@ _UNKNOWN_METHOD: Final = "the node does not offer this, or not yet"
 _Route: TypeAlias = tuple[Codec[Any], Callable[..., Awaitable[Any]], Codec[Any]]
 
 
+@dataclass(slots=True)
+class Deferred(Generic[Response]):
+    """A response body that depends only on a future. A transport can use a callback instead of awaiting it in a task."""
+
+    future: asyncio.Future[Response]
+    encode: Callable[[Response], bytes]
+
+    def __await__(self) -> Generator[Any, None, bytes]:
+        return self.encode((yield from self.future.__await__()))
+
+
 class Router:
     """The methods that one process serves. Methods can be registered while it serves."""
 
@@ -26,6 +39,7 @@ class Router:
         self._framed: dict[str, _Route] = {}
         self._bulk: dict[str, _Route] = {}
         self._sized: set[str] = set()
+        self._deferred: dict[str, Callable[[Buffer], Deferred[Any]]] = {}
 
     def register(
         self,
@@ -37,6 +51,16 @@ class Router:
         self._framed[method.name] = method.request, handler, method.response
         if isinstance(method, SizedMethod):
             self._sized.add(method.name)
+
+    def register_deferred(
+        self,
+        method: Method[Request, Response],
+        handler: Callable[[Request], asyncio.Future[Response]],
+    ) -> None:
+        """Like `register`, for a handler that only queues work and returns its future. It runs without a task."""
+        self.register(method, handler)
+        decode, encode = method.request.decode, method.response.encode
+        self._deferred[method.name] = lambda body: Deferred(handler(decode(body)), encode)
 
     def register_bulk(
         self,
@@ -51,11 +75,15 @@ class Router:
         """Return a router with the same handlers, to which those of a single connection can be added."""
         copy = Router()
         copy._framed, copy._bulk = self._framed.copy(), self._bulk.copy()
-        copy._sized = self._sized.copy()
+        copy._sized, copy._deferred = self._sized.copy(), self._deferred.copy()
         return copy
 
-    async def handle(self, name: str, body: Buffer) -> bytes:
+    def handle(self, name: str, body: Buffer) -> Awaitable[bytes]:
         """Serve a request of a framed connection. The transport turns any exception into an error response."""
+        start = self._deferred.get(name)
+        return self._run(name, body) if start is None else start(body)
+
+    async def _run(self, name: str, body: Buffer) -> bytes:
         request, handler, response = self._framed.get(name) or _unknown(name)
         return response.encode(await handler(request.decode(body)))
 

@@ -13,15 +13,23 @@ from __future__ import annotations
 
 import mmap
 import os
-from typing import Final
+from typing import Final, Protocol
 
 from objstore import machine
 from objstore.model.errors import Unavailable
 
-__all__ = ["WORDS_COUNT", "PageReader", "SharedPage"]
+__all__ = ["WORDS_COUNT", "PageReader", "SharedPage", "Words"]
 
 WORDS_COUNT: Final = 512
 _WORD_BYTES: Final = 8
+
+
+class Words(Protocol):
+    """The read side of a shared page."""
+
+    def __getitem__(self, index: int) -> int:
+        """Return a word. Raises `Unavailable` if the main process has exited."""
+        ...
 
 
 class SharedPage:

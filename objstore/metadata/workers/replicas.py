@@ -15,7 +15,6 @@ from typing import Final
 
 import apsw
 
-from objstore.cluster.control.proxy_store import Words
 from objstore.metadata.lookups import Store
 from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.metadata.replicas.trust import is_unreadable
@@ -31,7 +30,8 @@ from objstore.metadata.workers.serving_board import (
 from objstore.metadata.workers.writer import RemoteWriter
 from objstore.model.errors import DriveUnavailable, ObjstoreError, StorageFull, Unavailable
 from objstore.model.names import PartitionId
-from objstore.rpc.client import Client
+from objstore.rpc.framed_transport import FramedConnection
+from objstore.rpc.shared_page import Words
 
 __all__ = ["FollowedReplicas", "FollowedStore"]
 
@@ -51,7 +51,7 @@ class FollowedStore:
 class FollowedReplicas:
     """Who serves which partition. Use from one event loop."""
 
-    def __init__(self, page: Words, main: Client) -> None:
+    def __init__(self, page: Words, main: FramedConnection) -> None:
         self._page = page
         self._main = main
         self._writer = RemoteWriter(main)

@@ -2,24 +2,31 @@
 
 A command joins the main process's group commit and returns after COMMIT, so every process sees it from then on. A lost connection
 raises `Unavailable`: the outcome is unknown.
+
+The commands of one loop iteration share one system call, and so do the results of one commit. A command needs no task or timer in
+either process. Each has its own frame, so one that waits for a slow drive delays no other.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Coroutine
+import asyncio
+from collections.abc import Callable
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 
 from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.state_machine.commands import AnyCommand, Command, CommandResult
 from objstore.model.names import PartitionId
-from objstore.rpc.client import Client
+from objstore.rpc.framed_transport import FramedConnection
 from objstore.rpc.method import Codec, Method
 from objstore.rpc.router import Router
 
-__all__ = ["RemoteStore", "RemoteWriter", "register_writer"]
+if TYPE_CHECKING:
+    from objstore.metadata.replicas.host import ReplicaHost
+
+__all__ = ["RemoteStore", "RemoteWriter", "register_replica_writer", "register_writer"]
 
 
 class _Proposal(msgspec.Struct, frozen=True, array_like=True):
@@ -43,20 +50,18 @@ SUBMIT: Final = Method[_Proposal, CommandResult]("catalog.submit", 60.0, request
 class RemoteWriter:
     """Submits commands to the main process."""
 
-    def __init__(self, main: Client) -> None:
+    def __init__(self, main: FramedConnection) -> None:
         self._main = main
 
-    def submit(
-        self, partition: PartitionId, command: Command
-    ) -> Coroutine[None, None, CommandResult]:
-        """Return the result once it is durable. Raises the command's error, or `Unavailable`."""
-        return SUBMIT.call(self._main, _Proposal(partition, command))
+    def submit(self, partition: PartitionId, command: Command) -> asyncio.Future[CommandResult]:
+        """See `Writer`. Raises `SlowDown` if the main process is far behind, and `Unavailable` if it is gone."""
+        return self._main.submit(SUBMIT, _Proposal(partition, command))
 
 
 class RemoteStore:
     """A store for `SqlCatalog` with a local reader and a remote writer."""
 
-    def __init__(self, path: Path, main: Client) -> None:
+    def __init__(self, path: Path, main: FramedConnection) -> None:
         self.writer = RemoteWriter(main)
         self.reader = CatalogReader(path)
 
@@ -66,7 +71,14 @@ class RemoteStore:
 
 
 def register_writer(
-    router: Router, submit: Callable[[PartitionId, Command], Awaitable[CommandResult]]
+    router: Router, submit: Callable[[PartitionId, Command], asyncio.Future[CommandResult]]
 ) -> None:
-    """Serve `RemoteWriter` with the writer of the single file, or with the replicated catalog."""
-    router.register(SUBMIT, lambda request: submit(request.partition, request.command))
+    """Serve `RemoteWriter` with a `Writer.submit`."""
+    router.register_deferred(SUBMIT, lambda request: submit(request.partition, request.command))
+
+
+def register_replica_writer(router: Router, host: ReplicaHost) -> None:
+    """Serve `RemoteWriter` with the current leader of each partition. The worker retries across leader changes."""
+    register_writer(
+        router, lambda partition, command: host.at(partition).submit(partition, command)
+    )

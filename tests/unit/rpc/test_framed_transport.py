@@ -14,8 +14,10 @@ from objstore.model.errors import (
     Unavailable,
     UnknownFormat,
 )
+from objstore.model.limits import MIB
 from objstore.rpc.framed_transport import TransportLimits, connect
 from objstore.rpc.frames import PROTOCOL_VERSION, Hello, Request, encode_frame
+from objstore.rpc.method import Method
 from tests.kit.fakes.framed_server import FramedServer
 from tests.kit.fakes.unix_socket import connect_unix, listen_unix
 
@@ -133,6 +135,41 @@ def test_a_deadline_means_unknown_and_spares_the_stream(tmp_path) -> None:
             assert await gate.cancelled.get() == b"slow"
             gate.open.set()
             assert await connection.call("m", b"next", deadline_s=LONG_S) == b"mnext"
+
+    asyncio.run(scenario())
+
+
+def test_each_call_expires_at_its_own_deadline(tmp_path) -> None:
+    """The calls share one timer, which must move forward for a short deadline and be set again after it fires."""
+
+    async def scenario():
+        gate = Gate()
+        async with served(tmp_path, gate) as path, connected(path) as connection:
+            timeouts = (LONG_S, 0.05, 0.01)
+            long, *short = (connection.submit(Method[bytes, bytes]("m", s), b"") for s in timeouts)
+            for call in short:
+                with pytest.raises(Unavailable, match="timed out"):
+                    await call
+            gate.open.set()
+            assert await long == b"m"
+
+    asyncio.run(scenario())
+
+
+def test_submit_is_bounded_by_the_send_buffer(tmp_path) -> None:
+    async def scenario():
+        gate, method = Gate(), Method[bytes, bytes]("m", LONG_S)
+        limits = TransportLimits(unsent_bytes_max=0)
+        async with served(tmp_path, gate) as path, connected(path, limits=limits) as connection:
+            large = connection.submit(method, bytes(8 * MIB))
+            await asyncio.sleep(0)
+            with pytest.raises(SlowDown):
+                _ = connection.submit(method, b"")
+            with pytest.raises(Unavailable, match="not accepting"):
+                await connection.call("m", deadline_s=0)
+            gate.open.set()
+            assert len(await large) == 8 * MIB + 1
+            assert await connection.submit(method, b"") == b"m"
 
     asyncio.run(scenario())
 

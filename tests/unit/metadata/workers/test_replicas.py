@@ -18,7 +18,7 @@ from objstore.metadata.sqlite.file import identity_of
 from objstore.metadata.state_machine.commands import OpenShard
 from objstore.metadata.workers.replicas import FollowedReplicas
 from objstore.metadata.workers.serving_board import SERVING_WORD, ServingBoard
-from objstore.metadata.workers.writer import register_writer
+from objstore.metadata.workers.writer import register_replica_writer
 from objstore.model.errors import CorruptRecord, DriveUnavailable
 from objstore.rpc.shared_page import PageReader, SharedPage
 from tests.kit.catalogues.commands import CommandKit, bucket_record
@@ -39,7 +39,7 @@ async def opened(directory):
         board = ServingBoard(page, group.keeper.suspect)
         group.keeper.publish_to(board.show)
         router = router_with(board.register)
-        register_writer(router, group.catalog.submit_to)
+        register_replica_writer(router, group.keeper)
         async with beside(directory, router) as owner:
             followed = FollowedReplicas(reader, owner)
             catalog = ReplicatedCatalog(followed)

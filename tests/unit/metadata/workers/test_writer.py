@@ -4,29 +4,45 @@ from __future__ import annotations
 
 import asyncio
 import typing
+from contextlib import asynccontextmanager
 
 import pytest
 
 from objstore.metadata.state_machine.commands import AnyCommand, Command, Done, OpenShard
 from objstore.metadata.workers.writer import RemoteWriter, register_writer
-from objstore.model.errors import PreconditionFailed
+from objstore.model.errors import PreconditionFailed, SlowDown, Unavailable
 from objstore.model.names import BucketId
 from tests.kit.catalogues.commands import CommandKit, bucket_record
-from tests.kit.fakes.router_client import RouterClient, router_with
+from tests.kit.fakes.framed_pair import beside
+from tests.kit.fakes.router_client import router_with
 
 
 class Recording:
-    """A writer that keeps what it gets."""
+    """A writer that records commands. Without a result, the test completes their futures."""
 
-    def __init__(self, answer):
+    def __init__(self, result=None):
         self.got = []
-        self._answer = answer
+        self.futures = asyncio.Queue()
+        self._result = result
 
-    async def submit(self, partition, command):
+    def submit(self, partition, command):
+        if isinstance(self._result, Exception):
+            raise self._result
         self.got.append((partition, command))
-        if isinstance(self._answer, Exception):
-            raise self._answer
-        return self._answer
+        future = asyncio.get_running_loop().create_future()
+        self.futures.put_nowait(future)
+        if self._result is not None:
+            future.set_result(self._result)
+        return future
+
+
+@asynccontextmanager
+async def linked(directory, writer):
+    async with beside(directory, router_with(register_writer, writer.submit)) as link:
+        yield RemoteWriter(link), link
+
+
+PUT = CommandKit(BucketId(bytes(16))).put(b"k")
 
 
 def test_every_command_may_travel() -> None:
@@ -34,7 +50,7 @@ def test_every_command_may_travel() -> None:
     assert set(typing.get_args(AnyCommand)) == set(Command.__subclasses__())
 
 
-def test_commands_and_results_arrive_as_they_were() -> None:
+def test_commands_and_results_arrive_as_they_were(tmp_path) -> None:
     """Inline bodies, conditions and ids: whatever the gateway put in is what is applied."""
 
     async def scenario():
@@ -50,21 +66,40 @@ def test_commands_and_results_arrive_as_they_were() -> None:
             kit.complete(upload, [kit.put_part(upload, 1, 7).part]),
         ]
         writer = Recording(Done())
-        remote = RemoteWriter(RouterClient(router_with(register_writer, writer.submit)))
-        for number, command in enumerate(commands):
-            assert await remote.submit(number, command) == Done()
+        async with linked(tmp_path, writer) as (remote, _):
+            for number, command in enumerate(commands):
+                assert await remote.submit(number, command) == Done()
         assert writer.got == list(enumerate(commands))
 
     asyncio.run(scenario())
 
 
-def test_a_refusal_stays_one() -> None:
-    """The endpoint must not wrap what the catalogue raised: the transport carries it."""
-
+def test_each_command_has_its_own_outcome_and_needs_no_task(tmp_path) -> None:
     async def scenario():
-        writer = Recording(PreconditionFailed(condition="If-Match"))
-        remote = RemoteWriter(RouterClient(router_with(register_writer, writer.submit)))
-        with pytest.raises(PreconditionFailed):
-            await remote.submit(0, CommandKit(BucketId(bytes(16))).put(b"k"))
+        writer = Recording()
+        async with linked(tmp_path, writer) as (remote, link):
+            tasks = asyncio.all_tasks()
+            slow, cancelled, rejected, done = (remote.submit(0, PUT) for _ in range(4))
+            queued = [await writer.futures.get() for _ in range(4)]
+            assert asyncio.all_tasks() <= tasks
+            cancelled.cancel()
+            queued[1].set_result(Done())
+            queued[2].set_exception(PreconditionFailed(condition="If-Match"))
+            queued[3].set_result(Done())
+            assert await done == Done()
+            with pytest.raises(PreconditionFailed):
+                await rejected
+            link.close()
+            with pytest.raises(Unavailable, match="outcome is unknown"):
+                await slow
+
+    asyncio.run(scenario())
+
+
+def test_a_full_queue_is_reported_as_slow_down(tmp_path) -> None:
+    async def scenario():
+        async with linked(tmp_path, Recording(SlowDown())) as (remote, _):
+            with pytest.raises(SlowDown):
+                await remote.submit(0, PUT)
 
     asyncio.run(scenario())
