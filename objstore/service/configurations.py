@@ -1,6 +1,6 @@
 """Generic Get, Put and Delete of bucket configurations (`objstore.s3.configurations`), and their storage.
 
-Every request decodes the bucket record, so a new kind is stored in a separate control-store item. The item is immutable: each
+Every request needs the bucket record, so a new kind is stored in a separate control-store item. The item is immutable: each
 Put writes one under a fresh ID, points the bucket record to it, and deletes the previous one. A change therefore takes effect
 atomically with the record, and an item can be cached forever. A crash in between leaves an unreferenced item, which is deleted
 with the bucket.

@@ -11,9 +11,7 @@ a later bucket of the same name.
 
 A spread bucket has the same mark, but its partitions are fenced and dropped as `objstore.service.spread_deletion` describes.
 
-Records are cached only if this registry makes all changes. That is safe because the fields that writes depend on never change for
-a bucket ID, and the catalog rejects writes to a deleted bucket. If other processes also change buckets, every lookup reads the
-control store. That takes a few microseconds and needs no cache invalidation.
+Every process caches records until the control store changes (`objstore.cluster.control.cache`).
 """
 
 from __future__ import annotations
@@ -26,6 +24,7 @@ import anyio
 import anyio.lowlevel
 import msgspec
 
+from objstore.cluster.control.cache import ControlCache
 from objstore.cluster.control.reader import ControlReader
 from objstore.cluster.control.store import ControlStore, Item
 from objstore.cluster.feature_level import FeatureGate
@@ -79,45 +78,23 @@ def configuration_prefix(bucket: BucketRecord) -> str:
 class BucketRegistry:
     """Finds, publishes, changes and removes buckets."""
 
-    def __init__(
-        self, control: ControlStore, catalog: Catalog, ids: Ids, *, is_alone: bool = True
-    ) -> None:
-        """Make the registry of a process; `is_alone` says that no other one changes buckets."""
+    def __init__(self, control: ControlStore, catalog: Catalog, ids: Ids) -> None:
         self._control = control
         self._catalog = catalog
         self._ids = ids
         self._features = FeatureGate(control)
         self.versioning = BucketVersioning(control, catalog, ids)
-        self._is_alone = is_alone
-        self._known: dict[str, BucketRecord] = {}
         self._changing = anyio.Lock()
-        self._revisions: dict[str, int] = {}
-        """Of what is known: a late look-up must not bring back an older record, and with it a right that was taken away."""
-        self._owned: dict[CanonicalId, Sequence[BucketRecord]] = {}
-        self._owned_revision = -1
-        """Of the control store, when the accounts above were looked through."""
+        self._records = ControlCache[BucketRecord](control)
+        self._owned = ControlCache[Sequence[BucketRecord]](control)
 
     async def find(self, name: str) -> BucketRecord | None:
-        """Return the record of a bucket, or None."""
-        known = self._known.get(name)
-        if known is not None:
-            return known
-        item = await self._control.get(BUCKETS + name)
-        if item is None:
-            return None
-        record = _CODEC.decode(item.value)
-        if not record.is_deleting:
-            self._remember(record, item.revision)
+        """Return the record of a bucket, or None. A cache hit does not suspend."""
+        records = self._records.entries()
+        record = records.get(name)
+        if record is None and (item := await self._control.get(BUCKETS + name)) is not None:
+            record = records[name] = _CODEC.decode(item.value)
         return record
-
-    def known(self, name: str) -> BucketRecord | None:
-        """Return the record of a bucket that is remembered; None says nothing."""
-        return self._known.get(name)
-
-    def forget(self, name: str) -> None:
-        """Drop a name from the cache: it turned out to be stale."""
-        self._known.pop(name, None)
-        self._revisions.pop(name, None)
 
     async def list(self, *, prefix: str, after: str, limit: int) -> Sequence[BucketRecord]:
         """Return records in order of name, strictly after `after`; limit 0 = all."""
@@ -126,18 +103,14 @@ class BucketRegistry:
         return [_CODEC.decode(item.value) for item in items]
 
     async def owned_by(self, owner: CanonicalId) -> Sequence[BucketRecord]:
-        """Return the buckets of an account, those that are being removed as well.
+        """Return the buckets of an account, including those that are being deleted.
 
-        All buckets are looked through, and not again before something changes: who is near a quota asks at each write.
+        This scans all buckets. The result is cached, because an account near its quota needs it for every write.
         """
-        revision = await self._control.revision()
-        if revision != self._owned_revision:
-            self._owned, self._owned_revision = {}, revision
-        owned = self._owned.get(owner)
+        accounts = self._owned.entries()
+        owned = accounts.get(owner)
         if owned is None:
-            owned = await self._look_through(owner)
-            if revision == self._owned_revision:
-                self._owned[owner] = owned
+            owned = accounts[owner] = await self._look_through(owner)
         return owned
 
     async def _look_through(self, owner: CanonicalId) -> Sequence[BucketRecord]:
@@ -168,7 +141,6 @@ class BucketRegistry:
         if revision is None:
             await self._close_unpublished(record, now)
             return False
-        self._remember(record, revision)
         return True
 
     async def apply_settings(
@@ -198,9 +170,7 @@ class BucketRegistry:
                     item.key, _CODEC.encode(changed), expected_revision=item.revision
                 )
                 if revision is not None:
-                    self._remember(changed, revision)
                     return changed
-        self.forget(record.name)
         raise OperationAborted(bucket_name=record.name)
 
     async def remove(self, record: BucketRecord, now: Instant) -> None:
@@ -260,7 +230,6 @@ class BucketRegistry:
     ) -> None:
         drop = self._drop_partition if marked.spread == 1 else self._drop_spread_partitions
         await drop(marked, revision, now, is_late=is_late)
-        self.forget(marked.name)
         await self._delete_configurations(marked)
         await self._unpublish(marked)
 
@@ -327,17 +296,9 @@ class BucketRegistry:
         await self._catalog.submit_all(record, CloseShard, op_id=self._ids.op(), at=now)
         await self._catalog.submit_all(record, DropShard, op_id=self._ids.op(), at=now)
 
-    def _remember(self, record: BucketRecord, revision: int) -> None:
-        is_known = record.name in self._known
-        if not self._is_alone or (is_known and revision < self._revisions[record.name]):
-            return
-        self._known[record.name] = record
-        self._revisions[record.name] = revision
-
     async def _item(self, record: BucketRecord) -> Item:
         item = await self._control.get(BUCKETS + record.name)
         if item is None or _CODEC.decode(item.value).bucket_id != record.bucket_id:
-            self.forget(record.name)
             raise NoSuchBucket(bucket_name=record.name)
         return item
 
@@ -346,6 +307,5 @@ class BucketRegistry:
             item.key, _CODEC.encode(record), expected_revision=item.revision
         )
         if revision is None:
-            self.forget(record.name)
             raise OperationAborted(bucket_name=record.name)
         return revision

@@ -1,41 +1,35 @@
 """The control-store proxy: a worker's view of a replicated control store, served by the main process.
 
-A worker must not read a copy on a drive, which can be stale or lost. It caches items while the state number in the shared page
-stays the same. The main process changes that number before it returns anything new, so a read sees every write that was
-acknowledged before it began, and a repeated read needs no RPC.
+A worker must not read a copy on a drive, which can be stale or lost. It caches the items that it has read, so a repeated
+read needs no RPC until the store changes.
 """
 
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
-from typing import Final, Protocol
+from typing import Final
 
 import msgspec
 
+from objstore.cluster.control.cache import ControlCache
 from objstore.cluster.control.problems import BEHIND, public_error
-from objstore.cluster.control.remote_store import CALL_S, WATCH_CALL_S, RemoteChanges
+from objstore.cluster.control.remote_store import (
+    CALL_S,
+    STATE_BEHIND,
+    STATE_WORD,
+    WATCH_CALL_S,
+    RemoteChanges,
+)
 from objstore.cluster.control.store import Change, ControlStore, Item
 from objstore.rpc.client import Client
 from objstore.rpc.method import TEXT, Method
 from objstore.rpc.router import Router
+from objstore.rpc.shared_page import Words
 
-__all__ = ["STATE_BEHIND", "STATE_WORD", "ControlStoreProxy", "Words", "register_control_reads"]
+__all__ = ["ControlStoreProxy", "register_control_reads"]
 
-STATE_WORD: Final = 0
-"""Word of the shared page with the number of the main process's state; 0 while it changes, and nothing may be remembered."""
-STATE_BEHIND: Final = 2**63
-"""The state of a cluster node whose mirror is known to lack changes. No process may serve requests."""
-KNOWN_MAX: Final = 10_000
 SLICE_COUNT: Final = 1_000
 SLICE_BYTES: Final = 4 * 1024 * 1024
-
-
-class Words(Protocol):
-    """A shared page, as its reader sees it."""
-
-    def __getitem__(self, index: int) -> int:
-        """Return a word; raise `Unavailable` when its main process is gone."""
-        ...
 
 
 class _After(msgspec.Struct, frozen=True, array_like=True):
@@ -57,11 +51,8 @@ class ControlStoreProxy(RemoteChanges):
     """`ControlStore` that calls the main process."""
 
     def __init__(self, main: Client, page: Words) -> None:
-        super().__init__(main)
-        self._page = page
-        self._known: dict[str, Item] = {}
-        self._state = 0
-        """What is known is of this one."""
+        super().__init__(main, page)
+        self._items = ControlCache[Item](self)
 
     def require_current(self) -> None:
         """See `EtcdMirror.require_current`."""
@@ -74,14 +65,10 @@ class ControlStoreProxy(RemoteChanges):
 
     async def get(self, key: str) -> Item | None:
         """See `ControlStore`."""
-        state = self._page[STATE_WORD]
-        if state != self._state or len(self._known) >= KNOWN_MAX:
-            self._known, self._state = {}, state
-        item = self._known.get(key)
-        if item is None:
-            item = await GET.call(self._main, key)
-            if item is not None and 0 < state < STATE_BEHIND and state == self._page[STATE_WORD]:
-                self._known[key] = item
+        items = self._items.entries()
+        item = items.get(key)
+        if item is None and (item := await GET.call(self._main, key)) is not None:
+            items[key] = item
         return item
 
     async def list(self, prefix: str, *, after: str = "", limit: int = 0) -> Sequence[Item]:

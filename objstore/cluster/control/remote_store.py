@@ -18,9 +18,12 @@ from objstore.cluster.control.store import Change, ControlStore, Item
 from objstore.rpc.client import Client
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router
+from objstore.rpc.shared_page import Words
 
 __all__ = [
     "CALL_S",
+    "STATE_BEHIND",
+    "STATE_WORD",
     "WATCH_CALL_S",
     "RemoteChanges",
     "RemoteControlStore",
@@ -30,6 +33,10 @@ __all__ = [
 CALL_S: Final = 30.0
 WATCH_CALL_S: Final = 24 * 3_600.0
 """Timeout of a long poll for the next change."""
+STATE_WORD: Final = 0
+"""The word of the shared page that holds the `ControlStore.generation` of the main process, or `STATE_BEHIND`."""
+STATE_BEHIND: Final = 2**63
+"""The state of a cluster node whose mirror is known to lack changes. No process may serve requests."""
 
 
 class Put(msgspec.Struct, frozen=True, array_like=True):
@@ -58,10 +65,17 @@ AWAIT_CHANGE: Final = Method[AwaitChange, int]("control.await-change", WATCH_CAL
 
 
 class RemoteChanges:
-    """The writes of `ControlStore`, sent to the main process."""
+    """The writes of `ControlStore`, sent to the main process, and the generation that it publishes."""
 
-    def __init__(self, main: Client) -> None:
+    def __init__(self, main: Client, page: Words) -> None:
         self._main = main
+        self._page = page
+
+    @property
+    def generation(self) -> int:
+        """See `ControlStore`. Raises `Unavailable` if the main process has exited."""
+        state = self._page[STATE_WORD]
+        return 0 if state == STATE_BEHIND else state
 
     async def put(
         self, key: str, value: bytes, *, expected_revision: int | None = None
@@ -81,8 +95,8 @@ class RemoteChanges:
 class RemoteControlStore(RemoteChanges):
     """`ControlStore` over the one file of the main process; an async context manager."""
 
-    def __init__(self, path: Path, main: Client) -> None:
-        super().__init__(main)
+    def __init__(self, path: Path, main: Client, page: Words) -> None:
+        super().__init__(main, page)
         self._reader = ControlReader(path)
 
     async def __aenter__(self) -> Self:

@@ -425,18 +425,14 @@ def test_stale_record_is_found_out(run):
     run(story)
 
 
-def test_forgotten_name_is_looked_up_again(run):
-    """`forget` is how a gateway that met a stale record gets the present one."""
-
+def test_a_record_is_cached_until_any_registry_changes_it(run):
     async def story(world):
         record = await world.bucket()
         elsewhere = type(world.registry)(world.plain_control, world.catalog, world.ids)
         changed = msgspec.structs.replace(record, tags=(("a", "b"),))
+        assert await world.registry.find("box") is await world.registry.find("box")
         await elsewhere.change(record, lambda _: changed)
-        assert await world.registry.find("box") == record
-        world.registry.forget("box")
         assert await world.registry.find("box") == changed
-        world.registry.forget("nobody")
 
     run(story)
 
@@ -571,7 +567,7 @@ def test_late_look_up_brings_no_right_back(run):
                 record, lambda present: msgspec.structs.replace(present, policy=b"{}")
             )
             gate.opened.set()
-        assert registry.known(record.name).policy == b"{}"
+        assert (await registry.find(record.name)).policy == b"{}"
 
     run(story)
 
@@ -612,6 +608,6 @@ def test_nothing_is_kept_of_buckets_that_are_gone(run):
     async def story(world):
         for number in range(5):
             await world.delete_bucket(await world.bucket(f"box{number}"))
-        assert world.registry._revisions == world.registry._known == {}
+        assert world.registry._records.entries() == {}
 
     run(story)

@@ -29,8 +29,8 @@ async def two_registries(directory, wrap=lambda control: control):
     ):
         catalog = SqlCatalog([store])
         yield (
-            BucketRegistry(control, catalog, ids, is_alone=False),
-            BucketRegistry(wrap(control), catalog, ids, is_alone=False),
+            BucketRegistry(control, catalog, ids),
+            BucketRegistry(wrap(control), catalog, ids),
         )
 
 

@@ -6,10 +6,10 @@ import asyncio
 
 from objstore.cluster.control import proxy_store as asked_store
 from objstore.cluster.control.proxy_store import (
-    STATE_WORD,
     ControlStoreProxy,
     register_control_reads,
 )
+from objstore.cluster.control.remote_store import STATE_WORD
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from tests.kit.fakes.router_client import RouterClient, router_with
 
