@@ -654,11 +654,6 @@ class Settings:
         danger="The keys are public, so every user of this machine has full access.",
     )
 
-    @property
-    def is_alone(self) -> bool:
-        """Whether no other process changes what this one has: it may remember more then."""
-        return self.workers == 1 and not self.cluster.join
-
 
 @cache
 def setting_rows() -> tuple[SettingRow, ...]:

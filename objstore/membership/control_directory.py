@@ -72,6 +72,8 @@ class Resident:
 class ControlDirectory:
     """`ControlOnDrives` of a node that has one file; an async context manager that removes what was temporary."""
 
+    generation = 0
+
     def __init__(
         self,
         control: EtcdMirror,

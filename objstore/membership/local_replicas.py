@@ -63,7 +63,7 @@ class LocalReplicas(ReplicaStores):
 
     async def _open_buckets(self, _request: None) -> None:
         catalog, ids, after = self.node.catalog, Ids(os.urandom), ""
-        registry = BucketRegistry(self._control, catalog, ids, is_alone=False)
+        registry = BucketRegistry(self._control, catalog, ids)
         while page := await registry.list(prefix="", after=after, limit=_BUCKETS_AT_ONCE):
             now, after = self._sites.clock.now(), page[-1].name
             buckets = [bucket for bucket in page if not bucket.is_deleting]

@@ -38,7 +38,7 @@ class RestoredBuckets(Job):
 
     async def work(self) -> JobState:
         for name in sorted(self._names):
-            registry = BucketRegistry(self._control, self._catalog, self._ids, is_alone=False)
+            registry = BucketRegistry(self._control, self._catalog, self._ids)
             bucket = await registry.find(name)
             if bucket is not None and not bucket.is_deleting:
                 now = self._clock.now()

@@ -25,7 +25,7 @@ from objstore.metadata.state_machine.commands import (
 )
 from objstore.metadata.workers.replicas import FollowedReplicas
 from objstore.metadata.workers.serving_board import ServingBoard
-from objstore.metadata.workers.writer import RemoteStore, register_writer
+from objstore.metadata.workers.writer import RemoteStore, register_replica_writer, register_writer
 from objstore.model.errors import (
     BucketNotEmpty,
     ConditionalRequestConflict,
@@ -84,7 +84,7 @@ async def open_followed(directory):
         board = ServingBoard(page, group.keeper.suspect)
         group.keeper.publish_to(board.show)
         router = router_with(board.register)
-        register_writer(router, group.catalog.submit_to)
+        register_replica_writer(router, group.keeper)
         async with beside(directory, router) as owner:
             followed = FollowedReplicas(reader, owner)
             catalog = ReplicatedCatalog(followed)

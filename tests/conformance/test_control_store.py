@@ -10,12 +10,16 @@ from functools import partial
 
 import pytest
 
+from objstore.cluster.control.cache import ControlCache
 from objstore.cluster.control.proxy_store import (
-    STATE_WORD,
     ControlStoreProxy,
     register_control_reads,
 )
-from objstore.cluster.control.remote_store import RemoteControlStore, register_control_writes
+from objstore.cluster.control.remote_store import (
+    STATE_WORD,
+    RemoteControlStore,
+    register_control_writes,
+)
 from objstore.cluster.control.replicated_store import ReplicatedControlStore
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.cluster.control.store import VALUE_BYTES_MAX, Change
@@ -39,11 +43,13 @@ async def open_sqlite(directory, _etcd):
 @asynccontextmanager
 async def open_remote(directory, _etcd):
     """What another process of the machine has: the owner's file for reading, a connection for changes."""
+    page = {}
     async with (
         open_sqlite(directory, None) as owned,
         beside(directory, router_with(register_control_writes, owned)) as owner,
-        RemoteControlStore(directory / "control.sqlite", owner) as store,
+        RemoteControlStore(directory / "control.sqlite", owner, page) as store,
     ):
+        owned.publish_to(partial(page.__setitem__, STATE_WORD))
         yield store
 
 
@@ -159,6 +165,17 @@ def test_a_value_is_what_was_put_last(run):
         item = await store.get("a")
         assert (item.key, item.value, item.revision) == ("a", b"\x00\xff", second)
         assert second > first > 0
+
+    run(scenario)
+
+
+def test_a_cache_is_empty_after_every_change(run):
+    async def scenario(store):
+        cache = ControlCache(store)
+        for change in (partial(store.put, "a", b"1"), partial(store.delete, "a")):
+            cache.entries()["a"] = "old"
+            await change()
+            assert cache.entries() == {}
 
     run(scenario)
 

@@ -41,8 +41,8 @@ from objstore.cluster.control.lineage import (
 )
 from objstore.cluster.control.mirror_messages import Cursor, EtcdCall, Link, Position, Update
 from objstore.cluster.control.problems import BEHIND, ROLLED_BACK, explained, public_error
-from objstore.cluster.control.proxy_store import STATE_BEHIND
 from objstore.cluster.control.reader import WATCH_ROWS_MAX, ControlReader
+from objstore.cluster.control.remote_store import STATE_BEHIND
 from objstore.cluster.control.store import CLUSTER_KEY, Change, Item, Precondition, Stamp
 from objstore.model.errors import (
     ControlStoreUnfit,
@@ -239,6 +239,11 @@ class EtcdMirror:
         self._retry_now.set()
 
     # --- ControlStore
+
+    @property
+    def generation(self) -> int:
+        """See `ControlStore`: it follows the changes of the mirror."""
+        return 0 if self._is_behind else self._state
 
     async def revision(self) -> int:
         """See `ControlStore`: the last change in the mirror."""

@@ -1,7 +1,6 @@
 """Read access to the control store's file, for any process on the machine.
 
-Every read is one statement, sees what is durable, and verifies the checksums of what it returns. A look-up takes a few
-microseconds, so that nobody needs a cache of it.
+Every read is one statement, sees what is durable, and verifies the checksums of what it returns.
 """
 
 from __future__ import annotations

@@ -110,6 +110,11 @@ class ReplicatedControlStore:
 
     # --- port
 
+    @property
+    def generation(self) -> int:
+        """See `ControlStore`."""
+        return self._state.revision if self._failure is None else 0
+
     async def revision(self) -> int:
         """See `ControlStore`."""
         self._check_service()

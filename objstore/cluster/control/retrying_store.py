@@ -28,6 +28,8 @@ _log = structlog.get_logger("objstore.control")
 class RetryingControlStore:
     """`ControlStore` over another one."""
 
+    generation = 0
+
     def __init__(self, control: ControlStore) -> None:
         self._control = control
         self.revision = control.revision

@@ -93,6 +93,9 @@ class SqliteControlStore:
         self._reader = ControlReader(path)
         self._thread = ThreadPool(max_workers=1, thread_name_prefix="control-writer")
         self._changed = asyncio.Event()
+        self._writes_started = 0
+        self._writes_finished = 0
+        self._publish: Callable[[int], None] = _ignore
 
     async def __aenter__(self) -> Self:
         return self
@@ -114,7 +117,18 @@ class SqliteControlStore:
             self._writer.close()
         self._ballast.close()
 
+    def publish_to(self, publish: Callable[[int], None]) -> None:
+        """Report the `generation`, now and whenever it changes."""
+        self._publish = publish
+        publish(self.generation)
+
     # --- port
+
+    @property
+    def generation(self) -> int:
+        """See `ControlStore`. It is 0 during a write, which readers of the file can see before the event loop hears of it."""
+        is_settled = self._writes_started == self._writes_finished and self._failure is None
+        return self._writes_finished + 1 if is_settled else 0
 
     async def revision(self) -> int:
         """See `ControlStore`."""
@@ -165,12 +179,16 @@ class SqliteControlStore:
 
     async def _write(self, change: Callable[[], T]) -> T:
         self._check_service()
+        self._writes_started += 1
+        self._publish(self.generation)
         future = asyncio.get_running_loop().run_in_executor(self._thread, self._transact, change)
         # Not after the await: a caller that is cancelled must not keep watches from waking.
         future.add_done_callback(self._wake)
         return await asyncio.shield(future)
 
     def _wake(self, future: asyncio.Future[T]) -> None:
+        self._writes_finished += 1
+        self._publish(self.generation)
         changed, self._changed = self._changed, asyncio.Event()
         changed.set()
         if not future.cancelled() and future.exception() is not None and self._failure is not None:
@@ -269,8 +287,8 @@ def open_control_writer(path: Path) -> apsw.Connection:
     return connection
 
 
-def _ignore(_failure: Exception) -> None:
-    """Stand in for `on_fatal` after its one call."""
+def _ignore(_value: object) -> None:
+    """Stand in for a callback."""
 
 
 def is_large(value: bytes | None) -> bool:

@@ -70,6 +70,15 @@ class ControlStore(Protocol):
     Every method raises `Unavailable` when the store cannot be reached; a change may then have happened or not.
     """
 
+    @property
+    def generation(self) -> int:
+        """A number that validates caches without any I/O (`objstore.cluster.control.cache`).
+
+        It changes before a change of the store is visible or acknowledged, and no later state has the same number. It is 0
+        while nothing may be cached.
+        """
+        ...
+
     async def revision(self) -> int:
         """Return the revision of the last change, 0 before the first.
 

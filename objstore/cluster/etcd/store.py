@@ -73,6 +73,9 @@ class EtcdControlStore:
 
     # --- port
 
+    generation = 0
+    """Nothing may be cached, because other clients of etcd change it without notice."""
+
     async def revision(self) -> int:
         """See `ControlStore`."""
         reply = await self._client.read(_RANGE, {"key": self._prefix, "limit": 1}, RangeReply)

@@ -50,6 +50,11 @@ def coordinator_in(value: bytes) -> NodeId:
 class ElectionControl(Protocol):
     """The control store of a cluster's node: `EtcdMirror`."""
 
+    @property
+    def generation(self) -> int:
+        """See `ControlStore`."""
+        ...
+
     async def revision(self) -> int:
         """See `ControlStore`."""
         ...
@@ -93,6 +98,8 @@ class TermStore:
 
     Raises `OperationAborted` then.
     """
+
+    generation = 0
 
     def __init__(self, control: ElectionControl, held: Precondition) -> None:
         self._control = control

@@ -14,7 +14,8 @@ from typing import TYPE_CHECKING, ClassVar
 import structlog
 
 from objstore.cluster.control.etcd_mirror import EtcdMirror
-from objstore.cluster.control.proxy_store import STATE_WORD, register_control_reads
+from objstore.cluster.control.proxy_store import register_control_reads
+from objstore.cluster.control.remote_store import STATE_WORD
 from objstore.cluster.control.retrying_store import RetryingControlStore
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.feature_level import register_feature_level

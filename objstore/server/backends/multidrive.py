@@ -6,7 +6,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import partial
 
-from objstore.cluster.control.proxy_store import STATE_WORD, register_control_reads
+from objstore.cluster.control.proxy_store import register_control_reads
+from objstore.cluster.control.remote_store import STATE_WORD
 from objstore.cluster.control.replicated_store import ReplicatedControlStore
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.config.root_keys import copy_root_keys
@@ -19,7 +20,7 @@ from objstore.drives.monitor import DriveMonitor
 from objstore.metadata.replicas.local_coordinator import LocalCoordinator
 from objstore.metadata.replicas.statistics import ReplicaStatistics
 from objstore.metadata.workers.serving_board import ServingBoard
-from objstore.metadata.workers.writer import register_writer
+from objstore.metadata.workers.writer import register_replica_writer
 from objstore.model.limits import INLINE_BYTES_REPLICATED
 from objstore.model.names import DriveId
 from objstore.observability.catalog_stats import CatalogStats
@@ -56,7 +57,7 @@ class MultidriveBackend(Backend):
         self.control.publish_to(partial(page.__setitem__, STATE_WORD))
         board.register(router)
         register_control_reads(router, self.control)
-        register_writer(router, self.catalog.submit_to)
+        register_replica_writer(router, self.host)
         register_drive_failures(router, self.directories)
 
     def availability(self) -> Availability:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -39,15 +40,18 @@ __all__ = ["open_single"]
 class SingleBackend(Backend):
     """An unreplicated catalog. A second directory holds only copies of object data."""
 
+    control: SqliteControlStore
     store: CatalogStore
     monitor: CatalogDriveMonitor
 
     def catalog_writers(self) -> Iterable[CatalogStats]:
         return [self.store.stats]
 
-    def share_with_workers(self, router: Router, _page: SharedPage) -> None:
-        from objstore.metadata.workers.writer import register_writer  # noqa: PLC0415 - only workers need it
+    def share_with_workers(self, router: Router, page: SharedPage) -> None:
+        from objstore.cluster.control.remote_store import STATE_WORD  # noqa: PLC0415 - only workers need it
+        from objstore.metadata.workers.writer import register_writer  # noqa: PLC0415 - likewise
 
+        self.control.publish_to(partial(page.__setitem__, STATE_WORD))
         register_writer(router, self.store.writer.submit)
 
     def availability(self) -> Availability:

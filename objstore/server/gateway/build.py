@@ -137,7 +137,7 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
     settings = parts.settings
     hash_pool = ThreadPool(_HASH_THREADS, thread_name_prefix="hash")
     catalog = gated_catalog(parts.catalog, FeatureGate(parts.control))
-    registry = BucketRegistry(parts.control, catalog, parts.ids, is_alone=settings.is_alone)
+    registry = BucketRegistry(parts.control, catalog, parts.ids)
     sealer = Sealer(bytes.fromhex(parts.root_keys.store_key.reveal()), os.urandom)
     directory = Directory(parts.control, sealer, jitter=random.Random())  # noqa: S311 - spreads retries
     identities = _identities(settings, parts.root_keys, directory)

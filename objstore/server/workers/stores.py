@@ -93,7 +93,7 @@ async def _open_single(
     stack: AsyncExitStack, home: Path, context: WorkerContext
 ) -> tuple[ControlStore, Catalog]:
     control = await stack.enter_async_context(
-        RemoteControlStore(home / CONTROL_FILE_NAME, context.main)
+        RemoteControlStore(home / CONTROL_FILE_NAME, context.main, context.page)
     )
     store = RemoteStore(home / CATALOG_FILE_NAME, context.main)
     stack.callback(store.close)

@@ -26,7 +26,6 @@ async def mark(world, bucket):
     await registry._swap(
         await registry._item(bucket), msgspec.structs.replace(bucket, is_deleting=True)
     )
-    registry.forget(bucket.name)
 
 
 @pytest.mark.parametrize("is_empty", [True, False])

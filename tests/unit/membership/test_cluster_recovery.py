@@ -65,7 +65,7 @@ async def prepare(group):
         local = ThisNode(node.name, node.name, [group.directory / node.name], node.router)
         ClusterRecovery(local, peers, node.control, None).register()
     catalog, kit = group.nodes[0].catalog, CommandKit(BUCKET.bucket_id)
-    await BucketRegistry(control, catalog, Ids(os.urandom), is_alone=False).publish(BUCKET, kit.at)
+    await BucketRegistry(control, catalog, Ids(os.urandom)).publish(BUCKET, kit.at)
     await catalog.submit(BUCKET, b"old", kit.put(b"old", b"kept"))
     return kit
 

@@ -79,6 +79,10 @@ class Powered:
         self._inner = inner
         self._power = power
 
+    @property
+    def generation(self):
+        return self._inner.generation
+
     def __getattr__(self, name):
         method = getattr(self._inner, name)
 

@@ -37,7 +37,7 @@ class Gateway:
     def __init__(self, world, draw=None, *, commands=None):
         self._store, self._draw, self._commands = world.plain_catalog._stores.at(0), draw, commands
         self.reader, self.writer, self._world = self._store.reader, self, world
-        self.registry = BucketRegistry(world.control, SqlCatalog([self]), world.ids, is_alone=False)
+        self.registry = BucketRegistry(world.control, SqlCatalog([self]), world.ids)
         self.service = ConfigurationService(self.registry, world.control, world.ids)
 
     async def submit(self, partition, command):

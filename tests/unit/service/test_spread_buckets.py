@@ -35,7 +35,7 @@ class Process:
         self._store, self._draw, self.commands = world.plain_catalog._stores.at(0), draw, commands
         self.reader, self.writer = self._store.reader, self
         catalog, in_flight = SqlCatalog([self]), in_flight or WritesInFlight()
-        self.registry = BucketRegistry(world.plain_control, catalog, world.ids, is_alone=False)
+        self.registry = BucketRegistry(world.plain_control, catalog, world.ids)
         self.catalog = with_spread_writes(catalog, world.ids, lambda: in_flight)
         self._ids = world.ids
 

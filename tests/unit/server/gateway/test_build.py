@@ -1,4 +1,4 @@
-"""One gateway is like another, and knows whether it is alone."""
+"""Gateways that share their stores."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ import os
 from pathlib import Path
 
 import msgspec
-import pytest
 
 from objstore.clock import SystemClock
 from objstore.cluster.control.sqlite_store import SqliteControlStore
@@ -21,17 +20,14 @@ from objstore.service.ports import Ids
 from tests.kit.catalogues.commands import bucket_record
 
 
-@pytest.mark.parametrize("workers", [1, 2])
-def test_only_a_gateway_that_is_alone_remembers_buckets(tmp_path, workers) -> None:
-    """With several processes a remembered bucket may be another one by now; alone, the look-up is spared."""
-
+def test_a_gateway_sees_the_bucket_changes_of_another(tmp_path) -> None:
     async def scenario():
         async with (
             SqliteControlStore.open(tmp_path / "control.sqlite") as control,
             CatalogStore(tmp_path / "catalog.sqlite", on_fatal=lambda _error: None) as store,
         ):
             parts = GatewayParts(
-                settings=build_settings({"dirs": (Path("d"),), "workers": workers}),
+                settings=build_settings({"dirs": (Path("d"),)}),
                 control=control,
                 catalog=SqlCatalog([store]),
                 data=None,
@@ -45,10 +41,11 @@ def test_only_a_gateway_that_is_alone_remembers_buckets(tmp_path, workers) -> No
             with open_gateway(parts) as one, open_gateway(parts) as other:
                 record = bucket_record()
                 await one.registry.publish(record, Instant(1))
+                assert await one.registry.find(record.name) == record
                 tagged = msgspec.structs.replace(record, tags=(("a", "b"),))
                 await other.registry.change(record, lambda _: tagged)
                 found = await one.registry.find(record.name)
-                assert found.tags == (() if workers == 1 else (("a", "b"),))
+                assert found.tags == (("a", "b"),)
                 assert one.pipeline.next_request_id() == "0001020300000001"
 
     asyncio.run(scenario())
