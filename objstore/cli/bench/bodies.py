@@ -27,12 +27,13 @@ _UNSIGNED: Final = b"UNSIGNED-PAYLOAD"
 class Bodies:
     """Object bodies of one size, cut from a pool that each process generates once."""
 
-    __slots__ = ("_hashes", "_pool", "_variants", "_view", "is_signed", "size_bytes")
+    __slots__ = ("_hashes", "_pool", "_view", "is_signed", "size_bytes", "variants")
 
     def __init__(self, size_bytes: int, *, is_signed: bool = True) -> None:
         self.size_bytes = size_bytes
         self.is_signed = is_signed
-        self._variants = _VARIANTS if size_bytes < _LARGE_BYTES else _VARIANTS_LARGE
+        self.variants = _VARIANTS if size_bytes < _LARGE_BYTES else _VARIANTS_LARGE
+        """The number of different bodies."""
         self._pool = _pool(size_bytes)
         self._view = memoryview(self._pool)
         self._hashes: dict[tuple[int, int], bytes] = {}
@@ -64,12 +65,12 @@ class Bodies:
     def warm(self, part_bytes: int | None = None) -> None:
         """Compute the hashes of all windows that will be sent: whole bodies, or their parts."""
         step = part_bytes or max(1, self.size_bytes)
-        for number in range(self._variants):
+        for number in range(self.variants):
             for start in range(0, self.size_bytes, step):
                 self.hash_of(number, start, min(step, self.size_bytes - start))
 
     def _offset(self, number: int) -> int:
-        return number % self._variants * _SHIFT_BYTES
+        return number % self.variants * _SHIFT_BYTES
 
 
 @cache

@@ -6,12 +6,12 @@ n-th. So no two clients write the same key, and reads cover all prepared objects
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from itertools import count
+from collections.abc import Callable
+from functools import partial
 from typing import Final, NamedTuple
 
-from objstore.cli.bench.bodies import Bodies
 from objstore.cli.bench.request import OperationFailed, Request, Script
+from objstore.cli.bench.workload import STRIDE, SdkWorkload, Workload
 from objstore.model.limits import KIB, MIB
 from objstore.s3.signature.canonical import canonical_query, encode_component, hash_of_text
 
@@ -20,34 +20,6 @@ __all__ = ["CASES", "LIST_PAGE", "PART_BYTES", "Case", "Need", "Workload"]
 LIST_PAGE: Final = 1_000
 PART_BYTES: Final = 8 * MIB
 RANGE_BYTES: Final = 64 * KIB
-_STRIDE: Final = 7_919
-"""A prime larger than most object counts, so that consecutive requests do not read adjacent keys."""
-_MIX: Final = ("get", "head", "get", "get", "put", "head", "get", "head", "get", "delete")
-"""GET, HEAD, PUT and DELETE in the ratio 5:3:1:1."""
-
-
-class Workload:
-    """State shared by the clients of one measurement in one process."""
-
-    def __init__(
-        self, prefix: bytes, bodies: Bodies, *, objects_count: int, share: int = 0, shares: int = 1
-    ) -> None:
-        self.prefix = prefix
-        """Path of a key up to its number: `/bucket/prefix/`."""
-        self.bodies = bodies
-        self.objects_count = objects_count
-        """Prepared objects below the prefix."""
-        self.numbers: Iterator[int] = count(share, shares)
-        self.turns: Iterator[int] = count()
-        self.written: list[int] = []
-
-    def path(self, number: int) -> bytes:
-        """Return the path of an object."""
-        return b"%b%09d" % (self.prefix, number)
-
-    def prepared(self) -> int:
-        """Return the number of the next prepared object to read."""
-        return next(self.numbers) * _STRIDE % self.objects_count
 
 
 class Need(NamedTuple):
@@ -71,24 +43,22 @@ class Case(NamedTuple):
     size_bytes_min: int = 0
     writes: bool = False
     """Whether every operation leaves a new object."""
+    workload: type[Workload] = Workload
 
 
 def put(load: Workload, number: int | None = None) -> Script:
     """Write a new object."""
     chosen = next(load.numbers) if number is None else number
-    bodies = load.bodies
-    answer = yield Request(
-        b"PUT", load.path(chosen), b"", bodies.window(chosen), bodies.hash_of(chosen)
-    )
+    answer = yield load.upload(chosen)
     answer.need(200)
-    return bodies.size_bytes
+    return load.size(chosen)
 
 
 def get(load: Workload) -> Script:
     """Read a whole object and compare every byte."""
     number = load.prepared()
-    expected = load.bodies.expected(number)
-    answer = yield Request(b"GET", load.path(number), expected=expected)
+    expected = load.bodies.expected(number, 0, load.size(number))
+    answer = yield load.request(b"GET", number, expected=expected)
     answer.need(200)
     if not answer.is_intact:
         raise OperationFailed("GET returned different data than was written")
@@ -98,12 +68,12 @@ def get(load: Workload) -> Script:
 def read_range(load: Workload) -> Script:
     """Read 64 KiB (a quarter of smaller objects) from inside an object and compare every byte."""
     number = load.prepared()
-    size = load.bodies.size_bytes
+    size = load.size(number)
     length = max(1, min(RANGE_BYTES, size // 4))
-    start = number * _STRIDE * 4_099 % max(1, size - length)
+    start = number * STRIDE * 4_099 % max(1, size - length)
     line = b"range: bytes=%d-%d\r\n" % (start, start + length - 1)
     expected = load.bodies.expected(number, start, length)
-    answer = yield Request(b"GET", load.path(number), headers=line, expected=expected)
+    answer = yield load.request(b"GET", number, line, expected)
     answer.need(206)
     if not answer.is_intact:
         raise OperationFailed("range GET returned different data than was written")
@@ -112,16 +82,24 @@ def read_range(load: Workload) -> Script:
 
 def head(load: Workload) -> Script:
     """Send a HEAD request and verify the object's size."""
-    answer = yield Request(b"HEAD", load.path(load.prepared()))
+    number = load.prepared()
+    answer = yield load.request(b"HEAD", number)
     answer.need(200)
-    if answer.content_length != b"%d" % load.bodies.size_bytes:
+    if answer.content_length != b"%d" % load.size(number):
         raise OperationFailed("HEAD returned a different size than was written")
+    return 0
+
+
+def head_missing(load: Workload) -> Script:
+    """Send a HEAD request for a key that does not exist. No object has a negative number."""
+    answer = yield load.request(b"HEAD", -1 - load.prepared())
+    answer.need(404)
     return 0
 
 
 def delete(load: Workload, number: int | None = None) -> Script:
     """Delete an object."""
-    answer = yield Request(b"DELETE", load.path(next(load.numbers) if number is None else number))
+    answer = yield load.request(b"DELETE", next(load.numbers) if number is None else number)
     answer.need(204)
     return 0
 
@@ -130,7 +108,7 @@ def list_page(load: Workload) -> Script:
     """List 1,000 keys from somewhere inside a prefix, and count them."""
     _, bucket, prefix = load.prefix.split(b"/", 2)
     starts = max(1, load.objects_count - LIST_PAGE + 1)
-    start = next(load.numbers) * _STRIDE % starts
+    start = next(load.numbers) * STRIDE % starts
     pairs = [(b"list-type", b"2"), (b"prefix", encode_component(prefix))]
     if start:
         pairs.append((b"start-after", encode_component(b"%b%09d" % (prefix, start - 1))))
@@ -142,18 +120,23 @@ def list_page(load: Workload) -> Script:
     return 0
 
 
-def mixed(load: Workload) -> Script:
-    """Perform one operation of the mix. Deletes remove objects that this process wrote."""
+_Mix = tuple[Callable[[Workload], Script], ...]
+_MIX: Final[_Mix] = (get, head, get, get, put, head, get, head, get, delete)
+_SDK_MIX: Final[_Mix] = (get, head, read_range, get, put, head_missing, get, head, get, delete)
+
+
+def mixed(load: Workload, mix: _Mix = _MIX) -> Script:
+    """Perform one operation of a mix. Deletes remove objects that this process wrote."""
     # The process's own turn, not the shared number: every n-th number would meet only every n-th of the mix.
-    kind = _MIX[next(load.turns) % len(_MIX)]
-    if kind == "delete" and load.written:
+    script = mix[next(load.turns) % len(mix)]
+    if script is delete and load.written:
         return (yield from delete(load, load.written.pop()))
-    if kind in ("put", "delete"):
+    if script in (put, delete):
         fresh = load.objects_count + next(load.numbers)
         moved = yield from put(load, fresh)
         load.written.append(fresh)
         return moved
-    return (yield from (get(load) if kind == "get" else head(load)))
+    return (yield from script(load))
 
 
 def multipart(load: Workload) -> Script:
@@ -199,6 +182,13 @@ _OBJECTS = Need("objects")
 CASES: Final[dict[str, Case]] = {
     case.name: case
     for case in (
+        Case(
+            "sdk",
+            "a mix of requests like those of applications that use an AWS SDK",
+            partial(mixed, mix=_SDK_MIX),
+            needs=Need("sdk"),
+            workload=SdkWorkload,
+        ),
         Case("put", "write new objects", put, writes=True),
         Case("get", "read whole objects", get, needs=_OBJECTS),
         Case("range", "read 64 KiB from inside an object", read_range, needs=_OBJECTS),

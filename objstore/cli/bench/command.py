@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 __all__ = ["bench"]
 
-_CASES: Final = ("put", "get", "range", "head", "list", "mixed", "delete", "multipart")
+_CASES: Final = ("sdk", "put", "get", "range", "head", "list", "mixed", "delete", "multipart")
 _CASES_DEFAULT: Final = "put,get,head,list,delete"
 _CLIENTS_MAX: Final = 4_096
 _PROCESSES_MAX: Final = 256
@@ -33,6 +33,7 @@ bucket, or a unique prefix in --bucket. It deletes its data afterwards, and veri
 
 \b
 Cases (each client sends one request at a time on a keep-alive connection):
+  sdk        a mix like an application's traffic    objects up to each size
   put        write new objects                      each size
   get        read whole objects                     each size
   range      read 64 KiB from inside an object      each size
@@ -42,8 +43,13 @@ Cases (each client sends one request at a time on a keep-alive connection):
   delete     delete objects                         smallest size
   multipart  complete uploads in 8 MiB parts        sizes of 5 MiB and more
 
+Start with the sdk case. It sends GET, range GET, HEAD, HEAD of a missing key, PUT and DELETE at 4:1:2:1:1:1, with mixed
+sizes, user metadata, escaped keys, the headers of the AWS SDKs, and CRC32 checksums in headers and trailers. The other
+cases send minimal requests of one size, so their rates are an upper bound.
+
 \b
 Examples:
+  objstore-node bench --case sdk --size 16KiB,1MiB
   objstore-node bench
   objstore-node bench --data /mnt/disk --case put,get --size 4KiB
   objstore-node bench --endpoint http://127.0.0.1:9000
@@ -51,8 +57,7 @@ Examples:
 
 Reading the results: p50 with one client is the latency of an operation, and requests/s with many clients is the
 server's throughput. MB/s counts only object data, in units of 1,000,000 bytes. Compare only runs with the same machine,
-disk and load. The benchmark itself uses about 20 microseconds of CPU per small request; if it saturates a core, use
---processes.
+disk and load. The benchmark itself uses some CPU time, too; if it saturates a core, use --processes.
 
 Exit code: 0 success; 1 some operations failed; 2 the benchmark could not run.
 """

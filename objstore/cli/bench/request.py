@@ -12,9 +12,11 @@ from typing import Final, TypeAlias
 
 import msgspec
 
-__all__ = ["EMPTY_HASH", "Answer", "Expected", "OperationFailed", "Request", "Script"]
+__all__ = ["EMPTY_HASH", "Answer", "Expected", "Headers", "OperationFailed", "Request", "Script"]
 
 EMPTY_HASH: Final = hashlib.sha256(b"").hexdigest().encode()
+Headers: TypeAlias = tuple[tuple[bytes, bytes], ...]
+"""Header names in lower case, with their values."""
 
 
 class OperationFailed(Exception):
@@ -37,11 +39,12 @@ class Request(msgspec.Struct, frozen=True, gc=False):
     query: bytes = b""
     body: bytes | memoryview = b""
     payload_hash: bytes = EMPTY_HASH
-    """SHA-256 of the body in hex, or `UNSIGNED-PAYLOAD`."""
+    """SHA-256 of the body in hex, or a marker such as `UNSIGNED-PAYLOAD`."""
     headers: bytes = b""
     """Further header lines, each with its line end; not signed."""
     expected: Expected | None = None
     """Expected body of a successful response. `Answer.is_intact` has the result of the comparison."""
+    signed_headers: Headers = ()
 
 
 class Answer(msgspec.Struct, gc=False):

@@ -185,6 +185,7 @@ class _Session:
                 WRITTEN_BYTES_MAX if case.writes else None,
             ),
             plan.is_signed,
+            case.workload,
         )
         result = await self._run(share, measurement.title)
         if case.writes and result.moved_bytes > _TIDY_BYTES and not plan.keeps:
@@ -215,11 +216,12 @@ class _Session:
         if case.needs.is_used_up:
             group = f"{group}-{clients_count}"
             return group, await self._fill(
-                group, size, clients_count=clients_count, objects_count=None
+                case, group, size, clients_count=clients_count, objects_count=None
             )
         if group not in self._prepared:
             wanted = self._plan.keys_count or default_keys(case, size)
             self._prepared[group] = await self._fill(
+                case,
                 group,
                 size,
                 clients_count=_FILL_CLIENTS if size < 8 * MIB else _FILL_CLIENTS_LARGE,
@@ -228,7 +230,7 @@ class _Session:
         return group, self._prepared[group]
 
     async def _fill(
-        self, group: str, size: int, *, clients_count: int, objects_count: int | None
+        self, case: Case, group: str, size: int, *, clients_count: int, objects_count: int | None
     ) -> int:
         """Write a given number of objects, or write for the duration of one measurement. Return how many were written."""
         plan = self._plan
@@ -246,6 +248,7 @@ class _Session:
             clients_count,
             limits,
             plan.is_signed,
+            case.workload,
         )
         what = "objects" if objects_count is None else f"{objects_count:,} x {render_size(size)}"
         result = await run_share(

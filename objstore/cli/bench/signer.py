@@ -1,7 +1,7 @@
-"""A fast Signature Version 4 signer for one client: one hash, one HMAC and two joins per request.
+"""A fast Signature Version 4 signer for one client.
 
-The signing key is cached for its day, and the date lines for their second. The host, the payload hash, the date and any session
-token are always signed; other headers are not.
+The signing key is cached for its day, and the date for its second. The signature covers the host, the payload hash, the date, any
+session token and the request's `signed_headers`.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from typing import Final
 
 import msgspec
 
-from objstore.cli.bench.request import Request
+from objstore.cli.bench.request import Headers, Request
 from objstore.config.settings import Secret
 from objstore.model.instant import Clock
 from objstore.s3.signature import derive_signing_key
@@ -21,6 +21,11 @@ from objstore.s3.signature.timestamps import format_basic
 __all__ = ["Credentials", "Signer"]
 
 _DATE_GOOD_FOR_S: Final = 1.0
+_HEAD: Final = (
+    b"%b %b HTTP/1.1\r\n%b\r\n"
+    b"authorization: AWS4-HMAC-SHA256 Credential=%b, SignedHeaders=%b, Signature=%b\r\n"
+    b"user-agent: objstore-bench\r\n%b%b\r\n"
+)
 
 
 class Credentials(msgspec.Struct, frozen=True):
@@ -35,59 +40,39 @@ class Credentials(msgspec.Struct, frozen=True):
 class Signer:
     """Renders signed request heads for one host."""
 
-    __slots__ = (
-        "_clock",
-        "_credentials",
-        "_day",
-        "_good_until_s",
-        "_host",
-        "_key",
-        "_names",
-        "_parts",
-        "_token_line",
-    )
-
     def __init__(self, credentials: Credentials, host: bytes, clock: Clock) -> None:
         self._credentials = credentials
         self._host = host
         self._clock = clock
         self._good_until_s = float("-inf")
-        self._day = b""
-        self._key = b""
-        token = credentials.token.encode()
-        self._names = b"host;x-amz-content-sha256;x-amz-date"
-        self._token_line = b""
-        if token:
-            self._names += b";x-amz-security-token"
-            self._token_line = b"x-amz-security-token:%b\n" % token
-        self._parts = (b"", b"", b"", b"")
+        self._day = self._key = self._string_prefix = self._credential = b""
+        self._common: Headers = ()
 
     def head(self, request: Request, now_s: float) -> bytes:
         """Return the whole signed head. `now_s` is a monotonic reading that the caller has anyway."""
         if now_s >= self._good_until_s:
             self._renew(now_s)
-        signed_lines, string_prefix, authorization, tail = self._parts
-        payload = request.payload_hash
-        text = b"%b\n%b\n%b\nhost:%b\nx-amz-content-sha256:%b\n%b%b" % (
+        payload = (b"x-amz-content-sha256", request.payload_hash)
+        headers = sorted((*self._common, payload, *request.signed_headers))
+        names = b";".join([name for name, _ in headers])
+        canonical = b"%b\n%b\n%b\n%b\n\n%b\n%b" % (
             request.method,
             request.path,
             request.query,
-            self._host,
-            payload,
-            signed_lines,
-            payload,
+            b"\n".join(map(b":".join, headers)),
+            names,
+            request.payload_hash,
         )
-        signature = hmac.digest(self._key, string_prefix + hash_of_text(text), "sha256").hex()
-        target = b"%b?%b" % (request.path, request.query) if request.query else request.path
+        signature = hmac.digest(self._key, self._string_prefix + hash_of_text(canonical), "sha256")
         length = len(request.body)
         has_length = length or request.method in (b"PUT", b"POST")
-        return b"%b %b HTTP/1.1\r\n%b%b%b\r\nx-amz-content-sha256: %b\r\n%b%b\r\n" % (
+        return _HEAD % (
             request.method,
-            target,
-            authorization,
-            signature.encode(),
-            tail,
-            payload,
+            b"%b?%b" % (request.path, request.query) if request.query else request.path,
+            b"\r\n".join(map(b": ".join, headers)),
+            self._credential,
+            names,
+            signature.hex().encode(),
             b"content-length: %d\r\n" % length if has_length else b"",
             request.headers,
         )
@@ -104,11 +89,8 @@ class Signer:
                 region=credentials.region,
             )
         scope = b"%b/%b/s3/aws4_request" % (self._day, credentials.region.encode())
-        token_header = self._token_line.replace(b":", b": ", 1).replace(b"\n", b"\r\n")
-        self._parts = (
-            b"x-amz-date:%b\n%b\n%b\n" % (moment, self._token_line, self._names),
-            b"AWS4-HMAC-SHA256\n%b\n%b\n" % (moment, scope),
-            b"host: %b\r\nauthorization: AWS4-HMAC-SHA256 Credential=%b/%b, SignedHeaders=%b, Signature="
-            % (self._host, credentials.access_key.encode(), scope, self._names),
-            b"\r\nx-amz-date: %b\r\n%buser-agent: objstore-bench" % (moment, token_header),
-        )
+        self._string_prefix = b"AWS4-HMAC-SHA256\n%b\n%b\n" % (moment, scope)
+        self._credential = b"%b/%b" % (credentials.access_key.encode(), scope)
+        self._common = ((b"host", self._host), (b"x-amz-date", moment))
+        if credentials.token:
+            self._common += ((b"x-amz-security-token", credentials.token.encode()),)

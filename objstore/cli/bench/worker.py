@@ -13,11 +13,12 @@ from typing import Final
 import msgspec
 
 from objstore.cli.bench.bodies import Bodies
-from objstore.cli.bench.cases import CASES, PART_BYTES, Workload
+from objstore.cli.bench.cases import CASES, PART_BYTES
 from objstore.cli.bench.errors import BenchError
 from objstore.cli.bench.load import Limits, LoadResult, Progress, run_load
 from objstore.cli.bench.request import Script
 from objstore.cli.bench.target import Target
+from objstore.cli.bench.workload import Workload
 from objstore.clock import SystemClock
 from objstore.server.process.event_loop import new_event_loop
 
@@ -39,6 +40,7 @@ class Share(msgspec.Struct, frozen=True):
     clients_count: int
     limits: Limits
     is_signed: bool = True
+    workload: type[Workload] = Workload
     share: int = 0
     shares: int = 1
     start_at_s: float = 0.0
@@ -69,7 +71,7 @@ async def run_share(share: Share, progress: Progress | None = None) -> LoadResul
     bodies = Bodies(share.size_bytes, is_signed=share.is_signed)
     if case.writes or case.name == "mixed":
         bodies.warm(PART_BYTES if case.name == "multipart" else None)
-    load = Workload(
+    load = share.workload(
         share.prefix,
         bodies,
         objects_count=share.objects_count,

@@ -52,6 +52,7 @@ REQUESTS = [
     Request(b"PUT", b"/bucket/key", b"", b"body", b"UNSIGNED-PAYLOAD"),
     Request(b"POST", b"/bucket/key", b"uploads="),
     Request(b"GET", b"/bucket/key", headers=b"range: bytes=0-1\r\n"),
+    Request(b"HEAD", b"/bucket/key", signed_headers=((b"x-amz-meta-a", b"1"), (b"accept", b"*/*"))),
 ]
 
 
