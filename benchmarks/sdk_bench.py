@@ -106,7 +106,7 @@ def report(results: Results, servers: list[Server], args: argparse.Namespace) ->
     names = " / ".join(server.name for server in servers)
     options = f" with `{' '.join(args.serve_options)}`" if args.serve_options else ""
     print(
-        f"Cells show {names}. objstore ran{options} at commit {commit()[:8]}, on {facts['cores']} cores and "
+        f"Cells show {names}. objstore ran{options} at commit {commit()}, on {facts['cores']} cores and "
         f"{file_system(args.directory)}. Directories: {args.drives}. Transport: {'TLS' if args.tls else 'HTTP'}. "
         f"Rounds: {args.rounds}.\n"
     )
