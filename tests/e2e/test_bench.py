@@ -69,7 +69,7 @@ def test_every_case_measures_and_nothing_is_left(server, tmp_path) -> None:
         assert row["machine"]["cores"] >= 1
         assert row["version"]
     moving = {row["case"] for row in rows if row["mb_per_s"] > 0}
-    assert moving == {"put", "get", "range", "mixed", "multipart"}
+    assert moving == {"sdk", "put", "get", "range", "mixed", "multipart"}
     assert "requests/s" in done.stdout
     assert names(s3) == before
 
@@ -81,7 +81,7 @@ def test_a_given_bucket_keeps_what_is_not_ours(http_server) -> None:
     s3.put_object(Bucket="bench-given", Key="objstore-bench/mine", Body=b"x")
     done = bench(
         http_server,
-        *("--bucket", "bench-given", "--case", "put,delete,mixed", "--size", "1KiB"),
+        *("--bucket", "bench-given", "--case", "sdk,put,delete,mixed", "--size", "1KiB"),
         *("--concurrency", "3", "--processes", "2", "--duration", "500ms", "--keys", "10"),
     )
     assert done.returncode == 0, done.stderr
