@@ -1,15 +1,15 @@
 """Streaming encryption of bodies and decryption of ranges, in constant memory.
 
-The cipher writes directly into the buffer that goes to the drives or to the client. Encryption runs on the event loop, in batches
-that take less than a millisecond, while threads compute the much slower MD5. A download has no such slower step, so a thread
-decrypts the next piece while the event loop sends the previous one.
+The cipher writes directly into the buffer that goes to the drives or to the client. It runs on the event loop, in batches that
+take less than a millisecond. A thread would compete with the loop for the GIL after every chunk, and the plaintext would have
+left the CPU cache before it is sent.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable
-from concurrent.futures import Executor
+from contextlib import aclosing
 from typing import Final
 
 from objstore.encryption.cipher import ChunkCipher
@@ -22,16 +22,17 @@ from objstore.model.encryption import (
     stored_size,
 )
 from objstore.model.errors import UnreadableData
-from objstore.model.limits import KIB, MIB
-from objstore.storage.aligned import AlignedBuffers
+from objstore.model.limits import KIB
+from objstore.storage.aligned import BUFFERS
 
 __all__ = ["EncryptingReader", "RangeDecryptor"]
 
 _BATCH_BYTES: Final = 8 * CHUNK_BYTES
 _EMPTY: Final = memoryview(b"")
-_LARGE_BYTES_MIN: Final = 256 * KIB
-"""For less than this, a thread switch or a pooled buffer costs more than it saves."""
-_BUFFERS: Final = AlignedBuffers(kept_bytes_max=8 * MIB)
+_DECRYPT_BYTES: Final = 4 * STORED_CHUNK_BYTES
+"""Ciphertext per step of a download: small enough that the plaintext is still in the CPU cache when it is sent."""
+_POOLED_BYTES_MIN: Final = 32 * KIB
+"""For less than this, a pooled buffer costs more than it saves."""
 
 
 class EncryptingReader:
@@ -112,34 +113,22 @@ class RangeDecryptor:
         self._finish()
         return plain
 
-    async def stream(
-        self, stored: AsyncGenerator[Buffer, None], pool: Executor
-    ) -> AsyncGenerator[Buffer, None]:
+    async def stream(self, stored: AsyncGenerator[Buffer, None]) -> AsyncGenerator[Buffer, None]:
         """Yield the range, given its stored bytes in pieces of any size. Only authenticated bytes are yielded."""
-        loop = asyncio.get_running_loop()
-        job: asyncio.Future[memoryview] | None = None
-        try:
+        async with aclosing(stored):
             async for piece in stored:
-                previous = _EMPTY if job is None else await job
-                job = None
-                if len(piece) >= _LARGE_BYTES_MIN:
-                    job = loop.run_in_executor(pool, self._feed, piece)
-                if previous:
-                    yield previous
-                if job is None and (plain := self._feed(piece)):
-                    yield plain
-            if job is not None:
-                yield await job
-        finally:
-            if job is not None:
-                job.cancel()
-            await stored.aclose()
+                view = memoryview(piece)
+                for start in range(0, len(view), _DECRYPT_BYTES):
+                    if start:
+                        await asyncio.sleep(0)  # a fast client never suspends this task
+                    if plain := self._feed(view[start : start + _DECRYPT_BYTES]):
+                        yield plain
         self._finish()
 
     def _feed(self, piece: Buffer) -> memoryview:
         chunks = self._complete_chunks(memoryview(piece))
         size = sum(len(chunk) - TAG_BYTES for chunk in chunks)
-        plain = _BUFFERS.take(size) if size >= _LARGE_BYTES_MIN else memoryview(bytearray(size))
+        plain = BUFFERS.take(size) if size >= _POOLED_BYTES_MIN else memoryview(bytearray(size))
         filled = 0
         for chunk in chunks:
             target = plain[filled : filled + len(chunk) - TAG_BYTES]

@@ -62,6 +62,7 @@ class BlockReader:
         self._on_damage = on_damage
         self._ways = ways
         self._damaged: dict[tuple[int, int], Corrupt] = {}
+        self._located: tuple[int, list[DriveId | None]] = (-1, [])
 
     async def read(self, block: int, *, start: int, length: int) -> Buffer:
         """Return verified bytes of a block."""
@@ -72,17 +73,15 @@ class BlockReader:
         first, last = start // size, (start + length - 1) // size
         if first == last:
             return await self._read_coded(block, first, start - first * size, length)
-        pieces = await gather(
-            partial(
-                self._read_coded,
-                block,
-                shard,
-                max(start - shard * size, 0),
-                min(start + length - shard * size, size) - max(start - shard * size, 0),
-            )
+        ranges = [
+            (shard, begin, min(start + length - shard * size, size) - begin)
             for shard in range(first, last + 1)
-        )
-        return b"".join(pieces)
+            for begin in [max(start - shard * size, 0)]
+        ]
+        cached = [self._read_cached_shard(block, *each) for each in ranges]
+        if all(cached):
+            return b"".join(filter(None, cached))
+        return b"".join(await gather(partial(self._read_coded, block, *each) for each in ranges))
 
     def read_cached(self, block: int, *, start: int, length: int) -> Buffer | None:
         """Return verified bytes that need no wait, as many of them as lie in one shard; None where `read` has to look."""
@@ -93,8 +92,11 @@ class BlockReader:
             size = shard_bytes(scheme, self._block_bytes(block))
             shard, start = divmod(start, size)
             length = min(length, size - start)
+        return self._read_cached_shard(block, shard, start, length)
+
+    def _read_cached_shard(self, block: int, shard: int, start: int, length: int) -> Buffer | None:
         try:
-            drive_id = located(self._homes, self._extent, block)[shard]
+            drive_id = self._places(block)[shard]
         except RingUnknown:
             return None
         drive = None if drive_id is None else self._drives.get(drive_id)
@@ -102,6 +104,12 @@ class BlockReader:
             return None
         shard_id = ShardId(self._extent.data_id, self._extent.part, block, shard)
         return drive.read_cached(shard_id, start=start, length=length)
+
+    def _places(self, block: int) -> list[DriveId | None]:
+        """Return the drive of each shard of a block. Raises `RingUnknown`."""
+        if self._located[0] != block:
+            self._located = block, located(self._homes, self._extent, block)
+        return self._located[1]
 
     def _near_copy(self, block: int) -> int:
         """Return the copy that is asked first; of a ring that is not known yet any."""
@@ -139,7 +147,7 @@ class BlockReader:
         # Blocks take turns, so that a large download is served by all its drives.
         shards = [(block + number) % width for number in range(width)]
         if self._ways is not None:
-            places = located(self._homes, self._extent, block)
+            places = self._places(block)
             shards.sort(key=lambda shard: self._distance(places[shard]))
         return shards
 
@@ -150,7 +158,7 @@ class BlockReader:
         """Tell whether a shard is on another node."""
         if self._ways is None:
             return False
-        return self._distance(located(self._homes, self._extent, block)[shard]) > 0
+        return self._distance(self._places(block)[shard]) > 0
 
     async def _read_either(
         self, read: Callable[[], Awaitable[Buffer]], other: Callable[[], Awaitable[Buffer]]
@@ -194,7 +202,7 @@ class BlockReader:
         scheme = self._extent.scheme
         rest = [shard for shard in range(scheme.width) if shard != lost]
         if self._ways is not None:
-            places = located(self._homes, self._extent, block)
+            places = self._places(block)
             rest.sort(key=lambda shard: self._distance(places[shard]))
         payloads: dict[int, Buffer] = {}
         errors = [cause]
@@ -227,7 +235,7 @@ class BlockReader:
         known = self._damaged.get((block, shard))
         if known is not None:
             raise known
-        drive_id = located(self._homes, self._extent, block)[shard]
+        drive_id = self._places(block)[shard]
         drive = None if drive_id is None else self._drives.get(drive_id)
         if drive is None:
             raise _absent(drive_id, shard)

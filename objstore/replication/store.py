@@ -2,7 +2,7 @@
 
     write     body -> blocks -> shards -> drives; block n+1 is read while block n is written, so an upload holds two blocks
               in memory, or up to four when there are few uploads
-    read      verified pieces of 1 MiB from the page cache, else of 2 MiB; the next piece is read while one is sent
+    read      verified pieces of 1 MiB from the page cache, else of up to 4 MiB from the drives, with one piece of read-ahead
     discard   moves all shards of an extent to the trash
     repair    see `objstore.replication.repair`
 
@@ -14,8 +14,8 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncGenerator, Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from types import TracebackType
 from typing import Final, Protocol, Self
@@ -40,7 +40,7 @@ from objstore.model.objects import Extent, Misplaced, Scheme
 from objstore.replication.background import Background, Pending
 from objstore.replication.block_reader import CODING_THREAD_BYTES_MIN, BlockReader
 from objstore.replication.block_writer import BlockWriter, WriteTimes
-from objstore.replication.coding import encode, has_code, require_code
+from objstore.replication.coding import encode, has_code, require_code, shard_bytes
 from objstore.replication.domains import is_safe
 from objstore.replication.gather import gather
 from objstore.replication.locations import (
@@ -69,24 +69,22 @@ from objstore.replication.scheme import (
     scheme_of_reduced,
     scheme_of_small,
 )
-from objstore.storage import AlignedBuffers, Buffer, NewShard, ShardHeader, ShardId
+from objstore.storage import BUFFERS, Buffer, NewShard, ShardHeader, ShardId
 from objstore.storage.offline_drive import OfflineDrive
 
 __all__ = ["READ_PIECE_BYTES", "BodyReader", "DataStore"]
 
-READ_PIECE_BYTES: Final = 2 * MIB
-"""Larger pieces read faster (1 MiB 2.2, 2 MiB 2.9, 4 MiB 3.5 GB/s), but a download holds two of
-them in memory.
-"""
-FIRST_PIECE_BYTES: Final = 1 * MIB
-"""The first one is smaller, because the client waits for it; so are those that the page cache has, because everybody waits
-for them: the event loop reads, verifies and sends one in half a millisecond."""
+READ_PIECE_BYTES: Final = 4 * MIB
+"""The size of a read from a drive. Each read costs a thread handoff, but a download holds two pieces in memory."""
+_BUSY_PIECE_BYTES: Final = 2 * MIB
+_BUSY_BYTES_MIN: Final = 24 * MIB
+"""When clients hold this much, pieces are smaller, so that downloads still fit into the buffer pool."""
+_CACHED_PIECE_BYTES: Final = 1 * MIB
+"""The size of a read from the page cache. The event loop reads, verifies and sends it in about 0.5 ms."""
 _LENT_BYTES_MAX: Final = 128 * MIB
 """Of pieces that clients have not taken yet. Above it pieces are short and none is read ahead, so that slow clients,
 however many, cost little more."""
 _CROWD_PIECE_BYTES: Final = 128 * KIB
-_BUFFERS_KEPT_BYTES_MAX: Final = 32 * MIB
-"""Memory for blocks that is kept for the next upload: two of them with two blocks each, or many small ones."""
 _BLOCKS_AHEAD_MAX: Final = 2
 _AHEAD_BYTES_MAX: Final = 16 * MIB
 """Of blocks that are written while the one before still is, in all uploads together; half as much again where others come
@@ -132,7 +130,6 @@ class DataStore:
         self._ways = None if distance is None else Ways(distance, ReadTimes())
         self.copied_bytes_max = SMALL_BYTES_MAX
         """Up to this a body is kept as copies, whatever the scheme."""
-        self._buffers = AlignedBuffers(kept_bytes_max=_BUFFERS_KEPT_BYTES_MAX)
         self._lent_bytes = 0
         self._uploads_count = 0
         self._downloads_count = 0
@@ -204,39 +201,27 @@ class DataStore:
         await self._homes.catch_up(extent.ring_version)
         reader = self._reader(extent)
         stop = start + length
-        # What is known of the next piece, at most one of the two.
-        at_hand: Buffer | None = None
         ahead: Pending[Buffer] | None = None
-        is_cold = False
         self._downloads_count += 1
         try:
             while start < stop:
-                if at_hand is None and ahead is None:
-                    at_hand = _at_hand(
-                        reader, extent, start, stop, self._bounded(FIRST_PIECE_BYTES)
-                    )
-                if at_hand is not None:
-                    piece, at_hand, is_cold = at_hand, None, False
-                    start += len(piece)
-                    with self._lent(piece):
-                        yield piece
-                    # Nothing in here waited, and a fast client does not make the sender wait: others have their turn.
-                    await asyncio.sleep(0)
-                    continue
-                block = start // extent.block_size
-                if ahead is None:
-                    size = READ_PIECE_BYTES if is_cold else FIRST_PIECE_BYTES
-                    ahead = self._begin_read(reader, extent, start, stop, self._bounded(size))
-                piece, ahead = await ahead.result(), None
+                piece = None if ahead else self._cached_piece(reader, extent, start, stop)
+                if piece is None:
+                    ahead = ahead or self._begin_read(reader, extent, start, stop)
+                    piece, ahead = await ahead.result(), None
+                    following = start + len(piece)
+                    if following < stop and self._needs_read_ahead(reader, extent, following):
+                        ahead = self._begin_read(reader, extent, following, stop)
                 start += len(piece)
-                if start < stop and self._lent_bytes < _LENT_BYTES_MAX:
-                    # A file is open once it was read from: what it has not at hand then has to come from the drive.
-                    is_cold = is_cold or block == start // extent.block_size
-                    at_hand = _at_hand(reader, extent, start, stop, FIRST_PIECE_BYTES)
-                    if at_hand is None and is_cold:
-                        ahead = self._begin_read(reader, extent, start, stop, READ_PIECE_BYTES)
-                with self._lent(piece):
+                self._lent_bytes += len(piece)
+                try:
                     yield piece
+                finally:
+                    self._lent_bytes -= len(piece)
+                del piece  # returns its buffer before the next one is taken
+                if ahead is None and start < stop:
+                    # Neither the page cache nor a fast client suspends this task, so let other requests run.
+                    await asyncio.sleep(0)
         finally:
             self._downloads_count -= 1
             if ahead is not None:
@@ -252,22 +237,29 @@ class DataStore:
         )
 
     def _bounded(self, piece_bytes: int) -> int:
-        """Return how long the next piece of a download may be."""
-        return piece_bytes if self._lent_bytes < _LENT_BYTES_MAX else _CROWD_PIECE_BYTES
+        """Limit the size of the next piece by the memory that downloads hold."""
+        if self._lent_bytes >= _LENT_BYTES_MAX:
+            return _CROWD_PIECE_BYTES
+        if self._lent_bytes >= _BUSY_BYTES_MIN:
+            return min(piece_bytes, _BUSY_PIECE_BYTES)
+        return piece_bytes
 
-    @contextmanager
-    def _lent(self, piece: Buffer) -> Iterator[None]:
-        """Count a piece while its client takes it."""
-        self._lent_bytes += len(piece)
-        try:
-            yield
-        finally:
-            self._lent_bytes -= len(piece)
+    def _cached_piece(
+        self, reader: BlockReader, extent: Extent, start: int, stop: int
+    ) -> Buffer | None:
+        block, offset, size = _piece(extent, start, stop, self._bounded(_CACHED_PIECE_BYTES))
+        return reader.read_cached(block, start=offset, length=size)
+
+    def _needs_read_ahead(self, reader: BlockReader, extent: Extent, start: int) -> bool:
+        """Tell whether memory allows read-ahead, and the page cache lacks the byte at `start`."""
+        if self._lent_bytes >= _LENT_BYTES_MAX:
+            return False
+        return self._cached_piece(reader, extent, start, start + 1) is None
 
     def _begin_read(
-        self, reader: BlockReader, extent: Extent, start: int, stop: int, piece_bytes: int
+        self, reader: BlockReader, extent: Extent, start: int, stop: int
     ) -> Pending[Buffer]:
-        block, offset, size = _piece(extent, start, stop, piece_bytes)
+        block, offset, size = _piece(extent, start, stop, self._bounded(READ_PIECE_BYTES))
         return self._background.start(partial(reader.read, block, start=offset, length=size))
 
     async def read_at_once(self, extent: Extent, start: int, length: int) -> Buffer | None:
@@ -275,29 +267,12 @@ class DataStore:
 
         Errors as `read`. Saves small objects the machinery of a stream.
         """
-        at_hand = self.read_at_hand(extent, start, length)
-        if at_hand is not None or not _is_one_piece(extent, start, length):
-            return at_hand
-        await self._homes.catch_up(extent.ring_version)
-        reader = self._reader(extent)
-        block, offset = divmod(start, extent.block_size)
-        return await reader.read(block, start=offset, length=length)
-
-    def read_at_hand(self, extent: Extent, start: int, length: int) -> Buffer | None:
-        """Return a short range, verified, where it needs no wait; else None."""
         check(start >= 0 and start + length <= extent.size, "range exceeds the extent")
         if not _is_one_piece(extent, start, length):
             return None
-        reader = self._reader(extent)
+        await self._homes.catch_up(extent.ring_version)
         block, offset = divmod(start, extent.block_size)
-        pieces: list[Buffer] = []
-        while length:  # a small object that is coded lies in several shards
-            piece = reader.read_cached(block, start=offset, length=length)
-            if not piece:  # not at hand, or a shard that ends too early: `read` finds out
-                return None
-            pieces.append(piece)
-            offset, length = offset + len(piece), length - len(piece)
-        return pieces[0] if len(pieces) == 1 else b"".join(pieces)
+        return await self._reader(extent).read(block, start=offset, length=length)
 
     async def discard(self, extent: Extent) -> None:
         """Move the shards of an extent to the trash, as far as their drives can be reached."""
@@ -390,7 +365,7 @@ class DataStore:
         is_last = announced == 0
         while not is_last:
             left = self._block_bytes if announced is None else announced - upload.size
-            buffer = self._buffers.take(min(left, self._block_bytes))
+            buffer = BUFFERS.take(min(left, self._block_bytes))
             size = await source.read_into(buffer)
             is_last = size < len(buffer) or size + upload.size == announced
             await upload.settle(left=self._blocks_ahead(upload))
@@ -427,7 +402,7 @@ class DataStore:
         self, upload: _Upload, block: int, data: Buffer, *, has_other_way: bool = False
     ) -> tuple[Misplaced, ...]:
         extent = upload.blank
-        make = partial(_make_shards, extent, block, data, self._buffers)
+        make = partial(_make_shards, extent, block, data)
         if extent.scheme.k > 1 and len(data) >= CODING_THREAD_BYTES_MIN:
             shards = await anyio.to_thread.run_sync(make)
         else:
@@ -575,11 +550,9 @@ def _replaced(
     return [(shard, place) for shard, place in places if place is not None and place in slots]
 
 
-def _make_shards(
-    extent: Extent, block: int, data: Buffer, buffers: AlignedBuffers
-) -> list[NewShard]:
+def _make_shards(extent: Extent, block: int, data: Buffer) -> list[NewShard]:
     scheme = extent.scheme
-    payloads = encode(scheme, data, buffers.take)
+    payloads = encode(scheme, data, BUFFERS.take)
     checksum = xxhash.xxh3_64_digest(data) if scheme.k > 1 else bytes(8)
     return [
         NewShard(ShardHeader(shard_id, scheme, len(data), len(payload), checksum), payload)
@@ -588,22 +561,20 @@ def _make_shards(
 
 
 def _piece(extent: Extent, start: int, stop: int, piece_bytes: int) -> tuple[int, int, int]:
-    """Return the next piece of a range as (block, start in the block, length); it ends at a multiple of the piece size."""
+    """Return the next piece of a range as (block, start in the block, length).
+
+    A piece lies within one shard, so that it is never joined from two, and ends at a multiple of `piece_bytes` in that shard.
+    """
     block, offset = divmod(start, extent.block_size)
-    room = min(extent.block_size - offset, piece_bytes - offset % piece_bytes)
+    block_bytes = min(extent.block_size, extent.size - block * extent.block_size)
+    size = shard_bytes(extent.scheme, block_bytes)
+    within = offset % size
+    room = min(block_bytes - offset, size - within, piece_bytes - within % piece_bytes)
     return block, offset, min(room, stop - start)
 
 
 def _is_one_piece(extent: Extent, start: int, length: int) -> bool:
-    return 0 < length <= min(FIRST_PIECE_BYTES, extent.block_size - start % extent.block_size)
-
-
-def _at_hand(
-    reader: BlockReader, extent: Extent, start: int, stop: int, piece_bytes: int
-) -> Buffer | None:
-    """Return the next piece of a range where it needs no wait."""
-    block, offset, size = _piece(extent, start, stop, piece_bytes)
-    return reader.read_cached(block, start=offset, length=size)
+    return 0 < length <= min(_CACHED_PIECE_BYTES, extent.block_size - start % extent.block_size)
 
 
 def _shards_by_drive(homes: ShardLocations, extent: Extent) -> dict[DriveId, list[ShardId]]:

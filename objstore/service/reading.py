@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Iterator, Sequence
-from concurrent.futures import Executor
 from contextlib import aclosing
 
 from msgspec import Struct
@@ -77,8 +76,7 @@ def part_span(body: PartsBody, position: int) -> tuple[int, int, int]:
 class ObjectReader:
     """Reads verified plaintext of stored versions. `key` is the data key of the version if it is encrypted, else None."""
 
-    def __init__(self, catalog: Catalog, data: DataStore, pool: Executor) -> None:
-        self._pool = pool
+    def __init__(self, catalog: Catalog, data: DataStore) -> None:
         self._catalog = catalog
         self._data = data
 
@@ -157,7 +155,7 @@ class ObjectReader:
             return self._stored(body, start, length)
         decryptor = RangeDecryptor(cipher, size, start, length)
         stored = self._stored(body, decryptor.stored_start, decryptor.stored_length)
-        return decryptor.stream(stored, self._pool)
+        return decryptor.stream(stored)
 
     def _stored(
         self, body: InlineBody | ExtentBody, start: int, length: int

@@ -1,6 +1,6 @@
 """Local drive storage: the shard file format, the drive interface, and durable publication of files."""
 
-from objstore.storage.aligned import AlignedBuffers
+from objstore.storage.aligned import BUFFERS, AlignedBuffers
 from objstore.storage.drive import Drive, DriveIdentity, DriveUsage, TrashReport
 from objstore.storage.format import Buffer, NewShard, ShardHeader, ShardId
 from objstore.storage.layout import format_drive, read_identity
@@ -8,6 +8,7 @@ from objstore.storage.posix_drive import DriveSettings, PosixDrive
 from objstore.storage.publish import create_directory, create_file, replace_file, sync_directory
 
 __all__ = [
+    "BUFFERS",
     "AlignedBuffers",
     "Buffer",
     "Drive",

@@ -1,19 +1,20 @@
 """A pool of page-aligned buffers, so that drives can write and read bodies without intermediate copies.
 
-Buffers are reused because fresh memory is expensive: the kernel clears each page on first access, and on a virtual machine the
-host does so again. A buffer that is handed out belongs to a *lease*. Every view of the buffer keeps the lease alive, including
-slices, read-only views, data that a transport has not sent yet, and hung drive writes. The memory returns to the pool when the
-last view is released. The pool never inspects leased memory, so it cannot mistake it for free.
+Buffers are slices of one memory mapping, the *arena*. Reusing it avoids fresh pages, which the kernel clears on first access and
+a virtual machine's host faults in again. The arena uses huge pages, which halves the CPU time of a direct transfer. Allocation is
+first fit, so only as much of it becomes resident as was ever in use at once. A buffer that does not fit gets its own mapping.
 
-Buffers are not cleared: callers must expose only the bytes that they filled. The pool keeps at most `kept_bytes_max` of idle
-memory, in addition to what is leased. It is thread-safe without a lock, because a lease may end anywhere, even during `take`.
+A buffer belongs to a *lease*. Every view of the buffer keeps the lease alive, including slices, read-only views, data that a
+transport has not sent yet, and hung drive writes. The memory returns to the pool when the last view is released.
+
+Buffers are not cleared: callers must expose only the bytes that they filled. Thread-safe.
 """
 
 from __future__ import annotations
 
 import ctypes
 import mmap
-from collections import deque
+from threading import Lock
 from typing import Any, Final
 
 from objstore import machine
@@ -21,73 +22,49 @@ from objstore.model.errors import check
 from objstore.model.limits import KIB, MIB
 from objstore.storage.format import Buffer
 
-__all__ = ["ALIGNMENT_BYTES", "AlignedBuffers", "is_aligned"]
+__all__ = ["ALIGNMENT_BYTES", "BUFFERS", "AlignedBuffers", "is_aligned"]
 
 ALIGNMENT_BYTES: Final = 4 * KIB
-"""What every drive of today takes for address, offset and length of a direct transfer."""
-_HUGE_BYTES_MIN: Final = 2 * MIB
-"""From here on the kernel is asked for large pages: a transfer of 8 MiB then costs half the processor time."""
-_CLASS_BYTES_MIN: Final = 64 * KIB
+"""Address, offset and length of a direct transfer are multiples of this."""
+_UNIT_BYTES: Final = 64 * KIB
+"""The arena is allocated in multiples of this."""
 
 
 class AlignedBuffers:
-    """Lends buffers, and keeps those that come back for the next ones."""
+    """Lends buffers from an arena of `kept_bytes_max`."""
 
     def __init__(self, *, kept_bytes_max: int) -> None:
-        self._kept_bytes_max = kept_bytes_max
-        self._shelves: dict[int, _Shelf] = {}
-
-    @property
-    def kept_bytes(self) -> int:
-        """Memory that waits for its next use."""
-        return sum(shelf.class_bytes * len(shelf.idle) for shelf in tuple(self._shelves.values()))
+        self._arena = _map(kept_bytes_max)
+        self._used = bytearray(kept_bytes_max // _UNIT_BYTES)
+        """One byte per unit: 1 while it is leased."""
+        self._lease: Any = type("Lease", (_Lease, ctypes.c_ubyte * kept_bytes_max), {})
+        self._lock = Lock()
 
     def take(self, size: int) -> memoryview:
-        """Return a writable buffer of that many bytes, aligned, with arbitrary content."""
+        """Return an aligned, writable buffer of `size` bytes with arbitrary content."""
         check(size > 0, "a buffer has at least one byte")
-        class_bytes = _class_of(size)
-        shelf = self._shelves.get(class_bytes)
-        if shelf is None:
-            shelf = self._shelves.setdefault(class_bytes, _Shelf(class_bytes, self))
-        try:
-            region = shelf.idle.pop()
-        except IndexError:
-            self._make_room(class_bytes)
-            region = _allocate(class_bytes)
-        lease = shelf.lease.from_buffer(region)
-        lease.region = region
-        return memoryview(lease).cast("B")[:size]
-
-    def give_back(self, region: mmap.mmap) -> None:
-        """Keep memory that nobody looks at any more; what is too much goes back to the kernel."""
-        class_bytes = len(region)
-        if self.kept_bytes + class_bytes <= self._kept_bytes_max:
-            self._shelves[class_bytes].idle.append(region)
-
-    def _make_room(self, class_bytes: int) -> None:
-        """Let go of the sizes of yesterday, where those that are wanted now would find no room when they come back."""
-        if self.kept_bytes + class_bytes > self._kept_bytes_max:
-            for shelf in tuple(self._shelves.values()):
-                shelf.idle.clear()
+        count = -(-size // _UNIT_BYTES)
+        with self._lock:
+            first = self._used.find(bytes(count))
+            if first >= 0:
+                self._used[first : first + count] = b"\1" * count
+        if first < 0:
+            return memoryview(_map(size))
+        lease = self._lease.from_buffer(self._arena)
+        lease.units = self._used, first, count
+        start = first * _UNIT_BYTES
+        return memoryview(lease).cast("B")[start : start + size]
 
 
 class _Lease:
-    """Memory in use; its subclasses are arrays of one size, because only those export a buffer and know their own end."""
+    """Owner of leased units. Subclasses are ctypes arrays, because only those both export a buffer and have a finalizer."""
 
-    pool: AlignedBuffers
-    region: mmap.mmap
+    units: tuple[bytearray, int, int]
 
     def __del__(self) -> None:
-        self.pool.give_back(self.region)
-
-
-class _Shelf:
-    """Buffers of one size that wait for their next use."""
-
-    def __init__(self, class_bytes: int, pool: AlignedBuffers) -> None:
-        self.class_bytes = class_bytes
-        self.idle: deque[mmap.mmap] = deque()
-        self.lease: Any = type("Lease", (_Lease, ctypes.c_ubyte * class_bytes), {"pool": pool})
+        # Takes no lock, because a lease can end inside `take`. Freeing units never invalidates the result of a search.
+        used, first, count = self.units
+        used[first : first + count] = bytes(count)
 
 
 def is_aligned(buffer: Buffer) -> bool:
@@ -98,13 +75,11 @@ def is_aligned(buffer: Buffer) -> bool:
     return address % ALIGNMENT_BYTES == 0
 
 
-def _class_of(size: int) -> int:
-    """Powers of two, so that a size that comes again finds a buffer, at most twice as large."""
-    return max(_CLASS_BYTES_MIN, 1 << (size - 1).bit_length())
-
-
-def _allocate(size: int) -> mmap.mmap:
+def _map(size: int) -> mmap.mmap:
     region = mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS)
-    if size >= _HUGE_BYTES_MIN:
-        machine.use_large_pages(region)
+    machine.use_large_pages(region)
     return region
+
+
+BUFFERS: Final = AlignedBuffers(kept_bytes_max=64 * MIB)
+"""The pool that the uploads, downloads and drives of a process share."""

@@ -1,4 +1,4 @@
-"""A cache of open shard files with their decoded prefixes.
+"""Verified reads of shard files, and a cache of open files with their decoded prefixes.
 
 Reading a few chunks costs less than finding, opening and validating their file. Shards are immutable, so a descriptor can be
 reused while its file is unchanged: link count, size and modification time are compared before each use. A file that was removed,
@@ -18,24 +18,45 @@ from threading import Lock
 from typing import Final
 
 from objstore import machine
-from objstore.model.errors import check
+from objstore.model.errors import CorruptShard
+from objstore.model.limits import KIB
+from objstore.storage.aligned import ALIGNMENT_BYTES, BUFFERS
 from objstore.storage.format import (
     CHUNK_BYTES,
     PREFIX_BYTES,
     ShardId,
     ShardPrefix,
+    check_chunks,
     check_identity,
     decode_prefix,
 )
 
-__all__ = ["GENERATION_MAX", "OpenShard", "OpenShards"]
+__all__ = ["GENERATION_MAX", "OpenShard", "OpenShards", "read_once"]
 
 GENERATION_MAX: Final = 256
 """Two generations are 512 files a drive, at most."""
+_GAP_BYTES_MAX: Final = 512 * KIB
+"""Reading this much between the prefix and a range costs less than a second direct read."""
+
+
+def read_once(fd: int, shard_id: ShardId, start: int, stop: int) -> memoryview:
+    """Return a verified range of the payload, with as few reads as possible. Works with direct I/O.
+
+    Raises `OSError`, `CorruptShard` or `UnknownFormat`.
+    """
+    begin, end = _file_range(start, stop)
+    first = 0 if begin <= PREFIX_BYTES + _GAP_BYTES_MAX else begin
+    # One more page reveals the end of the file, which saves a system call.
+    size = end + ALIGNMENT_BYTES - first
+    data = _pread(fd, size, first)
+    prefix = decode_prefix(_pread(fd, PREFIX_BYTES, 0) if first else data)
+    has_end = 0 < len(data) < size
+    check_identity(prefix, shard_id, first + len(data) if has_end else os.fstat(fd).st_size)
+    return _verified(prefix, data[begin - first : end - first], start, stop)
 
 
 class OpenShard:
-    """One open file; closes with its last reference."""
+    """One open shard file, read through the page cache. It closes with its last reference."""
 
     __slots__ = ("_fd", "_prefix", "_stamp")
 
@@ -48,49 +69,55 @@ class OpenShard:
         os.close(self._fd)
 
     @property
-    def prefix(self) -> ShardPrefix:
-        """What the file says about itself; known after the first `fill`."""
-        check(self._prefix is not None, "a shard was not read yet")
-        return self._prefix  # type: ignore[return-value]  # checked in the line above
-
-    @property
     def is_current(self) -> bool:
         """Tell whether the file is still linked, and as it was when its prefix was read; raises `OSError`."""
         status = os.fstat(self._fd)
         return status.st_nlink > 0 and (status.st_size, status.st_mtime_ns) == self._stamp
 
-    def fill(self, shard_id: ShardId, room: memoryview, first_chunk: int) -> int:
-        """Read the payload from a chunk on into `room`; return the number of bytes.
+    def read(self, shard_id: ShardId, start: int, stop: int, flags: int = 0) -> memoryview:
+        """Return a verified range of the payload. `flags` are those of `os.preadv`; errors as `read_once`."""
+        prefix = self._prefix or self._read_prefix(shard_id)
+        begin, end = _file_range(start, stop)
+        return _verified(prefix, _pread(self._fd, end - begin, begin, flags), start, stop)
 
-        The first call also reads the prefix and raises `CorruptShard` or `UnknownFormat` unless it is this shard's.
-        Nothing of the payload is verified here.
-        """
-        start = PREFIX_BYTES + first_chunk * CHUNK_BYTES
-        if self._prefix is not None:
-            return os.preadv(self._fd, (room,), start)
-        head = bytearray(PREFIX_BYTES)
-        if first_chunk:
-            count = os.preadv(self._fd, (head,), 0)
-            self._accept(shard_id, memoryview(head)[:count])
-            return os.preadv(self._fd, (room,), start)
-        # Prefix and payload lie side by side: one call reads both.
-        count = os.preadv(self._fd, (head, room), 0)
-        self._accept(shard_id, memoryview(head)[:count])
-        return count - PREFIX_BYTES
-
-    def fill_at_once(self, room: memoryview, first_chunk: int) -> int:
-        """Read what is in the page cache, without waiting for the drive; raises `OSError` where nothing is, or no such way."""
+    def read_cached(self, shard_id: ShardId, start: int, stop: int) -> memoryview:
+        """Like `read`, but only from the page cache. A partly cached range raises as if the file were truncated."""
         if machine.READ_AT_ONCE is None:
             raise OSError(errno.EOPNOTSUPP, os.strerror(errno.EOPNOTSUPP))
-        start = PREFIX_BYTES + first_chunk * CHUNK_BYTES
-        return os.preadv(self._fd, (room,), start, machine.READ_AT_ONCE)
+        return self.read(shard_id, start, stop, machine.READ_AT_ONCE)
 
-    def _accept(self, shard_id: ShardId, head: memoryview) -> None:
-        prefix = decode_prefix(head)
+    def _read_prefix(self, shard_id: ShardId) -> ShardPrefix:
+        prefix = decode_prefix(os.pread(self._fd, PREFIX_BYTES, 0))
         status = os.fstat(self._fd)
         check_identity(prefix, shard_id, status.st_size)
         self._prefix = prefix
         self._stamp = (status.st_size, status.st_mtime_ns)
+        return prefix
+
+
+def _file_range(start: int, stop: int) -> tuple[int, int]:
+    """Return the file offsets of the chunks that hold a range of the payload: at least one chunk."""
+    begin = PREFIX_BYTES + start - start % CHUNK_BYTES
+    return begin, max(PREFIX_BYTES + stop + -stop % CHUNK_BYTES, begin + CHUNK_BYTES)
+
+
+def _pread(fd: int, size: int, offset: int, flags: int = 0) -> memoryview:
+    buffer = BUFFERS.take(size)
+    return buffer[: os.preadv(fd, (buffer,), offset, flags)]
+
+
+def _verified(prefix: ShardPrefix, chunks: memoryview, start: int, stop: int) -> memoryview:
+    """Verify the chunks that hold a range, and return the range."""
+    first_chunk, skipped = divmod(start, CHUNK_BYTES)
+    end = skipped + stop - start
+    if stop > prefix.header.payload_bytes or end > len(chunks):
+        raise CorruptShard(
+            "shard is shorter than the requested range",
+            shard=prefix.header.shard_id.name,
+            stop=stop,
+        )
+    check_chunks(prefix, first_chunk=first_chunk, data=chunks)
+    return chunks[skipped:end].toreadonly()
 
 
 class OpenShards:

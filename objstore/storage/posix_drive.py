@@ -14,8 +14,6 @@ import asyncio
 import fcntl
 import os
 from collections.abc import Callable, Sequence
-from concurrent.futures import Future
-from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from time import monotonic
@@ -24,7 +22,6 @@ from typing import Any, Final, TypeVar
 import msgspec
 
 from objstore import tracing
-from objstore.machine import ThreadPool
 from objstore.model.errors import DriveUnavailable
 from objstore.model.instant import Clock, Instant
 from objstore.model.names import DriveId
@@ -35,6 +32,7 @@ from objstore.storage.layout import IDENTITY_NAME, complete_drive, read_identity
 from objstore.storage.open_shards import GENERATION_MAX
 from objstore.storage.shard_directory import ShardDirectory
 from objstore.storage.system import SYSTEM, System
+from objstore.storage.threads import ThreadCall, Threads
 from objstore.storage.trash_lock import lock_for_purge
 
 __all__ = ["DriveSettings", "PosixDrive", "is_served"]
@@ -74,13 +72,12 @@ class PosixDrive:
         self._shards = shards
         self._clock = clock
         self._lock_fd = lock_fd
-        name = f"drive-{identity.drive_id}"
-        self._threads = ThreadPool(max_workers=threads, thread_name_prefix=name)
+        self._threads = Threads(threads, f"drive-{identity.drive_id}")
         self._is_closed = False
         self._suspension = ""
         self._suspensions_count = 0
         self._reads, self._writes = Flow(), Flow()
-        self._waiting: dict[asyncio.Future[Any], Future[Any]] = {}
+        self._waiting: dict[ThreadCall[Any], Flow] = {}
         self._idle_timer: asyncio.TimerHandle | None = None
 
     @classmethod
@@ -140,7 +137,7 @@ class PosixDrive:
         if self._idle_timer is not None:
             self._idle_timer.cancel()
         self._shards.close_files()
-        self._threads.shutdown(wait=False, cancel_futures=cancels)
+        self._threads.close(cancels=cancels)
         lock_fd, self._lock_fd = self._lock_fd, -1
         if lock_fd >= 0:
             os.close(lock_fd)
@@ -177,10 +174,9 @@ class PosixDrive:
         """
         self._suspension = cause
         self._suspensions_count += 1
-        for waiter, work in list(self._waiting.items()):
-            work.cancel()
-            if not waiter.done():
-                waiter.set_exception(DriveUnavailable(cause, drive=self.drive_id))
+        for call in self._waiting:
+            if not call.future.done():
+                call.future.set_exception(DriveUnavailable(cause, drive=self.drive_id))
 
     def resume(self, *, waits: bool = False) -> bool:
         """Answer again if nothing hangs any more, or in any case where it is to be waited for; tell whether it does."""
@@ -262,30 +258,23 @@ class PosixDrive:
             ids = [shard.header.shard_id for shard in shards]
             self._shards.delete(ids, at_once=True, now=self._clock.now())
 
-    async def _run(self, work: Callable[[], T]) -> T:
+    def _run(self, work: Callable[[], T]) -> asyncio.Future[T]:
         self._check_open()
-        return await asyncio.get_running_loop().run_in_executor(self._threads, work)
+        call = ThreadCall(work)
+        self._threads.submit(call)
+        return call.future
 
-    async def _follow(self, flow: Flow, work: Callable[[], T]) -> T:
-        """Run an operation that is quick on a drive in order."""
+    def _follow(self, flow: Flow, work: Callable[[], T]) -> asyncio.Future[T]:
+        """Run an operation that a healthy drive completes quickly, and watch it for a stall."""
         self._check_open()
-        loop = asyncio.get_running_loop()
-        waiter: asyncio.Future[T] = loop.create_future()
-        future = self._threads.submit(work)
+        call = ThreadCall(work, self._on_end)
+        self._threads.submit(call)
         flow.begin(monotonic())
-        self._waiting[waiter] = future
+        self._waiting[call] = flow
+        return call.future
 
-        def pass_on(done: Future[T]) -> None:
-            # Not `future`: a circle of references would keep the bytes of every read until the collector runs.
-            with suppress(RuntimeError):  # the loop was closed meanwhile
-                loop.call_soon_threadsafe(self._settle, flow, waiter, done)
-
-        future.add_done_callback(pass_on)
-        try:
-            return await waiter
-        except asyncio.CancelledError:
-            future.cancel()
-            raise
+    def _on_end(self, call: ThreadCall[Any]) -> None:
+        self._waiting.pop(call).end(monotonic())
 
     def _close_idle_later(self) -> None:
         """See to it that files which stay open after reads are closed when reads end."""
@@ -296,21 +285,9 @@ class PosixDrive:
     def _close_idle(self) -> None:
         self._idle_timer = None
         if not self._is_closed:
-            self._threads.submit(self._shards.close_idle)
+            self._threads.submit(ThreadCall(self._shards.close_idle))
             if self._shards.open_files_count:
                 self._close_idle_later()
-
-    def _settle(self, flow: Flow, waiter: asyncio.Future[T], future: Future[T]) -> None:
-        flow.end(monotonic())
-        self._waiting.pop(waiter, None)
-        if waiter.done():
-            return
-        if future.cancelled():
-            waiter.cancel()
-        elif (error := future.exception()) is not None:
-            waiter.set_exception(error)
-        else:
-            waiter.set_result(future.result())
 
     def _check_open(self) -> None:
         if self._is_closed:

@@ -38,7 +38,7 @@ from objstore.model.errors import (
 from objstore.model.instant import Instant
 from objstore.model.limits import MIB
 from objstore.model.names import DriveId
-from objstore.storage.aligned import ALIGNMENT_BYTES, AlignedBuffers, is_aligned
+from objstore.storage.aligned import ALIGNMENT_BYTES, BUFFERS, is_aligned
 from objstore.storage.drive import DriveUsage, TrashReport
 from objstore.storage.format import (
     CHUNK_BYTES,
@@ -51,6 +51,7 @@ from objstore.storage.format import (
     check_chunks,
     check_identity,
     decode_prefix,
+    directory_name,
     encode_prefix,
     parse_name,
 )
@@ -64,8 +65,9 @@ from objstore.storage.layout import (
     complete_drive,
     shard_path,
 )
-from objstore.storage.open_shards import GENERATION_MAX, OpenShard, OpenShards
+from objstore.storage.open_shards import GENERATION_MAX, OpenShard, OpenShards, read_once
 from objstore.storage.publish import sync_directory
+from objstore.storage.read_history import ReadHistory
 from objstore.storage.system import FAILURES, System
 
 __all__ = ["ShardDirectory", "verify_file"]
@@ -76,10 +78,6 @@ _NO_DIRECT_IO: Final = (errno.EINVAL, errno.EOPNOTSUPP)
 _NO_READS_AT_ONCE: Final = (errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS)
 _NO_MORE_FILES: Final = (errno.EMFILE, errno.ENFILE)
 _VERIFY_BYTES: Final = 1 * MIB
-_VERIFY_BUFFERS: Final = AlignedBuffers(kept_bytes_max=8 * MIB)
-_SCRATCH_BYTES_MAX: Final = 1 * MIB
-_PIECES_BYTES_MAX: Final = 16 * MIB
-"""Memory that reads fill, kept for the next ones: eight pieces of a large download, or many small objects."""
 _AT_ONCE_BYTES_MAX: Final = 1 * MIB
 """What is copied out of the page cache and verified without a hop into a thread: 1 MiB takes 150 microseconds, a hop 100."""
 _VOUCHED_S: Final = 0.1
@@ -112,8 +110,7 @@ class ShardDirectory:
         self._writes_directly = True
         self._reads_directly = True
         self._completing = Lock()
-        self._scratch = AlignedBuffers(kept_bytes_max=_SCRATCH_BYTES_MAX)
-        self._pieces = AlignedBuffers(kept_bytes_max=_PIECES_BYTES_MAX)
+        self._history = ReadHistory()
         self._open_shards = OpenShards(kept_shards)
         self._vouched_until_s = 0.0
         self._reads_at_once = True
@@ -208,20 +205,43 @@ class ShardDirectory:
     def read(self, shard_id: ShardId, *, start: int, length: int) -> Buffer:
         """Return verified bytes of a shard, deleted or not; see `Drive.read`."""
         self._vouch()
+        stop = start + length
         opened = self._open_shards.get(shard_id)
         if opened is not None:
             try:
-                return self._read_range(opened, shard_id, start, start + length)
+                return opened.read(shard_id, start, stop)
             except (OSError, Corrupt):
-                # Damage, or a file that has lost its name to a sound one: the name decides.
+                # Another process may have replaced a damaged file, so look the name up again.
                 self._open_shards.drop((shard_id,))
-        opened = OpenShard(self._open(shard_id, with_trash=True))
         try:
-            data = self._read_range(opened, shard_id, start, start + length)
+            if not self._history.admits(shard_id, start):
+                data = self._read_directly(shard_id, start, stop)
+                if data is not None:
+                    return data
+            opened = OpenShard(self._open(shard_id, with_trash=True))
+            data = opened.read(shard_id, start, stop)
+        except ShardMissing:
+            raise
         except (OSError, Corrupt) as error:
             raise self._damaged(shard_id, error) from error
         self._open_shards.keep(shard_id, opened)
         return data
+
+    def _read_directly(self, shard_id: ShardId, start: int, stop: int) -> Buffer | None:
+        """Read past the page cache, or return None if the filesystem cannot."""
+        if not self._reads_directly or machine.DIRECT is None:
+            return None
+        try:
+            fd = self._open(shard_id, with_trash=True, direct=machine.DIRECT)
+            try:
+                return read_once(fd, shard_id, start, stop)
+            finally:
+                os.close(fd)
+        except OSError as error:
+            if error.errno not in _NO_DIRECT_IO:
+                raise
+            self._reads_directly = False
+            return None
 
     def read_cached(self, shard_id: ShardId, *, start: int, length: int) -> Buffer | None:
         """Return verified bytes that need no wait; see `Drive.read_cached`. Blocks nobody.
@@ -236,23 +256,14 @@ class ShardDirectory:
         opened = self._open_shards.get(shard_id)
         if opened is None:
             return None
-        first_chunk = start // CHUNK_BYTES
-        room = self._room(first_chunk, start + length)
-        expected = min(len(room), opened.prefix.header.payload_bytes - first_chunk * CHUNK_BYTES)
         try:
-            if opened.fill_at_once(room, first_chunk) < expected:
-                return None
-            check_chunks(opened.prefix, first_chunk=first_chunk, data=room[:expected])
+            return opened.read_cached(shard_id, start, start + length)
         except OSError as error:
             # Network filesystems have no such way; asking them, for the file or its size, could wait for the network.
             self._reads_at_once = error.errno not in _NO_READS_AT_ONCE
             return None
         except Corrupt:
             return None
-        offset = start - first_chunk * CHUNK_BYTES
-        if offset + length > expected:
-            return None
-        return room[offset : offset + length].toreadonly()
 
     @property
     def open_files_count(self) -> int:
@@ -414,7 +425,7 @@ class ShardDirectory:
         Copying a large payload into the cache costs more than all the rest of the write.
         """
         if self._writes_directly and isinstance(payload, memoryview) and is_aligned(payload):
-            pieces = _aligned_pieces(prefix, payload, self._scratch)
+            pieces = _aligned_pieces(prefix, payload)
             try:
                 self._system.write_direct(fd, pieces)
             except OSError as error:
@@ -511,50 +522,29 @@ class ShardDirectory:
             self.check_in_service()
             self._vouched_until_s = now_s + _VOUCHED_S
 
-    def _room(self, first_chunk: int, stop: int) -> memoryview:
-        """Return memory for the chunks that hold what lies between a chunk and `stop`."""
-        chunks_count = -(-stop // CHUNK_BYTES) - first_chunk
-        return self._pieces.take(max(1, chunks_count) * CHUNK_BYTES)
-
-    def _read_range(
-        self, opened: OpenShard, shard_id: ShardId, start: int, stop: int
-    ) -> memoryview:
-        """Read and verify the chunks that hold a range; return the range."""
-        first_chunk = start // CHUNK_BYTES
-        aligned_start = first_chunk * CHUNK_BYTES
-        room = self._room(first_chunk, stop)
-        count = opened.fill(shard_id, room, first_chunk)
-        prefix = opened.prefix
-        if stop > prefix.header.payload_bytes or aligned_start + count < stop:
-            raise CorruptShard(
-                "shard is shorter than the requested range", shard=shard_id.name, stop=stop
-            )
-        data = room[:count]
-        check_chunks(prefix, first_chunk=first_chunk, data=data)
-        return data[start - aligned_start : stop - aligned_start].toreadonly()
-
-    def _open(self, shard_id: ShardId, *, with_trash: bool) -> int:
+    def _open(self, shard_id: ShardId, *, with_trash: bool, direct: int = 0) -> int:
+        """Open a shard for reading. Raises `OSError` only if the filesystem rejects the flag `direct`."""
         if self._failure:
             raise DriveUnavailable(self._failure, drive=self._drive_id)
-        path = self._path(shard_id)
+        name = shard_id.name
         flags = os.O_RDONLY | os.O_CLOEXEC
         try:
-            return self._open_file(path, flags)
+            return self._open_file(
+                f"{self._shards}/{directory_name(shard_id)}/{name}", flags | direct
+            )
         except FileNotFoundError:
             pass
         except OSError as error:
+            if direct and error.errno in _NO_DIRECT_IO:
+                raise
             raise self._translated(error) from error
         if with_trash:
-            try:
-                return os.open(self.trash / path.name, flags)
-            except OSError:
-                pass
+            with suppress(OSError):
+                return os.open(self.trash / name, flags)
         self.check_in_service()
-        raise ShardMissing(
-            "shard is missing from its drive", drive=self._drive_id, shard=shard_id.name
-        )
+        raise ShardMissing("shard is missing from its drive", drive=self._drive_id, shard=name)
 
-    def _open_file(self, path: Path, flags: int) -> int:
+    def _open_file(self, path: str, flags: int) -> int:
         """Open a file, if need be instead of those that are open for the next read."""
         try:
             return os.open(path, flags)
@@ -604,11 +594,9 @@ def _stamp(path: Path) -> tuple[int, int, int, int]:
     return status.st_dev, status.st_ino, status.st_size, status.st_mtime_ns
 
 
-def _aligned_pieces(
-    prefix: bytes, payload: memoryview, scratch: AlignedBuffers
-) -> list[memoryview]:
+def _aligned_pieces(prefix: bytes, payload: memoryview) -> list[memoryview]:
     """Return the file as aligned pieces; its end is filled up with zeros, for the caller to cut off."""
-    room = scratch.take(len(prefix) + ALIGNMENT_BYTES)
+    room = BUFFERS.take(len(prefix) + ALIGNMENT_BYTES)
     head, last = room[: len(prefix)], room[len(prefix) :]
     head[:] = prefix
     whole = len(payload) - len(payload) % ALIGNMENT_BYTES
@@ -621,7 +609,7 @@ def _aligned_pieces(
 
 def _read_aligned(fd: int, size: int, offset: int) -> memoryview:
     """Read up to `size` bytes in a way that also works with direct I/O."""
-    room = _VERIFY_BUFFERS.take(-(-size // ALIGNMENT_BYTES) * ALIGNMENT_BYTES)
+    room = BUFFERS.take(-(-size // ALIGNMENT_BYTES) * ALIGNMENT_BYTES)
     return room[: min(size, os.preadv(fd, [room], offset))]
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import io
 import random
-from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from hypothesis import given, settings
@@ -54,8 +53,7 @@ async def decrypt(stored, decryptor, piece):
         for start in range(0, len(wanted), piece):
             yield wanted[start : start + piece]
 
-    with ThreadPoolExecutor(1) as pool:
-        return b"".join([plain async for plain in decryptor.stream(pieces(), pool)])
+    return b"".join([plain async for plain in decryptor.stream(pieces())])
 
 
 @settings(max_examples=120, deadline=None)

@@ -760,8 +760,8 @@ def test_clients_that_do_not_take_their_bytes_cost_a_bounded_sum(world, body, da
             extent = await store.write(data_id, 1, body(bytes(6 * 1024 * 1024)))
             downloads = [store.read(extent, 0, extent.size) for _ in range(20)]
             held = [len(await anext(download)) for download in downloads]
-            assert held[0] == 1024 * 1024
-            assert sum(held) < 3 * 1024 * 1024 + 20 * 128 * 1024 + 1
+            assert held[0] == store_module.READ_PIECE_BYTES
+            assert sum(held) < held[0] + 20 * 128 * 1024 + 1
             rest = [len(piece) async for piece in downloads[-1]]
             assert held[-1] + sum(rest) == extent.size
             for download in downloads:
@@ -771,18 +771,30 @@ def test_clients_that_do_not_take_their_bytes_cost_a_bounded_sum(world, body, da
     anyio.run(story)
 
 
-def test_a_shard_that_ends_too_early_does_not_hold_the_server(world, body, data_id):
-    """What is at hand is joined on the event loop: waiting there for bytes that never come would stop every client."""
-    drives = world(Scheme(1, 0), 1)
+def test_the_next_piece_is_read_while_the_client_takes_one(world, body, data_id):
+    """Read-ahead is one piece, and a piece never spans two shards, because joining them would copy it."""
+    world = world(Scheme(2, 1), 3)
+    payload = Random(1).randbytes(7 * MIB + 1)
+
+    class Never:
+        def random(self):
+            return 0.0
+
+    for name, inner in world.inner.items():
+        world.drives[name] = MoodyDrive(inner, Never())
 
     async def story():
-        async with drives.store() as store:
-            extent = await store.write(data_id, 1, body(b"0123456789"))
-            for held, found in ((b"0123456789", b"23456789"), (b"01234", None), (b"", None)):
-                drives.inner["d0"].read_cached = lambda _id, *, start, length, held=held: held[
-                    start : start + length
-                ]
-                assert store.read_at_hand(extent, 2, 8) == found
+        async with world.store(block_bytes=4 * MIB) as store:
+            extent = await store.write(data_id, 0, body(payload))
+            pieces, reads = [], []
+            async for piece in store.read(extent, 0, len(payload)):
+                for _ in range(5):
+                    await anyio.lowlevel.checkpoint()
+                pieces.append(bytes(piece))
+                reads.append(sum(drive.read_count for drive in world.drives.values()))
+        assert b"".join(pieces) == payload
+        assert list(map(len, pieces)) == [2 * MIB, 2 * MIB, 3 * MIB // 2 + 1, 3 * MIB // 2]
+        assert reads == [2, 3, 4, 4]
 
     anyio.run(story)
 
@@ -800,7 +812,6 @@ def test_data_that_a_newer_ring_placed_is_found(world, body, read_all, data_id, 
                 ring.known = ()
 
             is_new()
-            assert store.read_at_hand(extent, 0, 100) is None
             assert await store.read_at_once(extent, 0, 100) == payload[:100]
             is_new()
             assert await read_all(store, extent) == payload

@@ -5,8 +5,11 @@ from __future__ import annotations
 import ctypes
 import sys
 import threading
+from itertools import pairwise
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
 from objstore.model.errors import InvariantError
 from objstore.model.limits import KIB, MIB
@@ -35,7 +38,6 @@ def test_memory_is_used_again_once_nobody_refers_to_it():
     assert address(second) != place
     del first
     assert address(buffers.take(90_000)) == place
-    assert buffers.kept_bytes == 128 * KIB, "what is lent does not wait"
 
 
 @pytest.mark.parametrize("left_out", [0, 1])
@@ -58,20 +60,22 @@ def test_any_view_keeps_the_memory(monkeypatch, left_out):
     assert place in map(address, taken)
 
 
-def test_kept_memory_is_bounded_and_goes_to_the_sizes_in_use():
-    """Idle memory of yesterday's sizes makes room for today's; what is in use is never dropped."""
+def test_freed_neighbours_serve_a_larger_buffer():
     buffers = AlignedBuffers(kept_bytes_max=512 * KIB)
-    used = buffers.take(128 * KIB)
-    used[0] = 77
-    buffers.take(256 * KIB)
-    assert buffers.kept_bytes == 256 * KIB
-    large = buffers.take(400 * KIB)
-    assert buffers.kept_bytes == 0, "the idle one went: both do not fit"
-    del large
-    assert buffers.kept_bytes == 512 * KIB
-    assert used[0] == 77
-    del used
-    assert buffers.kept_bytes == 512 * KIB, "full: what comes back now is not kept"
+    small = [buffers.take(1) for _ in range(8)]
+    place = address(small[2])
+    del small[2:6]
+    assert address(buffers.take(256 * KIB)) == place
+
+
+@given(st.lists(st.tuples(st.integers(1, 600 * KIB), st.integers(0, 9)), max_size=30))
+def test_buffers_in_use_never_overlap(steps):
+    """Also when the arena is full, or smaller than the buffer."""
+    buffers, held = AlignedBuffers(kept_bytes_max=512 * KIB), {}
+    for size, slot in steps:
+        held[slot] = buffers.take(size)
+        spans = sorted((address(view), len(view)) for view in held.values())
+        assert all(start + length <= after for (start, length), (after, _) in pairwise(spans))
 
 
 def test_threads_never_share_a_buffer():

@@ -14,6 +14,7 @@ from objstore.model.names import DriveId
 from objstore.storage import DriveIdentity, format_drive, shard_directory
 from objstore.storage.format import CHUNK_BYTES, PREFIX_BYTES, directory_name
 from objstore.storage.open_shards import GENERATION_MAX, OpenShard, OpenShards
+from objstore.storage.read_history import DIRECT_READS_MAX
 from objstore.storage.shard_directory import ShardDirectory
 from objstore.storage.system import SYSTEM, System
 
@@ -47,7 +48,7 @@ def shard(drive, make_shard):
     drive.write([made])
     shard_id = made.header.shard_id
     assert drive.read_cached(shard_id, start=0, length=1) is None, "nothing was read yet"
-    for _ in range(2):
+    for _ in range(DIRECT_READS_MAX + 1):
         drive.read(shard_id, start=0, length=len(PAYLOAD))
     assert drive.read_cached(shard_id, start=0, length=1) == PAYLOAD[:1]
     return shard_id
@@ -116,7 +117,7 @@ def test_filesystem_without_reads_that_do_not_wait_is_asked_once(drive, shard, m
         asked.append(1)
         raise OSError(errno.EOPNOTSUPP, "Operation not supported")
 
-    monkeypatch.setattr(OpenShard, "fill_at_once", refuse)
+    monkeypatch.setattr(OpenShard, "read_cached", refuse)
     for _ in range(3):
         assert drive.read_cached(shard, start=0, length=1) is None
     assert len(asked) == 1
@@ -130,7 +131,7 @@ def test_page_that_is_not_there_now_may_be_there_later(drive, shard, monkeypatch
         raise BlockingIOError(errno.EAGAIN, "Resource temporarily unavailable")
 
     with monkeypatch.context() as patch:
-        patch.setattr(OpenShard, "fill_at_once", not_there)
+        patch.setattr(OpenShard, "read_cached", not_there)
         assert drive.read_cached(shard, start=0, length=1) is None
     assert drive.read_cached(shard, start=0, length=1) == PAYLOAD[:1]
 
@@ -229,7 +230,7 @@ def test_nothing_is_at_hand_after_a_failed_sync(root, now, make_shard):
     drive = ShardDirectory(root, DriveId("d"), reserve_bytes=0, system=system)
     shard = make_shard(PAYLOAD)
     drive.write([shard])
-    for _ in range(2):
+    for _ in range(DIRECT_READS_MAX + 1):
         drive.read(shard.header.shard_id, start=0, length=1)
     system.fails = True
     with pytest.raises(DriveUnavailable):
@@ -256,9 +257,9 @@ def test_open_files_are_bounded(drive, root, make_shard):
     shards = [make_shard(b"x", block=block) for block in range(3 * GENERATION_MAX)]
     for start in range(0, len(shards), 64):
         drive.write(shards[start : start + 64])
-    for shard in shards:
+    for shard in shards * (DIRECT_READS_MAX + 1):
         drive.read(shard.header.shard_id, start=0, length=1)
-    assert drive.open_files_count <= 2 * GENERATION_MAX
+    assert 0 < drive.open_files_count <= 2 * GENERATION_MAX
     assert len(open_files(root / "shards")) <= 2 * GENERATION_MAX
 
 

@@ -18,6 +18,7 @@ import pytest
 
 from objstore.model.errors import DriveUnavailable, ShardMissing, StorageFull
 from objstore.storage import DriveSettings, PosixDrive
+from objstore.storage.read_history import DIRECT_READS_MAX
 from objstore.storage.system import System
 
 
@@ -195,7 +196,7 @@ def test_nothing_is_at_hand_of_a_drive_out_of_service(open_drive, make_shard):
 
     async def story():
         await drive.write([shard])
-        for _ in range(2):
+        for _ in range(DIRECT_READS_MAX + 1):
             await drive.read(shard.header.shard_id, start=0, length=1)
 
     def at_hand():
@@ -226,7 +227,8 @@ def test_files_of_reads_are_closed_some_time_after(open_drive, make_shard, tmp_p
 
     async def story():
         await drive.write([shard])
-        await drive.read(shard.header.shard_id, start=0, length=1)
+        for _ in range(DIRECT_READS_MAX + 1):
+            await drive.read(shard.header.shard_id, start=0, length=1)
         assert is_open()
         with anyio.fail_after(600):
             while is_open():  # noqa: ASYNC110 -- nothing tells of a closed file

@@ -1,0 +1,37 @@
+"""The page cache admission policy: a range of a shard is cached when it is read for the third time.
+
+Most objects are read once or twice. Filling the page cache costs several times the CPU time of a direct read, and evicts data
+that is read often. The history is a fixed table of fingerprints in which a new read overwrites an arbitrary old one. A wrong
+result only selects the slower of two correct ways to read, so threads share the table without a lock.
+"""
+
+from __future__ import annotations
+
+from array import array
+from typing import Final
+
+from objstore.model.limits import MIB
+from objstore.storage.format import ShardId
+
+__all__ = ["DIRECT_READS_MAX", "ReadHistory"]
+
+DIRECT_READS_MAX: Final = 2
+_SLOTS_COUNT: Final = 1 << 16
+
+
+class ReadHistory:
+    """Remembers roughly the last 65,000 reads of one drive, in 192 KiB."""
+
+    def __init__(self) -> None:
+        self._fingerprints = array("H", bytes(2 * _SLOTS_COUNT))
+        self._counts = bytearray(_SLOTS_COUNT)
+
+    def admits(self, shard_id: ShardId, start: int) -> bool:
+        """Record a read, and tell whether it should fill the page cache. Reads that begin in the same MiB count together."""
+        rest, slot = divmod(hash((shard_id, start // MIB)), _SLOTS_COUNT)
+        fingerprint = rest & 0xFFFF
+        count = self._counts[slot] if self._fingerprints[slot] == fingerprint else 0
+        if count >= DIRECT_READS_MAX:
+            return True
+        self._fingerprints[slot], self._counts[slot] = fingerprint, count + 1
+        return False
