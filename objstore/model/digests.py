@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import binascii
 import hashlib
-import zlib
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cache, partial
 from types import MappingProxyType
@@ -19,10 +18,11 @@ from typing import Any, Final, Protocol, TypeAlias
 
 import msgspec
 import xxhash
+from zlib_ng import zlib_ng
 
 from objstore.lazy_imports import importing
 from objstore.model.checksum import ChecksumAlgorithm, ChecksumType
-from objstore.model.errors import check
+from objstore.model.errors import InvariantError, check
 
 __all__ = [
     "EMPTY_SHA256",
@@ -34,7 +34,6 @@ __all__ = [
     "digest_of",
     "encode_digest",
     "load_native",
-    "put_digests",
     "traits_of",
 ]
 
@@ -96,21 +95,13 @@ class _Hash(Protocol):
     def digest(self) -> bytes: ...
 
 
-def _new_md5() -> _Hash:
-    # An ETag is not a security feature; without the flag a FIPS build of OpenSSL refuses MD5.
-    return hashlib.md5(usedforsecurity=False)
-
-
-def _new_sha1() -> _Hash:
-    return hashlib.sha1(usedforsecurity=False)
-
-
 _NEW_HASH: Final[Mapping[ChecksumAlgorithm, Callable[[], _Hash]]] = MappingProxyType(
     {
-        ChecksumAlgorithm.SHA1: _new_sha1,
+        ChecksumAlgorithm.SHA1: lambda: hashlib.sha1(usedforsecurity=False),
         ChecksumAlgorithm.SHA256: hashlib.sha256,
         ChecksumAlgorithm.SHA512: hashlib.sha512,
-        ChecksumAlgorithm.MD5: _new_md5,
+        # An ETag is not a security feature; without the flag a FIPS build of OpenSSL refuses MD5.
+        ChecksumAlgorithm.MD5: lambda: hashlib.md5(usedforsecurity=False),
         ChecksumAlgorithm.XXHASH64: xxhash.xxh64,
         ChecksumAlgorithm.XXHASH3: xxhash.xxh3_64,
         ChecksumAlgorithm.XXHASH128: xxhash.xxh3_128,
@@ -120,7 +111,7 @@ _NEW_HASH: Final[Mapping[ChecksumAlgorithm, Callable[[], _Hash]]] = MappingProxy
 
 @cache
 def load_native() -> Any:
-    """Return the library that computes most CRCs. Loading it takes a sixth of a server's start, so the start goes without."""
+    """Return the library that computes CRC-32C and CRC-64, and combines CRCs. It loads on first use, to speed up the start."""
     with importing("awscrt"):
         from awscrt import checksums  # noqa: PLC0415 - see above
 
@@ -129,10 +120,10 @@ def load_native() -> Any:
 
 _CrcFunction: TypeAlias = Callable[[Any, int], int]
 
-# zlib's CRC-32 measured 20 % faster than awscrt's, and it releases the interpreter lock.
+# zlib-ng's CRC-32 uses carry-less multiplication. On most x86 CPUs it is ten times as fast as that of zlib or awscrt.
 _CRC: Final[Mapping[ChecksumAlgorithm, _CrcFunction]] = MappingProxyType(
     {
-        ChecksumAlgorithm.CRC32: zlib.crc32,
+        ChecksumAlgorithm.CRC32: zlib_ng.crc32,
         ChecksumAlgorithm.CRC32C: lambda data, crc: load_native().crc32c(data, crc),
         ChecksumAlgorithm.CRC64NVME: lambda data, crc: load_native().crc64nvme(data, crc),
     }
@@ -164,11 +155,14 @@ class _RunningCrc:
         return self._value.to_bytes(self._digest_bytes, "big")
 
 
-def _start(algorithm: ChecksumAlgorithm) -> _Hash:
-    crc = _CRC.get(algorithm)
-    if crc is not None:
-        return _RunningCrc(crc, _TRAITS[algorithm].digest_bytes)
-    return _NEW_HASH[algorithm]()
+_NEW_ENGINE: Final[Mapping[ChecksumAlgorithm, Callable[[], _Hash]]] = {
+    **_NEW_HASH,
+    **{name: partial(_RunningCrc, crc, _TRAITS[name].digest_bytes) for name, crc in _CRC.items()},
+}
+_MD5: Final = ChecksumAlgorithm.MD5
+_SHA256: Final = ChecksumAlgorithm.SHA256
+_SHA: Final = frozenset({ChecksumAlgorithm.SHA1, _SHA256, ChecksumAlgorithm.SHA512})
+"""As slow as MD5. All other algorithms take less than a tenth of its time."""
 
 
 class DigestSet:
@@ -179,7 +173,7 @@ class DigestSet:
     at once.
     """
 
-    __slots__ = ("_engines", "_updates", "size_bytes")
+    __slots__ = ("_engines", "size_bytes")
 
     def __init__(
         self,
@@ -188,58 +182,57 @@ class DigestSet:
         algorithms: Iterable[ChecksumAlgorithm] = (),
         sha256_payload: bool = False,
     ) -> None:
-        wanted = dict.fromkeys(algorithms)
-        if md5:
-            wanted[ChecksumAlgorithm.MD5] = None
+        engines = {_MD5: _NEW_ENGINE[_MD5]()} if md5 else {}
         if sha256_payload:
-            wanted[ChecksumAlgorithm.SHA256] = None
-        self._engines = {algorithm: _start(algorithm) for algorithm in wanted}
-        self._updates = [engine.update for engine in self._engines.values()]
+            engines[_SHA256] = hashlib.sha256()
+        for algorithm in algorithms:
+            if algorithm not in engines:
+                engines[algorithm] = _NEW_ENGINE[algorithm]()
+        self._engines = engines
         self.size_bytes = 0
 
     def update(self, data: Buffer) -> None:
         """Take the next piece of the body; a memoryview must be contiguous bytes."""
         size = len(data)
         self.size_bytes += size
-        if _HELD_BYTES < size <= _HELD_BYTES_MAX:
-            view = memoryview(data)
-            for start in range(0, size, _HELD_BYTES):
-                piece = view[start : start + _HELD_BYTES]
-                for update in self._updates:
-                    update(piece)
-            return
-        for update in self._updates:
-            update(data)
+        for engine in self._engines.values():
+            if _HELD_BYTES < size <= _HELD_BYTES_MAX and type(engine) is not _RunningCrc:
+                for start in range(0, size, _HELD_BYTES):
+                    engine.update(data[start : start + _HELD_BYTES])
+            else:
+                engine.update(data)
 
-    def jobs(self, pieces: Sequence[Buffer]) -> list[Callable[[], None]]:
-        """Return calls that together take the next pieces, MD5 apart from the rest: for two threads.
+    def jobs(self, pieces: Sequence[Buffer], *, may_split: bool) -> list[Callable[[], None]]:
+        """Return calls that together digest the next pieces. With `may_split`, MD5 and SHA are separate calls for two threads.
 
-        Each is run once, and all of them before anything else of this set is.
+        Run each call once, and all of them before any other method.
         """
         self.size_bytes += sum(map(len, pieces))
-        md5 = self._engines.get(ChecksumAlgorithm.MD5)
-        first = [] if md5 is None else [md5.update]
-        rest = [engine.update for engine in self._engines.values() if engine is not md5]
-        return [partial(_feed, lane, pieces) for lane in (first, rest) if lane]
+        engines = list(self._engines.values())
+        if may_split and _MD5 in self._engines and not _SHA.isdisjoint(self._engines):
+            return [partial(_feed, engines[:1], pieces), partial(_feed, engines[1:], pieces)]
+        return [partial(_feed, engines, pieces)]
 
     def digest(self, algorithm: ChecksumAlgorithm) -> bytes:
         """Return the raw digest of what came so far, of an algorithm asked for at creation."""
-        check(algorithm in self._engines, "digest was not asked for at creation")
-        return self._engines[algorithm].digest()
+        try:
+            return self._engines[algorithm].digest()
+        except KeyError:
+            raise InvariantError("digest was not asked for at creation") from None
 
     def md5_digest(self) -> bytes:
         """Return the 16 bytes behind the ETag (s3 rule 3.6.1)."""
-        return self.digest(ChecksumAlgorithm.MD5)
+        return self.digest(_MD5)
 
     def sha256_payload_digest(self) -> bytes:
         """Return the 32 bytes to compare with `x-amz-content-sha256` (s3 rule 2.2.10)."""
-        return self.digest(ChecksumAlgorithm.SHA256)
+        return self.digest(_SHA256)
 
 
-def _feed(updates: Sequence[Callable[[Buffer], None]], pieces: Sequence[Buffer]) -> None:
+def _feed(engines: Sequence[_Hash], pieces: Sequence[Buffer]) -> None:
     for piece in pieces:
-        for update in updates:
-            update(piece)
+        for engine in engines:
+            engine.update(piece)
 
 
 def digest_of(algorithm: ChecksumAlgorithm, data: Buffer) -> bytes:
@@ -250,20 +243,6 @@ def digest_of(algorithm: ChecksumAlgorithm, data: Buffer) -> bytes:
     engine = _NEW_HASH[algorithm]()
     engine.update(data)
     return engine.digest()
-
-
-def put_digests(data: bytes, *, with_sha256: bool) -> tuple[bytes, bytes, bytes]:
-    """Return MD5, SHA-256 (empty unless asked for) and CRC64NVME of a small body: what a plain PUT needs, and no more."""
-    md5 = _new_md5()
-    sha256 = hashlib.sha256() if with_sha256 else None
-    step = _HELD_BYTES if len(data) <= _HELD_BYTES_MAX else len(data)
-    for start in range(0, len(data), step):
-        piece = data[start : start + step]
-        md5.update(piece)
-        if sha256 is not None:
-            sha256.update(piece)
-    crc = load_native().crc64nvme(data, 0).to_bytes(8, "big")
-    return md5.digest(), b"" if sha256 is None else sha256.digest(), crc
 
 
 def combine_full(algorithm: ChecksumAlgorithm, parts: Iterable[tuple[bytes, int]]) -> bytes:

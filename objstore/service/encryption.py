@@ -89,6 +89,8 @@ class DataKeys:
         self, bucket: BucketRecord, request: EncryptionRequest | None
     ) -> DataKey | None:
         """Return the key of a new object or upload."""
+        if not (request or bucket.configurations or self._keys.settings.auto_encryption):
+            return None
         chosen = await self.choose(bucket, request)
         if chosen is None:
             return None

@@ -1,19 +1,19 @@
 """Body hashing off the event loop: threads digest the pieces in order while the next ones arrive.
 
 Small bodies are hashed inline, because a thread switch costs more than hashing 64 KiB. At most one batch is being hashed and four
-are queued. For a body of several batches, one thread computes MD5 and another the remaining digests, because computing them in
+are queued. For a body of several batches, one thread computes MD5 and another SHA, because computing them in
 sequence would be slower than the data arrives.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
 from concurrent.futures import Executor
 from typing import Final
 
 from objstore.model.digests import DigestSet
 from objstore.service.ports import Buffer
+from objstore.storage.threads import ThreadCall
 
 __all__ = ["HASH_BATCH_BYTES", "RunningDigests"]
 
@@ -78,18 +78,8 @@ class RunningDigests:
     def _start(self) -> None:
         batch, self._waiting = self._waiting, []
         batch_bytes, self._waiting_bytes = self._waiting_bytes, 0
-        jobs: list[Callable[[], None]]
-        if batch_bytes + self._digests.size_bytes > HASH_BATCH_BYTES:
-            jobs = self._digests.jobs(batch)
-        else:
-            jobs = [_all_at_once(self._digests, batch)]
-        loop = asyncio.get_running_loop()
-        self._running = [loop.run_in_executor(self._pool, job) for job in jobs]
-
-
-def _all_at_once(digests: DigestSet, pieces: list[Buffer]) -> Callable[[], None]:
-    def update() -> None:
-        for piece in pieces:
-            digests.update(piece)
-
-    return update
+        is_long = batch_bytes + self._digests.size_bytes > HASH_BATCH_BYTES
+        for job in self._digests.jobs(batch, may_split=is_long):
+            call = ThreadCall(job)
+            self._pool.submit(call.run)
+            self._running.append(call.future)

@@ -8,16 +8,17 @@ deleted. After an *unknown* outcome it is kept, because the commit may have happ
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import Mapping
+from types import TracebackType
 from typing import Final
 
 import anyio
+import msgspec
 
 from objstore.encryption.cipher import DataKey, new_salt
 from objstore.encryption.streams import EncryptingReader
 from objstore.model.errors import ObjstoreError, SlowDown, StorageFull, Unavailable
-from objstore.model.names import DataId
+from objstore.model.names import DataId, DriveId
 from objstore.model.objects import Extent, ExtentBody, InlineBody
 from objstore.s3.storage_class import REDUCED, STANDARD
 from objstore.service.ports import BodyDigests, BodySource, Buffer, DataSource, DataStore
@@ -30,33 +31,27 @@ _DISCARD_S: Final = 5.0
 """How long a refused request waits for its bytes to be removed before it leaves them to the sweep."""
 
 
-class Ingested:
+class Ingested(msgspec.Struct, frozen=True, gc=False):
     """A stored body, with the digests of its plaintext. `salt` is set only for an encrypted part."""
 
-    __slots__ = ("body", "digests", "etag", "salt")
-
-    def __init__(
-        self, body: InlineBody | ExtentBody, digests: BodyDigests, key: DataKey | None, salt: bytes
-    ) -> None:
-        self.body = body
-        self.digests = digests
-        self.etag = digests.md5.hex() if key is None else key.etag(digests.md5)
-        self.salt = salt
+    body: InlineBody | ExtentBody
+    digests: BodyDigests
+    etag: str
+    salt: bytes
 
 
 class Ingest:
-    """Decides where a body goes and takes it there."""
+    """Stores request bodies inline or on the drives."""
 
     def __init__(
         self, data: DataStore, *, inline_bytes_max: int, default_class: str = STANDARD
     ) -> None:
         self.default_class = default_class
-        """The storage class of what comes without one."""
-        self._data = data
-        self._inline_bytes_max = inline_bytes_max
+        """The storage class of a request that names none."""
+        self.data = data
+        self.inline_bytes_max = inline_bytes_max
 
-    @asynccontextmanager
-    async def taken(
+    def taken(
         self,
         source: BodySource,
         data_id: DataId,
@@ -64,50 +59,73 @@ class Ingest:
         *,
         storage_class: str = STANDARD,
         key: DataKey | None = None,
-    ) -> AsyncIterator[Ingested]:
-        """Keep a body over a block that commits it.
+    ) -> _Ingestion:
+        """Return an async context manager that stores a body, for a block that commits it.
 
-        It stays for good unless the block is refused: after success, after `Unavailable`, and when the block is
-        cancelled, because then nobody knows whether the commit happened.
+        The data is deleted if the commit is rejected. It is kept after success, and after `Unavailable` or a cancellation, whose
+        outcome is unknown.
         """
+        return _Ingestion(self, source, data_id, part, storage_class == REDUCED, key)
+
+    async def discard(self, extent: Extent) -> None:
+        """Delete unreferenced data, even if the caller has been cancelled."""
+        with anyio.move_on_after(_DISCARD_S, shield=True):
+            await self.data.discard(extent)
+
+
+class _Ingestion(msgspec.Struct):
+    """The context manager of one body. An inline body that has already arrived never suspends it."""
+
+    ingest: Ingest
+    source: BodySource
+    data_id: DataId
+    part: int
+    is_reduced: bool
+    key: DataKey | None
+    written: tuple[Extent, Mapping[DriveId, DriveId]] | None = None
+    """The extent, and the drives that were in service when it became durable."""
+
+    async def __aenter__(self) -> Ingested:
+        source, key, limit = self.source, self.key, self.ingest.inline_bytes_max
         stored: BodySource | EncryptingReader = source
         salt = b""
         if key is not None:
-            salt = new_salt() if part else b""
-            stored = EncryptingReader(source.read, source.size, key.chunks(part, salt))
-        body: DataSource = stored
-        if stored.size is None or stored.size <= self._inline_bytes_max:
-            head = await stored.read(self._inline_bytes_max + 1)
-            if len(head) <= self._inline_bytes_max:
-                digests = await source.finish()
-                yield Ingested(InlineBody(bytes(head)), digests, key, salt)
-                return
-            body = _Continued(head, stored)
-        is_reduced = storage_class == REDUCED
-        extent = await self._data.write(data_id, part, body, is_reduced=is_reduced)
-        lives = self._data.lives()
-        try:
-            digests = await source.finish()
-        except BaseException:
-            await self.discard(extent)
-            raise
-        try:
-            yield Ingested(ExtentBody(extent), digests, key, salt)
-        except _NEVER_TAKEN:
-            await self.discard(extent)
-            raise
-        except Unavailable:
-            self._data.report_replaced(extent, lives)
-            raise
-        except ObjstoreError:
-            await self.discard(extent)
-            raise
-        self._data.report_replaced(extent, lives)
+            salt = new_salt() if self.part else b""
+            stored = EncryptingReader(source.read, source.size, key.chunks(self.part, salt))
+        size = stored.size
+        head = await stored.read(limit + 1) if size is None or size <= limit else None
+        body: InlineBody | ExtentBody
+        if head is not None and len(head) <= limit:
+            body, digests = InlineBody(bytes(head)), await source.finish()
+        else:
+            body, digests = await self._write(stored if head is None else _Continued(head, stored))
+        etag = digests.md5.hex() if key is None else key.etag(digests.md5)
+        return Ingested(body, digests, etag, salt)
 
-    async def discard(self, extent: Extent) -> None:
-        """Give up bytes that nothing refers to, also where the caller has been cancelled."""
-        with anyio.move_on_after(_DISCARD_S, shield=True):
-            await self._data.discard(extent)
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        if self.written is None:
+            return
+        extent, lives = self.written
+        is_unknown = isinstance(error, Unavailable) and not isinstance(error, _NEVER_TAKEN)
+        if error is None or is_unknown:
+            self.ingest.data.report_replaced(extent, lives)
+        elif isinstance(error, ObjstoreError):
+            await self.ingest.discard(extent)
+
+    async def _write(self, body: DataSource) -> tuple[ExtentBody, BodyDigests]:
+        data = self.ingest.data
+        extent = await data.write(self.data_id, self.part, body, is_reduced=self.is_reduced)
+        self.written = extent, data.lives()
+        try:
+            return ExtentBody(extent), await self.source.finish()
+        except BaseException:
+            await self.ingest.discard(extent)
+            raise
 
 
 class _Continued:
