@@ -68,7 +68,7 @@ class Services:
             inline_bytes_max=settings.storage.inline_bytes_max,
             default_class=settings.s3.default_storage_class,
         )
-        reader = ObjectReader(catalog, data, hash_pool)
+        reader = ObjectReader(catalog, data)
         self.configurations = ConfigurationService(registry, control, ids)
         data_keys = DataKeys(keys, self.configurations, metrics)
         sources = CopySources(registry, catalog, reader, hash_pool, data_keys)

@@ -150,7 +150,7 @@ class World:
         self.pool = pool
         self.registry = BucketRegistry(self.control, self.catalog, self.ids)
         self.ingest = Ingest(self.store, inline_bytes_max=INLINE_BYTES_MAX)
-        self.reader = ObjectReader(self.catalog, self.store, pool)
+        self.reader = ObjectReader(self.catalog, self.store)
         configurations = ConfigurationService(self.registry, self.control, self.ids)
         self.keys = DataKeys(KeyService(self.control), configurations, Metrics())
         self.sources = CopySources(self.registry, self.catalog, self.reader, pool, self.keys)
