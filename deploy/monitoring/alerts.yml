@@ -114,6 +114,14 @@ groups:
           summary: A node needs a restart after an upgrade.
           description: "{{ $labels.instance }} cannot replace a worker process that exited."
           runbook: docs/runbook.md#objstorerestartrequired
+      - alert: ObjstoreWorkersDown
+        expr: objstore_workers_down > 0 unless objstore_restart_wanted == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A worker process cannot start.
+          description: "{{ $labels.instance }} serves with {{ $value }} processes fewer than it should."
+          runbook: docs/runbook.md#objstoreworkersdown
       - alert: ObjstoreMasterKeysUnavailable
         expr: objstore_vault_up == 0 or objstore_master_keys_usable == 0
         for: 2m

@@ -225,8 +225,8 @@ class ListenSettings:
     )
     connections_max: int = _setting(
         Kind.COUNT,
-        "Maximum number of open connections. At the limit, a new connection replaces the one that has been idle longest. If "
-        "none is idle, it gets 503 SlowDown and is closed.",
+        "Maximum number of open connections, divided evenly among the processes. At the limit, a new connection replaces the "
+        "one that has been idle longest. If none is idle, it gets 503 SlowDown and is closed.",
         renamed="max_connections",
         default=4096,
         danger="Each connection needs a file descriptor and up to 2 MiB of buffers.",
@@ -640,11 +640,11 @@ class Settings:
     log: LogSettings = LogSettings()
     workers: int = _setting(
         Kind.COUNT,
-        "Number of processes that serve S3 on one port. Additional workers read the files directly and send changes to the "
-        "main process. Large downloads benefit from a second worker, but one process handles up to twice as many small "
-        "writes.",
-        default=1,
-        danger="Each process uses about 100 MiB of memory, and `max_connections` applies to each.",
+        "Number of server processes. 0 chooses one for each available CPU, at most 16 and at most one for each 512 MiB of "
+        "memory, or one with `dev` or `witness`. Container and systemd limits count. The main process commits all changes, "
+        "and also serves S3 if there are fewer than four processes.",
+        default=0,
+        danger="Each process uses about 60 MiB of memory when idle.",
     )
     dev: bool = _setting(
         Kind.FLAG,

@@ -9,7 +9,7 @@ from typing import Any
 from objstore.config.addresses import Address
 from objstore.model.startup import StartupError
 
-__all__ = ["BACKLOG", "bind", "bind_first"]
+__all__ = ["BACKLOG", "bind"]
 
 _OTHER_ADDRESS = "use an address of this machine, such as --address 127.0.0.1:9000, or 0.0.0.0:9000 for all of them"
 _NEXT_STEPS = {
@@ -24,12 +24,11 @@ _ALL_HOSTS = ("", "::")
 BACKLOG = 2048
 
 
-def bind(address: Address, *, is_shared: bool = False) -> list[socket.socket]:
+def bind(address: Address) -> list[socket.socket]:
     """Return sockets that listen: one for each address of the host, all on one port.
 
-    Only listening takes a port: two servers that start at the same time can both bind it. With `is_shared` other processes of
-    this user may have the same port, and the kernel spreads connections over all that listen. Raises `StartupError` when the
-    address is taken or not of this machine.
+    Only listening reserves a port: two servers that start at the same time can both bind it. Raises `StartupError` if the address
+    is in use or does not belong to this machine.
     """
     try:
         found = socket.getaddrinfo(
@@ -48,7 +47,7 @@ def bind(address: Address, *, is_shared: bool = False) -> list[socket.socket]:
         for family, _, _, _, where in dict.fromkeys(found):
             port = bound[0].getsockname()[1] if bound else address.port
             try:
-                bound.append(_bind_one(family, (where[0], port, *where[2:]), is_shared=is_shared))
+                bound.append(_bind_one(family, (where[0], port, *where[2:])))
             except OSError as error:
                 if family != socket.AF_INET6 or error.errno not in _NO_IPV6:
                     raise
@@ -65,25 +64,12 @@ def bind(address: Address, *, is_shared: bool = False) -> list[socket.socket]:
     return bound
 
 
-def bind_first(address: Address) -> list[socket.socket]:
-    """Return shared sockets, on a port that nobody else uses so far: two nodes must not share one by mistake.
-
-    Raises `StartupError` as `bind` does.
-    """
-    sockets = bind(address)
-    for opened in sockets:
-        opened.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
-    return sockets
-
-
-def _bind_one(family: int, where: tuple[Any, ...], *, is_shared: bool) -> socket.socket:
+def _bind_one(family: int, where: tuple[Any, ...]) -> socket.socket:
     opened = socket.socket(family, socket.SOCK_STREAM)
     try:
         opened.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         if family == socket.AF_INET6:
             opened.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-        if is_shared:
-            opened.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
         opened.setblocking(False)
         opened.bind(where)
         opened.listen(BACKLOG)

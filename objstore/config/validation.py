@@ -149,8 +149,8 @@ def _limits(settings: Settings) -> Iterator[str]:
             yield f"{_documented(name)}: must be greater than 0"
     if listen.connections_max < 1:
         yield "max_connections: must be at least 1"
-    if not 1 <= settings.workers <= _WORKERS_MAX:
-        yield f"workers: {settings.workers} is not from 1 to {_WORKERS_MAX}"
+    if not 0 <= settings.workers <= _WORKERS_MAX:
+        yield f"workers: {settings.workers} is not from 0 to {_WORKERS_MAX}"
 
 
 def _documented(name: str) -> str:

@@ -7,7 +7,7 @@ import os
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import structlog
 from msgspec import Struct
@@ -46,6 +46,8 @@ if TYPE_CHECKING:
     from objstore.server.workers.group import WorkerGroup
 
 __all__ = ["Node", "open_node"]
+
+_QUICK_START_S: Final = 1.0
 
 _log = structlog.get_logger("objstore.node")
 
@@ -142,9 +144,7 @@ async def open_node(
 async def _open_backend(process: Process, settings: Settings) -> Backend:
     """Import and open the one backend that this node needs."""
     if settings.workers > 1:
-        from objstore.server.workers.program import running
-
-        await asyncio.to_thread(running)  # Record the version before an upgrade can replace it.
+        await process.start(_record_program)
     if settings.cluster.join:
         from objstore.server.backends.cluster import open_cluster
 
@@ -161,6 +161,14 @@ async def _open_backend(process: Process, settings: Settings) -> Backend:
     from objstore.server.backends.single import open_single
 
     return await open_single(process, settings, directories)
+
+
+async def _record_program() -> None:
+    """Record the running program during a slow start, before an upgrade can replace it. After a quick start, the workers do."""
+    await asyncio.sleep(_QUICK_START_S)
+    from objstore.server.workers.program import running
+
+    await asyncio.to_thread(running)
 
 
 async def _open_clock_guard(process: Process, backend: Backend) -> ClockGuard:
@@ -197,7 +205,7 @@ async def _prepare_buckets(path: RequestPath, backend: Backend) -> BucketDirecto
 async def _open_endpoints(
     process: Process, backend: Backend, path: RequestPath, repairer: Repairer, console: LazyConsole
 ) -> tuple[AsgiApp, WorkerGroup | None]:
-    """Start the worker processes, if any. Return the application for `/_/`, which answers for all processes."""
+    """Prepare the worker group, if any. Return the application for `/_/`, which answers for all processes."""
     health = partial(
         health_app,
         readiness=process.readiness,
@@ -205,12 +213,11 @@ async def _open_endpoints(
         clock=process.clock,
         cluster=backend.health,
     )
-    if backend.settings.workers == 1:
+    if backend.settings.workers <= 1:
         return AdminApiRouter(health(), console), None
     from objstore.server.worker_setup import make_workers
     from objstore.server.workers.endpoints import register_endpoints
 
-    process.readiness.step = "starting workers"
     workers = make_workers(process, backend, path, repairer.report_damage)
     endpoints = AdminApiRouter(health(gather=workers.gather), console)
     register_endpoints(workers.router, endpoints)
@@ -235,7 +242,12 @@ def _process_gauges(workers: WorkerGroup | None) -> Iterator[Gauge]:
     yield Gauge(
         "objstore_restart_wanted",
         "1 if a worker exited and is not restarted, because an upgrade replaced the program.",
-        lambda: float(workers is not None and bool(workers.notice())),
+        lambda: float(workers is not None and bool(workers.replaced_by())),
+    )
+    yield Gauge(
+        "objstore_workers_down",
+        "Worker processes that have exited and do not serve again yet.",
+        lambda: 0 if workers is None else workers.down(),
     )
 
 
@@ -264,8 +276,6 @@ def _notices(backend: Backend, folders: BucketDirectories | None) -> Iterator[st
     settings = backend.settings
     yield f"Durability    {backend.describe_durability()}"
     yield from backend.notices
-    if settings.workers > 1:
-        yield f"Workers       {settings.workers} processes serve S3 on one port"
     if not settings.dev:
         for directory, cause in ephemeral_directories(settings.storage.dirs).items():
             _log.warning("data_will_not_last", directory=str(directory), cause=cause)

@@ -1,7 +1,8 @@
 """The server lifecycle: runs one node in this process from startup to shutdown.
 
 Startup order: raise the file limit, bind the ports (a port in use is reported before anything is opened), serve the health
-endpoints, open the node, freeze the heap, print the banner.
+endpoints, open the node, freeze the heap, start the workers, print the banner. The main process serves while the workers start.
+Readiness and the banner wait for them only if the settings give their number.
 
 Shutdown order: fail the readiness check (for a while, if load balancers need it), close the ports, let in-flight requests finish
 within the deadline, close the node. Closing the server's terminal starts the same shutdown. A second signal exits immediately,
@@ -33,10 +34,10 @@ import structlog
 
 from objstore import machine
 from objstore.clock import SystemClock
-from objstore.config.addresses import Address, host_names, parse_address
+from objstore.config.addresses import host_names, parse_address
 from objstore.config.root_keys import RootKeys
 from objstore.config.settings import ListenSettings, Settings
-from objstore.config.sockets import bind, bind_first
+from objstore.config.sockets import bind
 from objstore.drives.file_limit import raise_file_limit
 from objstore.lazy_imports import preload_lazy_imports
 from objstore.model.startup import StartupError
@@ -45,18 +46,20 @@ from objstore.observability.metrics import Gauge, Metrics
 from objstore.server.banner import banner, ready_event
 from objstore.server.console.lazy import LazyConsole
 from objstore.server.console.port import ConsolePort
+from objstore.server.http.certificate_reload import reload_certificate
 from objstore.server.http.certificate_watch import see_files, watch_files
 from objstore.server.http.listener import AsgiApp, Listener
 from objstore.server.http.startup_gate import StartupGate
-from objstore.server.http.tls import expiry_notice, expiry_s, load_tls, reload_tls
+from objstore.server.http.tls import expiry_notice, expiry_s, load_tls
 from objstore.server.process.allocator import keep_freed_memory, settle_objects
 from objstore.server.process.event_loop import new_event_loop
 from objstore.server.process.signals import EXIT_IN_ORDER, ShutdownSignals
 from objstore.server.process.supervisor import Supervisor
 from objstore.server.process.thread_limit import require_threads
+from objstore.server.workers.count import ProcessCount, choose_process_count
 from objstore.tasks import background
 
-__all__ = ["OpenNode", "ServedNode", "Workers", "reload_certificate", "run"]
+__all__ = ["OpenNode", "ServedNode", "Workers", "run"]
 
 EXIT_REQUESTS_CUT = 1
 
@@ -105,6 +108,14 @@ class ServedNode(Protocol):
 class Workers(Protocol):
     """The worker processes that serve S3 for this node."""
 
+    def start(self, listener: Listener) -> None:
+        """Launch them in the background, and share the listener's new connections with those that serve."""
+        ...
+
+    async def started(self) -> None:
+        """Wait until each of them serves or has failed to start."""
+        ...
+
     def reload_certificates(self) -> None:
         """Let each of them read its certificate again."""
         ...
@@ -135,26 +146,28 @@ def run(
     raise_file_limit(settings.listen.connections_max, len(settings.storage.dirs))
     require_threads(len(settings.storage.dirs))
     keep_freed_memory()
+    count = choose_process_count(settings)
     with (
-        _with_directories(settings) as complete,
+        _with_directories(replace(settings, workers=count.processes)) as complete,
         asyncio.Runner(loop_factory=new_event_loop) as runner,
     ):
-        return runner.run(_serve(complete, open_node, announce=announce, begun_s=begun_s))
+        return runner.run(_serve(complete, count, open_node, announce=announce, begun_s=begun_s))
 
 
 async def _serve(
-    settings: Settings, open_node: OpenNode, *, announce: Callable[[str], None], begun_s: float
+    settings: Settings,
+    count: ProcessCount,
+    open_node: OpenNode,
+    *,
+    announce: Callable[[str], None],
+    begun_s: float,
 ) -> int:
     listen = settings.listen
     pair = [file for file in (listen.tls_cert, listen.tls_key) if file]
     seen = see_files(pair)
     tls = load_tls(listen.tls_cert, listen.tls_key) if listen.tls_cert and listen.tls_key else None
-    address = parse_address(listen.address)
-    sockets = bind(address) if settings.workers == 1 else bind_first(address)
-    console = ConsolePort(listen)
-    settings = _at_ports(settings, address, sockets[0].getsockname()[1], console.address)
-    readiness = Readiness()
-    metrics = Metrics()
+    settings, sockets, console = _bind_ports(settings)
+    readiness, metrics = Readiness(), Metrics()
     pages = health_app(readiness=readiness, metrics=metrics, clock=SystemClock(), cluster=dict)
     gate = StartupGate(pages, host_names(listen, machine=socket.gethostname()))
     listener = Listener(gate, listen, tls=tls)
@@ -163,6 +176,19 @@ async def _serve(
     reloads: list[Callable[[], object]] = [lambda: reload_certificate(tls, settings)]
     reload = partial(_reload, reloads, supervisor)
     alive = listener.sweep, console.sweep, supervisor.keep_told
+    if count.is_awaited:
+        readiness.add_check("workers", lambda: "starting")
+
+    async def finish_start(node: ServedNode) -> None:
+        notices = [*node.notices, *count.notices(), *console.notices]
+        notices += _see_certificate(tls, node.metrics)
+        await _start_workers(node, listener, is_awaited=count.is_awaited)
+        announce(_banner(settings, node.root_keys, notices, begun_s=begun_s))
+        supervisor.say_ready()
+        asyncio.get_running_loop().run_in_executor(
+            None, _load_the_rest, metrics, node.console if console.address else None
+        )
+
     with signals.heard(reload):
         await listener.start(sockets)
         try:
@@ -170,22 +196,14 @@ async def _serve(
                 async with background(*alive):
                     node = await stack.enter_async_context(open_node(settings, readiness))
                 signals.has_started()
-                if node.workers is not None:
-                    reloads.append(node.workers.reload_certificates)
                 gate.open(node.app)
                 listener.hand_over(node.app)
                 await console.start(node.console, tls)
                 settle_objects()
-                reloads.append(lambda: _show_expiry(tls, node.metrics))
-                notices = (*node.notices, *console.notices, *_see_certificate(tls, node.metrics))
-                ready_after_s = time.monotonic() - begun_s
-                announce(_banner(settings, node.root_keys, notices, ready_after_s=ready_after_s))
-                supervisor.say_ready()
-                asyncio.get_running_loop().run_in_executor(
-                    None, _load_the_rest, metrics, node.console if console.address else None
-                )
+                reloads.append(partial(_after_reload, tls, node))
                 async with background(*alive, partial(watch_files, pair, seen, reload)):
-                    await signals.asked.wait()
+                    async with background(partial(finish_start, node)):
+                        await signals.asked.wait()
                     supervisor.say_stopping(listen.drain_delay_s + listen.drain_deadline_s)
                     cut = await _drain(node, (listener, console), listen)
         except asyncio.CancelledError:
@@ -193,11 +211,23 @@ async def _serve(
                 return EXIT_IN_ORDER  # the start was given up
             raise
         except StartupError:
-            await listener.drain(
-                0.0
-            )  # who waits for the node must not be the last thing that the log tells of
+            await listener.drain(0.0)  # Waiting requests must not be logged after the error.
             raise
     return EXIT_REQUESTS_CUT if cut else EXIT_IN_ORDER
+
+
+async def _start_workers(node: ServedNode, listener: Listener, *, is_awaited: bool) -> None:
+    if node.workers is not None:
+        node.workers.start(listener)
+        if is_awaited:
+            await node.workers.started()
+            node.readiness.remove_check("workers")
+
+
+def _after_reload(tls: ssl.SSLContext | None, node: ServedNode) -> None:
+    _show_expiry(tls, node.metrics)
+    if node.workers is not None:
+        node.workers.reload_certificates()
 
 
 def _see_certificate(tls: ssl.SSLContext | None, metrics: Metrics) -> Iterator[str]:
@@ -214,9 +244,8 @@ def _show_expiry(tls: ssl.SSLContext | None, metrics: Metrics) -> float:
     return expires_s
 
 
-def _banner(
-    settings: Settings, keys: RootKeys, notices: Sequence[str], *, ready_after_s: float
-) -> str:
+def _banner(settings: Settings, keys: RootKeys, notices: Sequence[str], *, begun_s: float) -> str:
+    ready_after_s = time.monotonic() - begun_s
     address = parse_address(settings.listen.address)
     is_kept = sys.stdout is None or not sys.stdout.isatty()
     tell = partial(banner, is_kept=is_kept)
@@ -249,20 +278,6 @@ def _reload(what: Sequence[Callable[[], object]], supervisor: Supervisor) -> Non
             read_again()
 
 
-def reload_certificate(tls: ssl.SSLContext | None, settings: Settings) -> None:
-    """Read the certificate again; the one in use stays where the new one cannot be used."""
-    cert, key = settings.listen.tls_cert, settings.listen.tls_key
-    if tls is None or cert is None or key is None:
-        return
-    try:
-        reload_tls(tls, cert, key)
-    except StartupError as refusal:
-        _log.error("certificate_kept", cause=str(refusal))
-    else:
-        notice = expiry_notice(expiry_s(tls), SystemClock().now())
-        _log.info("certificate_reloaded", file=str(cert), **({"notice": notice} if notice else {}))
-
-
 def _load_the_rest(metrics: Metrics, console: LazyConsole | None) -> None:
     """Import what a start need not wait for, before the first request has to."""
     preload_lazy_imports()
@@ -271,11 +286,14 @@ def _load_the_rest(metrics: Metrics, console: LazyConsole | None) -> None:
         console.load()
 
 
-def _at_ports(settings: Settings, address: Address, port: int, console_address: str) -> Settings:
-    """Return the settings with the ports that were bound, where any was asked for; no console where it has none."""
-    bound = str(address._replace(port=port))
-    listen = replace(settings.listen, address=bound, console_address=console_address)
-    return replace(settings, listen=listen)
+def _bind_ports(settings: Settings) -> tuple[Settings, list[socket.socket], ConsolePort]:
+    """Bind both ports. The returned settings have the actual addresses, and no console address if that port is in use."""
+    address = parse_address(settings.listen.address)
+    sockets = bind(address)
+    console = ConsolePort(settings.listen)
+    bound = str(address._replace(port=sockets[0].getsockname()[1]))
+    listen = replace(settings.listen, address=bound, console_address=console.address)
+    return replace(settings, listen=listen), sockets, console
 
 
 @contextlib.contextmanager

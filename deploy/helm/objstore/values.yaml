@@ -63,6 +63,7 @@ storage:
   stopWaitSeconds: 120
   # false allows several pods on one Kubernetes node, where they fail together.
   onePerHost: true
+  # The limits decide the number of server processes: one for each CPU, and at most one for each 512Mi of memory.
   resources:
     requests: {cpu: 500m, memory: 1Gi}
     limits: {memory: 2Gi}
@@ -77,6 +78,7 @@ gateways:
   minReplicas: 2
   maxReplicas: 8
   targetCPUUtilizationPercentage: 70
+  # The limits decide the number of processes, as for the storage pods.
   resources:
     requests: {cpu: 500m, memory: 512Mi}
     limits: {memory: 1Gi}

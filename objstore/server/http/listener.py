@@ -1,4 +1,4 @@
-"""The HTTP listener: binds sockets, passes connections to the protocol, enforces timeouts and drains at shutdown.
+"""The HTTP listener: accepts connections, passes them to the protocol, enforces timeouts and drains at shutdown.
 
 Uvicorn supplies the protocol implementation. The lifecycle is implemented here, because draining, TLS reload and timeouts have to
 follow the node rather than a framework. All connections are checked once a second, so a timeout costs a request only one
@@ -12,13 +12,13 @@ import contextlib
 import socket
 import ssl
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any, cast
 
 from uvicorn.config import Config
 from uvicorn.server import ServerState
 
 from objstore.config.settings import ListenSettings
-from objstore.config.sockets import BACKLOG
 from objstore.server.http.protocol import ConnectionLimits, HttpProtocol
 from objstore.server.http.rejections import refuse_http
 
@@ -28,6 +28,8 @@ AsgiApp = Callable[[Any, Any, Any], Awaitable[None]]
 
 _SWEEP_S = 1.0
 _ACCEPT_AGAIN_S = 0.1
+_ACCEPT_BATCH = 32
+"""Connections accepted in one iteration of the event loop."""
 
 
 def _config_of(app: AsgiApp) -> Config:
@@ -47,8 +49,24 @@ def _config_of(app: AsgiApp) -> Config:
     return config
 
 
+class _Connections(set[Any]):
+    """The set of open connections, which the protocol maintains. It reports each change."""
+
+    def __init__(self, on_change: Callable[[], None]) -> None:
+        super().__init__()
+        self._on_change = on_change
+
+    def add(self, connection: Any) -> None:
+        super().add(connection)
+        self._on_change()
+
+    def discard(self, connection: Any) -> None:
+        super().discard(connection)
+        self._on_change()
+
+
 class Listener:
-    """One ASGI application on a set of bound sockets."""
+    """Serves one ASGI application on the connections that it accepts or is given."""
 
     def __init__(
         self,
@@ -60,18 +78,23 @@ class Listener:
         self._config = _config_of(app)
         self._without_tls = _config_of(refuse_http)
         self._state = ServerState()
+        self._state.connections = _Connections(self._report_count)
         self._limits = ConnectionLimits(settings)
         self._tls = tls
-        self._servers: list[asyncio.Server] = []
-        self._doors: list[asyncio.Task[None]] = []
-        """Each takes the connections of one socket with TLS."""
-        self._handshakes: dict[asyncio.Task[None], None] = {}
-        """Oldest first."""
+        self._sockets: list[socket.socket] = []
+        self._opening: dict[asyncio.Task[None], socket.socket] = {}
+        """Connections that have no protocol yet, such as those in a TLS handshake; oldest first."""
+        self.dispatch: Callable[[socket.socket], None] = partial(
+            self.adopt, connections_max=settings.connections_max
+        )
+        """Takes each accepted connection. By default, this listener serves it."""
+        self.on_count: Callable[[int], None] = lambda _: None
+        """Called with `connections` after each change."""
 
     @property
     def connections(self) -> int:
-        """How many connections are open now."""
-        return len(self._state.connections)
+        """The number of connections, including those that are being opened."""
+        return len(self._state.connections) + len(self._opening)
 
     @property
     def requests(self) -> int:
@@ -83,65 +106,87 @@ class Listener:
         self._config.loaded_app = app
 
     async def start(self, sockets: list[socket.socket]) -> None:
-        """Take connections from the sockets, which belong to the listener from now on."""
-        loop = asyncio.get_running_loop()
+        """Accept connections on the sockets, which belong to the listener from now on."""
         self._limits.tick()
+        self._sockets = list(sockets)
         for bound in sockets:
-            if self._tls is None:
-                server = await loop.create_server(self._connection, sock=bound, backlog=BACKLOG)
-                self._servers.append(server)
-            else:
-                self._doors.append(loop.create_task(self._accept(bound, self._tls)))
+            bound.setblocking(False)
+            self._watch(bound)
 
-    async def _accept(self, bound: socket.socket, tls: ssl.SSLContext) -> None:
-        """Take connections for TLS until cancelled.
+    def adopt(self, connection: socket.socket, connections_max: int) -> None:
+        """Serve an accepted connection, with this process's current connection limit."""
+        self._limits.connections_max = connections_max
+        # Without this bound, clients that never complete a handshake could use up all descriptors.
+        if self._tls is not None and len(self._opening) >= connections_max:
+            oldest = next((task for task in self._opening if not task.cancelling()), None)
+            if oldest is not None:
+                oldest.cancel()
+        opening = asyncio.get_running_loop().create_task(self._open(connection))
+        opening.add_done_callback(self._opened)
+        self._opening[opening] = connection
+        self._report_count()
 
-        Asyncio's server counts nobody before the handshake is over: who connects and says nothing could use up all files.
-        """
-        loop = asyncio.get_running_loop()
-        with bound:
-            while True:
-                try:
-                    taken, _ = await loop.sock_accept(bound)
-                except OSError:  # the client has gone, or there is no file left
-                    await asyncio.sleep(_ACCEPT_AGAIN_S)
-                    continue
-                if len(self._handshakes) >= self._limits.connections_max:
-                    oldest = next(iter(self._handshakes))
-                    oldest.cancel()
-                    self._end_handshake(oldest)
-                handshake = loop.create_task(self._shake_hands(taken, tls))
-                self._handshakes[handshake] = None
-                handshake.add_done_callback(self._end_handshake)
+    def shed(self, keep: int) -> None:
+        """Make all but `keep` connections close after their next response."""
+        for connection in sorted(self._connections(), key=lambda one: one.is_retiring)[keep:]:
+            connection.is_retiring = True
 
-    def _end_handshake(self, handshake: asyncio.Task[None]) -> None:
-        self._handshakes.pop(handshake, None)
+    def _watch(self, bound: socket.socket) -> None:
+        if bound in self._sockets:
+            asyncio.get_running_loop().add_reader(bound, self._accept, bound)
 
-    async def _shake_hands(self, taken: socket.socket, tls: ssl.SSLContext) -> None:
-        """Begin TLS within the time that a client has for a head; who cannot is dropped, who speaks HTTP is told."""
-        loop = asyncio.get_running_loop()
-        with contextlib.suppress(OSError):
-            if (await self._first_byte(taken)).isalpha():
-                await loop.connect_accepted_socket(self._refusal, taken)
+    def _accept(self, bound: socket.socket) -> None:
+        for _ in range(_ACCEPT_BATCH):
+            try:
+                connection, _ = bound.accept()
+            except (BlockingIOError, ConnectionAbortedError):
                 return
-            await loop.connect_accepted_socket(
-                self._connection, taken, ssl=tls, ssl_handshake_timeout=self._limits.head_s
-            )
+            except OSError:  # Typically no descriptor is free. The socket stays readable, so pause.
+                loop = asyncio.get_running_loop()
+                loop.remove_reader(bound)
+                loop.call_later(_ACCEPT_AGAIN_S, self._watch, bound)
+                return
+            self.dispatch(connection)
 
-    async def _first_byte(self, taken: socket.socket) -> bytes:
-        """Return what a client says first, and leave it there; a method of HTTP begins with a letter, TLS does not."""
+    def _opened(self, opening: asyncio.Task[None]) -> None:
+        connection = self._opening.pop(opening)
+        if opening.cancelled():
+            connection.close()
+        self._report_count()
+
+    def _report_count(self) -> None:
+        self.on_count(self.connections)
+
+    async def _open(self, connection: socket.socket) -> None:
+        """Attach the protocol. A TLS handshake has the time limit of a request head, and plain HTTP instead gets an error."""
+        connect = asyncio.get_running_loop().connect_accepted_socket
+        try:
+            connection.setblocking(False)
+            if self._tls is None:
+                await connect(self._connection, connection)
+            elif (await self._first_byte(connection)).isalpha():
+                await connect(self._refusal, connection)
+            else:
+                timeout_s = self._limits.head_s
+                await connect(
+                    self._connection, connection, ssl=self._tls, ssl_handshake_timeout=timeout_s
+                )
+        except OSError:
+            connection.close()
+
+    async def _first_byte(self, connection: socket.socket) -> bytes:
+        """Peek at the client's first byte. An HTTP method begins with a letter, and a TLS record does not."""
+        with contextlib.suppress(BlockingIOError):
+            return connection.recv(1, socket.MSG_PEEK)
         loop = asyncio.get_running_loop()
-        has_come = asyncio.Event()
-        loop.add_reader(taken, has_come.set)
+        is_readable = asyncio.Event()
+        loop.add_reader(connection, is_readable.set)
         try:
             async with asyncio.timeout(self._limits.head_s):
-                await has_come.wait()
-            loop.remove_reader(taken)
-            return taken.recv(1, socket.MSG_PEEK)
-        except BaseException:
-            loop.remove_reader(taken)
-            taken.close()
-            raise
+                await is_readable.wait()
+        finally:
+            loop.remove_reader(connection)
+        return connection.recv(1, socket.MSG_PEEK)
 
     def _refusal(self) -> HttpProtocol:
         return HttpProtocol(self._without_tls, self._state, {}, limits=self._limits)
@@ -159,13 +204,14 @@ class Listener:
 
     async def drain(self, deadline_s: float) -> int:
         """Take no new connections, let requests in flight finish, cut what is left; return how many were cut."""
-        for server in self._servers:
-            server.close()
-        for task in (*self._doors, *self._handshakes):
+        loop = asyncio.get_running_loop()
+        while self._sockets:
+            with self._sockets.pop() as bound:
+                loop.remove_reader(bound)
+        for task in self._opening:
             task.cancel()
         for connection in self._connections():
             connection.shutdown()
-        loop = asyncio.get_running_loop()
         end_s = loop.time() + deadline_s
         while self._state.tasks and (left_s := end_s - loop.time()) > 0:
             await asyncio.wait(self._state.tasks, timeout=left_s)

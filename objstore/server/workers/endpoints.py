@@ -1,6 +1,6 @@
 """The endpoints below `/_/` in a worker, which forwards them to the main process.
 
-Readiness and metrics therefore describe the whole node. Only `live` is served locally: it shows that this event loop runs.
+Health and metrics therefore describe the whole node.
 """
 
 from __future__ import annotations
@@ -22,7 +22,6 @@ __all__ = ["NodeEndpoints", "register_endpoints"]
 
 Asgi = Callable[[MutableMapping[str, Any], Receive, Send], Awaitable[None]]
 
-LIVE: Final = "/_/health/live"
 API_CALL_S: Final = 300.0
 """A search through many millions of names takes a while."""
 _BODY_BYTES_MAX: Final = 256 * 1024
@@ -61,15 +60,11 @@ _AWAY: Final = EndpointResponse(
 class NodeEndpoints:
     """ASGI application of a worker for everything below `/_/`."""
 
-    def __init__(self, local: Asgi, main: Client) -> None:
-        self._local = local
+    def __init__(self, main: Client) -> None:
         self._main = main
 
     async def __call__(self, scope: MutableMapping[str, Any], receive: Receive, send: Send) -> None:
         """Answer one request."""
-        if scope["path"] == LIVE:
-            await self._local(scope, receive, send)
-            return
         request, timeout_s = EndpointRequest(scope["method"], scope["path"]), PAGE.timeout_s
         if scope["raw_path"].startswith(API_PATH):
             request, timeout_s = await _with_all(scope, receive), API_CALL_S

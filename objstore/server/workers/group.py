@@ -1,8 +1,10 @@
 """The worker group: the main process starts, supervises, serves and stops its worker processes.
 
-A worker is a new process of the same program, never a fork, because open SQLite files do not survive one. It inherits a socket
-and a shared page, and gets everything else by RPC. A worker that exits is restarted: at once if it ran for a while, otherwise
-with exponential backoff. It exits by itself if the main process is gone.
+A worker is a new process of the same program, never a fork, because open SQLite files do not survive one. It inherits an RPC
+socket, a shared page and the channel for its connections, and gets everything else by RPC. A worker that exits is restarted: at
+once if it ran for a while, otherwise with exponential backoff. It exits by itself if the main process is gone.
+
+The server does not depend on its workers: the remaining processes serve in place of one that is missing.
 
 Once an upgrade has replaced the program on disk, no worker is started, because it might not understand the main process. The
 others continue, and the log, the metrics and `ready` ask for a restart.
@@ -15,7 +17,7 @@ import os
 import socket
 import sys
 from collections.abc import Callable
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack, ExitStack, closing, suppress
 from dataclasses import dataclass
 from functools import partial
 from time import monotonic
@@ -28,11 +30,13 @@ from objstore.config.root_keys import RootKeys
 from objstore.config.settings import Settings
 from objstore.drives.published import PublishedDirectory
 from objstore.model.errors import ObjstoreError, Unavailable
-from objstore.model.startup import StartupError
 from objstore.observability.metrics import Metrics
 from objstore.rpc.framed_transport import FramedConnection, TransportLimits, connect
 from objstore.rpc.router import Router
 from objstore.rpc.shared_page import SharedPage
+from objstore.server.http.listener import Listener
+from objstore.server.workers.balancer import Balancer
+from objstore.server.workers.channel import ChannelSender
 from objstore.server.workers.drive_updates import GET_DIRECTORIES, SET_DIRECTORIES
 from objstore.server.workers.messages import (
     ASSIGNMENT,
@@ -48,14 +52,14 @@ from objstore.tasks import background
 
 __all__ = ["WorkerGroup", "WorkerSetup"]
 
-PROGRAM: Final = "objstore.server.workers.process"
+PROGRAM: Final = "objstore.server.workers.entry"
 START_S: Final = 120.0
 """A machine that has just booted is busy: a process may take half a minute to load."""
 STARTS_MAX: Final = 3
-"""A worker that ends so often before it serves would never serve."""
+"""After this many failed starts in a row, the group reports that a worker cannot start."""
 STABLE_S: Final = 10.0
 PAUSE_S: Final = 0.2
-PAUSE_S_MAX: Final = 10.0
+PAUSE_S_MAX: Final = 60.0
 LOOK_EVERY_S: Final = 0.1
 """How often the drives are looked at for news."""
 REPLACED_S: Final = 10.0
@@ -74,7 +78,12 @@ class _Slot:
         self.start = 0
         """Which start of the group this is the life of: no two share one."""
         self.name = ""
-        self.short_lives = 0
+        self.pause_s = 0.0
+        """The delay before the next start."""
+        self.failed_starts = 0
+        self.has_exited = False
+        self.missed_reload = False
+        """The certificate changed while the worker was starting, possibly after it had read the files."""
         self.process: asyncio.subprocess.Process | None = None
         self.connection: FramedConnection | None = None
         self.replaced_by = ""
@@ -105,7 +114,7 @@ class WorkerSetup:
 
 
 class WorkerGroup:
-    """All workers of a node; an async context manager. Entered, all of them serve."""
+    """All workers of a node. An async context manager, in which `start` launches them."""
 
     def __init__(
         self,
@@ -121,24 +130,15 @@ class WorkerGroup:
         self._metrics = metrics
         self._slots = [_Slot(number) for number in range(1, setup.settings.workers)]
         self._starts = 0
+        self._balancer: asyncio.Future[Balancer] = asyncio.get_running_loop().create_future()
         self._ending = asyncio.Event()
         self._news = asyncio.Event()
         self._reload = asyncio.Event()
         self._stack = AsyncExitStack()
 
     async def __aenter__(self) -> Self:
-        async with AsyncExitStack() as stack:
-            supervisors = (partial(self._keep, slot) for slot in self._slots)
-            await stack.enter_async_context(
-                background(*supervisors, self._publish_directories, self._forward_reloads)
-            )
-            stack.push_async_callback(self._end)
-            try:
-                async with asyncio.timeout(START_S):
-                    await self._wait_until_serving()
-            except TimeoutError:
-                raise StartupError(f"workers: {self.problem()} after {START_S:.0f} s") from None
-            self._stack = stack.pop_all()
+        await self._stack.enter_async_context(background(self._run))
+        self._stack.push_async_callback(self._end)
         return self
 
     async def __aexit__(
@@ -149,20 +149,37 @@ class WorkerGroup:
     ) -> None:
         await self._stack.__aexit__(kind, error, trace)
 
-    def problem(self) -> str:
-        """Return what stands against being ready: a worker that does not serve and will again.
+    def start(self, listener: Listener) -> None:
+        """See `objstore.server.serve.Workers`."""
+        balancer = Balancer(listener, self._setup.settings.listen.connections_max)
+        listener.dispatch = balancer.dispatch
+        self._balancer.set_result(balancer)
 
-        Those that cannot come back must not keep clients from the others.
-        """
-        up = 1 + sum(slot.serving is not None for slot in self._slots)
-        asked = self._setup.settings.workers
-        is_in_order = up + sum(bool(slot.replaced_by) for slot in self._slots) == asked
-        return "" if is_in_order else f"only {up} of {asked} processes are serving requests"
+    async def started(self) -> None:
+        """See `objstore.server.serve.Workers`."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(START_S):
+                while not all(
+                    slot.serving or slot.replaced_by or slot.failed_starts >= STARTS_MAX
+                    for slot in self._slots
+                ):
+                    self._news.clear()
+                    await self._news.wait()
+
+    def down(self) -> int:
+        """Return the number of workers that have exited and do not serve again yet."""
+        return sum(slot.has_exited and slot.serving is None for slot in self._slots)
+
+    def replaced_by(self) -> str:
+        """Return the installed program that keeps a worker from being started, or an empty string."""
+        return next((slot.replaced_by for slot in self._slots if slot.replaced_by), "")
 
     def notice(self) -> str:
-        """Return what somebody has to do about the workers; empty for nothing."""
-        found = next((slot.replaced_by for slot in self._slots if slot.replaced_by), "")
-        return f"restart the server: {found} is installed" if found else ""
+        """Return what the operator should know about the workers, or an empty string."""
+        if found := self.replaced_by():
+            return f"restart the server: {found} is installed"
+        down = self.down()
+        return f"{down} of {len(self._slots)} worker processes are down" if down else ""
 
     async def gather(self) -> None:
         """Copy the counts of all workers into the metrics. A worker that does not respond keeps its last ones."""
@@ -181,16 +198,26 @@ class WorkerGroup:
 
     def reload_certificates(self) -> None:
         """See `objstore.server.serve.Workers`."""
+        for slot in self._slots:
+            slot.missed_reload = slot.connection is None
         self._reload.set()
 
     async def drain(self, deadline_s: float) -> int:
         """See `objstore.server.serve.Workers`."""
-        self._ending.set()
+        self._stop_starting()
         workers = self.serving()
         results = await DRAIN.broadcast(workers, deadline_s, timeout_s=deadline_s + DRAIN.timeout_s)
         for connection in results.errors:
             _log.warning("worker_not_drained", worker=workers[connection].number)
         return sum(results.responses.values())
+
+    async def _run(self) -> None:
+        balancer = await self._balancer
+        async with asyncio.TaskGroup() as group:
+            for loop in (balancer.run, self._publish_directories, self._forward_reloads):
+                group.create_task(loop())
+            for slot in self._slots:
+                group.create_task(self._keep(slot))
 
     # --- one worker
 
@@ -205,16 +232,22 @@ class WorkerGroup:
             begun_s = monotonic()
             code = await self._live(slot)
             self._setup.forget(slot.name)
-            slot.connection = None
+            slot.failed_starts = 0 if slot.connection else slot.failed_starts + 1
+            slot.connection, slot.has_exited = None, True
             self._metrics.retire(str(slot.number))
             if self._ending.is_set():
                 return
             is_short = monotonic() - begun_s < STABLE_S
-            slot.short_lives = slot.short_lives + 1 if is_short else 0
-            pause_s = min(PAUSE_S_MAX, PAUSE_S * 2 ** (slot.short_lives - 1)) if is_short else 0.0
-            _log.warning("worker_ended", worker=slot.number, code=code, starts_again_s=pause_s)
+            slot.pause_s = min(PAUSE_S_MAX, max(PAUSE_S, 2 * slot.pause_s)) if is_short else 0.0
+            _log.warning("worker_ended", worker=slot.number, code=code, starts_again_s=slot.pause_s)
+            if slot.failed_starts == STARTS_MAX:
+                _log.error(
+                    "worker_cannot_start",
+                    worker=slot.number,
+                    hint="the other processes serve; see the messages above, or start with --workers 1",
+                )
             self._news.set()
-            await self._pause(pause_s)
+            await self._pause(slot.pause_s)
 
     async def _pause(self, seconds: float) -> None:
         """Wait; the end of the group ends it."""
@@ -234,33 +267,35 @@ class WorkerGroup:
 
     async def _live(self, slot: _Slot) -> str:
         """Run one process to its end; return its exit code, or why it could not be started."""
-        ours, theirs = socket.socketpair()
-        ours.setblocking(False)
-        descriptors = (theirs.fileno(), self._page.descriptor)
-        numbers = map(str, (*descriptors, os.getpid()))
-        with ours:
+        with ExitStack() as stack:
             try:
-                with theirs:
-                    slot.process = await asyncio.create_subprocess_exec(
-                        *(
-                            sys.executable,
-                            "-P",  # a file in this folder must not pass for a module
-                            "-m",
-                            PROGRAM,
-                            *numbers,
-                            self._setup.cluster_id,
-                            slot.name,
-                        ),
-                        stdin=asyncio.subprocess.DEVNULL,
-                        pass_fds=descriptors,
-                    )
+                channel = stack.enter_context(closing(ChannelSender()))
+                ours, theirs = map(stack.enter_context, socket.socketpair())
+                descriptors = (theirs.fileno(), self._page.descriptor, *channel.descriptors)
+                slot.process = await asyncio.create_subprocess_exec(
+                    sys.executable,
+                    "-P",  # A file in the working directory must not shadow a module.
+                    *("-m", PROGRAM, self._setup.cluster_id, slot.name),
+                    *map(str, (os.getpid(), *descriptors)),
+                    stdin=asyncio.subprocess.DEVNULL,
+                    pass_fds=descriptors,
+                )
             except OSError as error:
                 return str(error)
-            await self._serve(slot, ours, slot.process)
+            theirs.close()
+            ours.setblocking(False)
+            stack.callback(self._balancer.result().remove, channel)
+            if self._ending.is_set():
+                _kill(slot.process)
+            await self._serve(slot, ours, slot.process, channel)
             return str(await slot.process.wait())
 
     async def _serve(
-        self, slot: _Slot, ours: socket.socket, process: asyncio.subprocess.Process
+        self,
+        slot: _Slot,
+        ours: socket.socket,
+        process: asyncio.subprocess.Process,
+        channel: ChannelSender,
     ) -> None:
         """Serve a worker until it exits. Kill it if the handshake fails."""
 
@@ -281,11 +316,11 @@ class WorkerGroup:
                 name="owner",
                 limits=TransportLimits(handshake_s=START_S),
             ) as connection:
-                router.register(SERVING, lambda _: self._admit(slot, connection, process.pid))
+                admit = partial(self._admit, slot, connection, channel, process.pid)
+                router.register(SERVING, lambda _: admit())
                 await process.wait()
         except ObjstoreError:
-            if process.returncode is None:
-                process.kill()
+            _kill(process)
 
     async def _forward_reloads(self) -> None:
         """Errors are ignored: a worker that is gone reads the certificate when it restarts."""
@@ -300,25 +335,30 @@ class WorkerGroup:
         while not self._ending.is_set():
             current, workers = self._setup.directories(), self.serving()
             applied = {one: current for one in workers if applied.get(one) == current}
-            responses, errors = await SET_DIRECTORIES.broadcast(workers.keys() - applied, current)
-            applied |= {one: current for one, is_complete in responses.items() if is_complete}
-            for connection in errors:
-                slot = workers[connection]
-                if slot.connection is connection and slot.process is not None:
-                    _log.warning("worker_does_not_follow", worker=slot.number)
-                    with suppress(ProcessLookupError):
-                        slot.process.kill()
-            await self._pause(LOOK_EVERY_S)
+            if behind := workers.keys() - applied:
+                responses, errors = await SET_DIRECTORIES.broadcast(behind, current)
+                applied |= {one: current for one, is_complete in responses.items() if is_complete}
+                for connection in errors:
+                    slot = workers[connection]
+                    if slot.connection is connection and slot.process is not None:
+                        _log.warning("worker_does_not_follow", worker=slot.number)
+                        _kill(slot.process)
+            await asyncio.sleep(LOOK_EVERY_S)
 
     # --- RPC handlers
 
-    async def _admit(self, slot: _Slot, connection: FramedConnection, pid: int) -> None:
+    async def _admit(
+        self, slot: _Slot, connection: FramedConnection, channel: ChannelSender, pid: int
+    ) -> None:
         """Count a worker as serving. An error makes it exit."""
         if replaced_by := await asyncio.to_thread(replacement):
             raise Unavailable("the program was replaced", by=replaced_by)
         if self._ending.is_set():
             raise Unavailable("the server is shutting down")
         slot.connection = connection
+        self._balancer.result().add(channel)
+        if slot.missed_reload:
+            self.reload_certificates()
         _log.info("worker_serves", worker=slot.number, pid=pid)
         self._news.set()
 
@@ -333,37 +373,30 @@ class WorkerGroup:
 
     # --- the group
 
-    async def _wait_until_serving(self) -> None:
-        while self.problem() or self.notice():
-            if self.notice():
-                raise StartupError(
-                    "the program was replaced while it started", next_step="start it again"
-                )
-            if any(slot.short_lives >= STARTS_MAX for slot in self._slots):
-                raise StartupError(
-                    "a worker process exits immediately after starting",
-                    next_step="see the messages above, or start with --workers 1",
-                )
-            self._news.clear()
-            await self._news.wait()
+    def _stop_starting(self) -> None:
+        """Pass on no more connections, start no more workers, and kill those that are starting."""
+        self._ending.set()
+        if self._balancer.done():
+            self._balancer.result().close()
+        for slot in self._slots:
+            if slot.process is not None and slot.connection is None:
+                _kill(slot.process)
 
     async def _end(self) -> None:
         """Stop the remaining workers. One that serves exits by itself when its connection closes."""
-        self._ending.set()
-        for slot in self._slots:
-            if (
-                slot.process is not None
-                and slot.process.returncode is None
-                and slot.serving is None
-            ):
-                slot.process.kill()
-            if slot.connection is not None:
-                slot.connection.close()
+        self._stop_starting()
+        for connection in self.serving():
+            connection.close()
         processes = [slot.process for slot in self._slots if slot.process is not None]
         with suppress(TimeoutError):
             async with asyncio.timeout(EXIT_S):
                 for process in processes:
                     await process.wait()
         for process in processes:
-            if process.returncode is None:
-                process.kill()
+            _kill(process)
+
+
+def _kill(process: asyncio.subprocess.Process) -> None:
+    if process.returncode is None:
+        with suppress(ProcessLookupError):
+            process.kill()

@@ -1,21 +1,17 @@
 """A worker process: serves S3 next to the main process, which owns the data.
 
-It reads the catalog and the shards from the drives, and sends every change to the main process. It ignores signals, because a
-terminal or a supervisor sends them to all processes and the main process decides. It exits at once if the main process is gone.
-
-`objstore.server.workers.group` runs it as `python -m objstore.server.workers.process SOCKET PAGE PID CLUSTER NAME`. The first
-three arguments are the descriptors of a connected socket and of a shared page, and the ID of the main process.
+It reads the catalog and the shards from the drives, and sends every change to the main process, which also passes it its
+connections. It exits at once if the main process is gone.
 """
 
 from __future__ import annotations
 
 import asyncio
 import os
-import signal
 import socket
 import sys
 from collections.abc import Callable
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, closing
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
@@ -24,26 +20,27 @@ import structlog
 
 from objstore.api.app import NodeApp
 from objstore.clock import SystemClock
-from objstore.config.addresses import parse_address
-from objstore.config.sockets import bind
 from objstore.jobs.clock_guard import TRUSTED_TIME
 from objstore.jobs.runner import JobRunner
 from objstore.jobs.share_counters import ShareCounterJob
 from objstore.lazy_imports import preload_lazy_imports
 from objstore.model.digests import load_native
-from objstore.observability.health import Readiness, health_app
+from objstore.model.errors import Unavailable
+from objstore.model.startup import StartupError
+from objstore.observability.health import Readiness
 from objstore.observability.logs import configure_logs
 from objstore.observability.metrics import Metrics, ProcessCounts
 from objstore.rpc.framed_transport import FramedConnection, connect
 from objstore.rpc.router import Router
 from objstore.rpc.shared_page import PageReader
+from objstore.server.http.certificate_reload import reload_certificate
 from objstore.server.http.listener import Listener
 from objstore.server.http.tls import load_tls
 from objstore.server.process.allocator import keep_freed_memory, settle_objects
 from objstore.server.process.event_loop import new_event_loop
 from objstore.server.request_path import Process, new_ids, open_request_path
-from objstore.server.serve import reload_certificate
 from objstore.server.workers.announcements import AnnouncedWrites
+from objstore.server.workers.channel import ChannelReceiver
 from objstore.server.workers.damage_reports import DamageReports
 from objstore.server.workers.denials import gather_from_main
 from objstore.server.workers.drive_updates import SET_DIRECTORIES
@@ -52,9 +49,11 @@ from objstore.server.workers.iam_changes import propagate_through_main
 from objstore.server.workers.messages import ASSIGNMENT, COUNTS, DRAIN, RELOAD, SERVING, Assignment
 from objstore.server.workers.stores import WorkerContext, WorkerStores, open_worker_stores
 
-__all__ = ["main"]
+__all__ = ["run"]
 
 EXIT_OWNER_GONE: Final = 4
+_MAIN_ONLY: Final = ("prometheus_client", "starlette")
+"""The libraries of the endpoints that a worker forwards."""
 
 _log = structlog.get_logger("objstore.worker-process")
 
@@ -67,20 +66,24 @@ class _Worker:
     stores: WorkerStores
 
 
-def main() -> None:
-    """Serve until the main process drains this worker."""
-    connected = socket.socket(fileno=int(sys.argv[1]))
-    page = PageReader(int(sys.argv[2]), owner_pid=int(sys.argv[3]))
-    cluster_id, name = sys.argv[4:]
-    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
-        signal.signal(number, signal.SIG_IGN)
+def run(cluster_id: str, name: str, *numbers: str) -> None:
+    """Serve until the main process drains this worker. The numbers are its process ID and the inherited descriptors."""
+    main_pid, link, shared_page, *channel = map(int, numbers)
+    page = PageReader(shared_page, owner_pid=main_pid)
     keep_freed_memory()
     load_native()
     with asyncio.Runner(loop_factory=new_event_loop) as runner:
-        runner.run(_run(connected, page, cluster_id=cluster_id, name=name))
+        try:
+            runner.run(
+                _run(socket.socket(fileno=link), page, ChannelReceiver(*channel), cluster_id, name)
+            )
+        except (StartupError, Unavailable) as error:
+            sys.exit(f"objstore-node {name} cannot start: {error}")
 
 
-async def _run(connected: socket.socket, page: PageReader, *, cluster_id: str, name: str) -> None:
+async def _run(
+    connected: socket.socket, page: PageReader, channel: ChannelReceiver, cluster_id: str, name: str
+) -> None:
     router, drained = Router(), asyncio.Event()
     connected.setblocking(False)
     async with (
@@ -102,12 +105,12 @@ async def _run(connected: socket.socket, page: PageReader, *, cluster_id: str, n
             else None
         )
         listener = Listener(worker.app, listen, tls=tls)
-        await listener.start(bind(parse_address(listen.address), is_shared=True))
+        stack.enter_context(closing(channel)).start(listener)
         _register(router, worker, listener, lambda: reload_certificate(tls, settings), drained)
         settle_objects()
         process.readiness.become_ready()
         await SERVING.call(link, None)
-        asyncio.get_running_loop().run_in_executor(None, preload_lazy_imports)
+        asyncio.get_running_loop().run_in_executor(None, preload_lazy_imports, _MAIN_ONLY)
         await process.start(listener.sweep)
         await drained.wait()
 
@@ -144,8 +147,7 @@ async def _open(
     propagate_through_main(router, gateway.directory, context.main)
     gateway.quotas.under_way = AnnouncedWrites(context.main, context.name)
     await process.start(JobRunner([ShareCounterJob(gateway.fetches)]).run)
-    local = health_app(readiness=readiness, metrics=metrics, clock=clock, cluster=dict)
-    app = gateway.application(stores.settings, NodeEndpoints(local, context.main))
+    app = gateway.application(stores.settings, NodeEndpoints(context.main))
     return _Worker(app, readiness, metrics, stores)
 
 
@@ -172,7 +174,3 @@ def _register(
     router.register(RELOAD, reload_files)
     router.register(DRAIN, drain)
     router.register(SET_DIRECTORIES, worker.stores.directories.take)
-
-
-if __name__ == "__main__":
-    main()

@@ -5,9 +5,13 @@ What was loaded goes on as it was. A process that is started now would get other
 
 from __future__ import annotations
 
-from functools import cache
+import os
+import sys
+from collections.abc import Iterator
+from functools import cache, lru_cache
 from importlib import metadata
 from pathlib import Path
+from threading import Lock
 from typing import Final, NamedTuple
 
 import xxhash
@@ -18,6 +22,8 @@ __all__ = ["Program", "installed", "replacement", "running"]
 
 _FOLDER: Final = Path(__file__).parents[2]
 _COMPILED: Final = "__pycache__"
+_READING: Final = Lock()
+"""Workers start at the same time, and only the first one has to read the files."""
 
 
 class Program(NamedTuple):
@@ -30,12 +36,33 @@ class Program(NamedTuple):
 
 
 def installed(folder: Path = _FOLDER) -> Program:
-    """Return what is installed at the moment; reads about 2 MB."""
+    """Return the installed program. Its files are read again only if one of them, or a directory of libraries, has changed."""
+    files = sorted(_files(str(folder)))
+    libraries = filter(os.path.isdir, sys.path)
+    stamps = tuple(map(_stamp, (*files, *libraries)))
+    with _READING:
+        return _read(tuple(files), stamps)
+
+
+def _files(folder: str) -> Iterator[str]:
+    with os.scandir(folder) as entries:
+        for entry in entries:
+            if entry.is_file():
+                yield entry.path
+            elif entry.is_dir() and entry.name != _COMPILED:
+                yield from _files(entry.path)
+
+
+def _stamp(path: str) -> tuple[int, ...]:
+    status = os.stat(path)  # noqa: PTH116 - `Path` costs several times as much
+    return status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns
+
+
+@lru_cache(maxsize=1)
+def _read(files: tuple[str, ...], _stamps: object) -> Program:
     digest = xxhash.xxh3_128()
-    for path in sorted(folder.rglob("*")):
-        if path.parent.name != _COMPILED and path.is_file():
-            digest.update(f"{path.relative_to(folder)}\0".encode())
-            digest.update(path.read_bytes())
+    for path in files:
+        digest.update(os.fsencode(path) + b"\0" + Path(path).read_bytes())
     return Program(_version("objstore"), digest.hexdigest(), tuple(map(_version, LIBRARIES)))
 
 

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Final, Self
 
 from objstore.testing.program import inherited_environment
+from tests.kit.clients.processes import ONE_PROCESS
 from tests.kit.machines.etcd_process import find_etcd
 from tests.kit.machines.trial_cluster import ACCESS_KEY, SECRET_KEY, Places, TrialCluster
 
@@ -171,4 +172,4 @@ class DocumentedCluster(TrialCluster):
             "OBJSTORE_ROOT_ACCESS_KEY": ACCESS_KEY,
             "OBJSTORE_ROOT_SECRET_KEY": SECRET_KEY,
         }
-        return inherited_environment() | own
+        return inherited_environment() | ONE_PROCESS | own

@@ -31,6 +31,7 @@ from botocore.awsrequest import AWSRequest
 from botocore.config import Config
 from botocore.credentials import Credentials
 
+from tests.kit.clients.processes import ONE_PROCESS
 from tests.kit.machines.etcd_process import find_etcd
 from tests.kit.machines.ports import reserved_ports
 
@@ -283,8 +284,12 @@ def _environment(code: Path) -> dict[str, str]:
     kept = {name: value for name, value in os.environ.items() if not name.startswith(foreign)}
     if etcd := find_etcd():
         kept["PATH"] = f"{etcd.parent}{os.pathsep}{kept.get('PATH', '')}"
-    return kept | {
-        "PYTHONPATH": str(code.resolve()),
-        "OBJSTORE_ROOT_ACCESS_KEY": ROOT_KEYS[0],
-        "OBJSTORE_ROOT_SECRET_KEY": ROOT_KEYS[1],
-    }
+    return (
+        kept
+        | ONE_PROCESS
+        | {
+            "PYTHONPATH": str(code.resolve()),
+            "OBJSTORE_ROOT_ACCESS_KEY": ROOT_KEYS[0],
+            "OBJSTORE_ROOT_SECRET_KEY": ROOT_KEYS[1],
+        }
+    )

@@ -27,6 +27,7 @@ import boto3
 from objstore.cli.cluster.status import ask_for_nodes
 from objstore.cluster.peers.secret import new_secret
 from objstore.testing.program import inherited_environment
+from tests.kit.clients.processes import ONE_PROCESS
 from tests.kit.machines.etcd_process import find_etcd
 from tests.kit.machines.hosts import Hosts, why_not
 
@@ -132,7 +133,7 @@ class TrialCluster:
             self.processes[number] = self.places.run(
                 number,
                 command,
-                env=inherited_environment() | keys | self.environment[number],
+                env=inherited_environment() | ONE_PROCESS | keys | self.environment[number],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,

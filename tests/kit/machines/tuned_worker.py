@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import os
 
-from objstore.server.workers.process import main
+from objstore.server.workers.entry import main
 from tests.kit.machines.warm_server import TUNED, tune
 
 if __name__ == "__main__":

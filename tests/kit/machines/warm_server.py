@@ -42,6 +42,7 @@ from pathlib import Path
 from typing import Any, NoReturn, Self, cast
 
 from objstore.testing.server import S3Server, ServerFailed
+from tests.kit.clients.processes import ONE_PROCESS
 
 __all__ = ["QUICK", "SMALL", "WarmServer", "tune"]
 
@@ -140,7 +141,7 @@ class WarmServer(S3Server):
             self.log_path.touch()
             process = _mould(self._preload).fork(
                 arguments=["serve", *directories, "--address", address, *self._options()],
-                environment=self._full_environment() | {"NOTIFY_SOCKET": name},
+                environment=ONE_PROCESS | self._full_environment() | {"NOTIFY_SOCKET": name},
                 log=str(self.log_path),
                 tuned=self._tuned,
                 user=self._user,

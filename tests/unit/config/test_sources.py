@@ -40,7 +40,7 @@ def test_command_line_wins_over_environment_over_file_over_default(tmp_path) -> 
     assert settings.listen.address == "127.0.0.1:3"
     assert settings.s3.region == "env-1"
     assert settings.log.log_level == "error"
-    assert settings.workers == 1
+    assert settings.workers == 0
 
 
 def test_file_may_be_named_by_the_environment(tmp_path) -> None:

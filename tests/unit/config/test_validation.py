@@ -44,8 +44,8 @@ ALICE = UserSettings(name="alice", access_key="ALICE", secret_key=KEY)
         ({"block_bytes": 3_000_000}, "power of two"),
         ({"idle_timeout_s": 0.0}, "idle_timeout_s"),
         ({"connections_max": 0}, "max_connections"),
-        ({"workers": 0}, "workers: 0 is not from 1 to 64"),
-        ({"workers": 65}, "workers: 65 is not from 1 to 64"),
+        ({"workers": -1}, "workers: -1 is not from 0 to 64"),
+        ({"workers": 65}, "workers: 65 is not from 0 to 64"),
         ({"log_level": "loud"}, "not one of debug, info, warning, error"),
         ({"root_access_key": "root"}, "must be set together"),
         ({"root_access_key": "root", "root_secret_key": Secret("short")}, "at least 8"),
@@ -84,7 +84,7 @@ def test_what_lies_behind_a_closed_folder_is_told_as_such(tmp_path, monkeypatch)
 
 def test_all_faults_are_told_at_once() -> None:
     """One restart is enough to see everything."""
-    settings = build_settings({"dirs": (), "region": "", "workers": 0, "address": "x"})
+    settings = build_settings({"dirs": (), "region": "", "workers": 65, "address": "x"})
     assert len(check(settings)) == 4
 
 

@@ -13,7 +13,7 @@ import uvloop
 
 from objstore.config.addresses import Address
 from objstore.config.settings import ListenSettings
-from objstore.config.sockets import bind, bind_first
+from objstore.config.sockets import bind
 from objstore.model.startup import StartupError
 from objstore.server.http.listener import Listener
 from objstore.server.http.tls import load_tls
@@ -85,12 +85,11 @@ def test_all_addresses_are_those_of_both_families(host) -> None:
         socket.create_connection(("127.0.0.1", port), timeout=600).close()
 
 
-@pytest.mark.parametrize("take", [bind, bind_first])
-def test_of_two_servers_that_start_together_one_is_refused(take) -> None:
+def test_of_two_servers_that_start_together_one_is_refused() -> None:
     """Both can bind the port; the second would learn that it is taken after it has opened its directories, or never."""
-    (first,) = take(Address("127.0.0.1", 0))
+    (first,) = bind(Address("127.0.0.1", 0))
     with first, pytest.raises(StartupError, match="in use"):
-        take(Address(*first.getsockname()))
+        bind(Address(*first.getsockname()))
 
 
 def test_connection_is_served_without_delay_of_small_packets() -> None:
@@ -128,16 +127,6 @@ def test_connection_is_served_without_delay_of_small_packets() -> None:
     assert options[0] != 0
 
 
-def test_processes_of_one_node_share_a_port_and_others_do_not() -> None:
-    """A second node that slipped into the port would answer every other request from another store."""
-    (first,) = bind_first(Address("127.0.0.1", 0))
-    where = Address(*first.getsockname())
-    with first:
-        (second,) = bind(where, is_shared=True)
-        with second, pytest.raises(StartupError, match="in use"):
-            bind_first(where)
-
-
 def test_silent_connections_do_not_use_up_all_files(tmp_path) -> None:
     """With TLS a connection counts from the beginning, not from the end of a handshake that may never come."""
     certificates = make_certificates(tmp_path)
@@ -154,7 +143,7 @@ def test_silent_connections_do_not_use_up_all_files(tmp_path) -> None:
         for reader, _ in silent[:2]:
             async with asyncio.timeout(600):
                 assert await reader.read() == b"", "the oldest make room"
-        assert len(listener._handshakes) == limits.connections_max
+        assert listener.connections == limits.connections_max
         assert await listener.drain(1) == 0
         for _, writer in silent:
             writer.close()

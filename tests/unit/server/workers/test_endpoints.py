@@ -50,9 +50,7 @@ def ask(app, path, method="GET"):
 def test_a_worker_answers_what_the_owner_answers() -> None:
     """A worker that is well in a node that is not must not attract requests, and the other way round."""
     owners = Readiness()
-    app = NodeEndpoints(
-        pages_of(Readiness()), RouterClient(router_with(register_endpoints, pages_of(owners)))
-    )
+    app = NodeEndpoints(RouterClient(router_with(register_endpoints, pages_of(owners))))
     assert ask(app, "/_/health/ready")[0] == 503
     owners.become_ready()
     status, headers, body = ask(app, "/_/health/ready")
@@ -62,10 +60,9 @@ def test_a_worker_answers_what_the_owner_answers() -> None:
     assert ask(app, "/_/health/ready", "POST")[0] == 405
 
 
-def test_a_worker_without_owner_is_not_ready_but_lives() -> None:
+def test_a_worker_without_owner_is_not_ready() -> None:
     """It is about to end; whoever asks in between must look elsewhere."""
-    app = NodeEndpoints(pages_of(Readiness()), Nobody())
+    app = NodeEndpoints(Nobody())
     status, _, body = ask(app, "/_/health/ready")
     assert status == 503
     assert b"owner" in body
-    assert ask(app, "/_/health/live")[0] == 200

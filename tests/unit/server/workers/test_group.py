@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+from structlog.testing import capture_logs
 
 from objstore.config.root_keys import KeyOrigin, RootKeys
-from objstore.config.settings import Secret, build_settings
-from objstore.model.startup import StartupError
+from objstore.config.settings import ListenSettings, Secret, build_settings
 from objstore.observability.metrics import Metrics
 from objstore.rpc.router import Router
 from objstore.rpc.shared_page import SharedPage
+from objstore.server.http.listener import Listener
 from objstore.server.node import _process_gauges
 from objstore.server.workers import group as workers
 from objstore.server.workers.group import WorkerGroup, WorkerSetup
@@ -27,43 +28,44 @@ def crew_of(directory, workers=3):
 def test_no_worker_is_started_from_a_program_that_was_replaced(tmp_path, monkeypatch) -> None:
     """It would not understand its owner. The others go on, somebody is told, and what was put back counts."""
     metrics = Metrics()
-    group = WorkerGroup(crew_of(tmp_path, 2), Router(), metrics, None)
-    (slot,) = group._slots
     looks = iter(["objstore 9 instead of 8", ""])
     monkeypatch.setattr(workers, "replacement", lambda: next(looks))
     monkeypatch.setattr(workers, "REPLACED_S", 0.0)
 
     async def scenario():
+        group = WorkerGroup(crew_of(tmp_path, 2), Router(), metrics, None)
+        (slot,) = group._slots
         assert await group._is_replaced(slot)
         assert group.notice() == "restart the server: objstore 9 instead of 8 is installed"
-        assert group.problem() == "", "clients can still be sent here"
-        metrics.add(*_process_gauges(None, group))
+        metrics.add(*_process_gauges(group))
         assert b"objstore_restart_wanted 1.0" in metrics.exposition()[0]
-        with pytest.raises(StartupError, match="replaced while it started"):
-            await group._wait_until_serving()
+        await group.started()
         assert not await group._is_replaced(slot)
-        assert group.problem() == "only 1 of 2 processes are serving requests"
+        assert group.notice() == ""
 
     asyncio.run(scenario())
 
 
-def test_workers_that_cannot_start_refuse_the_start(tmp_path, monkeypatch) -> None:
-    """A node with fewer processes than asked for must say so at once, and leave nothing behind."""
-    monkeypatch.setattr(workers, "STABLE_S", 600.0)  # on a busy machine nothing ends at once
+def test_a_worker_that_cannot_start_is_reported(tmp_path, monkeypatch) -> None:
+    """The server continues without it, so the log, a notice and a metric have to say so."""
+    monkeypatch.setattr(workers, "PROGRAM", "no_such_module")
+    monkeypatch.setattr(workers, "PAUSE_S", 0.0)
     monkeypatch.setattr(workers, "START_S", 600.0)
+    monkeypatch.setattr(workers, "replacement", str)
 
     async def scenario():
-        # Nobody has the directory in service, so that real workers end as soon as they start.
         page = SharedPage()
-        group = WorkerGroup(crew_of(tmp_path), Router(), Metrics(), page)
-        assert group.problem() == "only 1 of 3 processes are serving requests"
-        with pytest.raises(StartupError, match="exits immediately after starting"):
-            async with group:
-                raise AssertionError
-        assert await group.drain(1.0) == 0
+        async with WorkerGroup(crew_of(tmp_path, 2), Router(), Metrics(), page) as group:
+            assert group.notice() == ""
+            group.start(Listener(None, ListenSettings()))
+            await group.started()
+            assert (group.down(), group.notice()) == (1, "1 of 1 worker processes are down")
+            assert await group.drain(1.0) == 0
         page.close()
 
-    asyncio.run(scenario())
+    with capture_logs() as logs:
+        asyncio.run(scenario())
+    assert [log["event"] for log in logs].count("worker_cannot_start") == 1
 
 
 def test_a_bug_in_a_supervisor_is_not_swallowed(tmp_path, monkeypatch) -> None:
@@ -71,8 +73,9 @@ def test_a_bug_in_a_supervisor_is_not_swallowed(tmp_path, monkeypatch) -> None:
     monkeypatch.setattr(workers, "replacement", lambda: 1 / 0)
 
     async def scenario():
-        async with WorkerGroup(crew_of(tmp_path, 2), Router(), Metrics(), None):
-            raise AssertionError
+        async with WorkerGroup(crew_of(tmp_path, 2), Router(), Metrics(), None) as group:
+            group.start(Listener(None, ListenSettings()))
+            await asyncio.Event().wait()
 
     with pytest.raises(ExceptionGroup) as raised:
         asyncio.run(scenario())

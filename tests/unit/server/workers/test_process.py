@@ -6,8 +6,11 @@ import os
 import socket
 import subprocess
 import sys
+from contextlib import closing
 
 from objstore.rpc.shared_page import SharedPage
+from objstore.server.workers.channel import ChannelSender
+from objstore.server.workers.group import PROGRAM
 
 
 def test_a_worker_whose_owner_is_gone_ends() -> None:
@@ -15,15 +18,18 @@ def test_a_worker_whose_owner_is_gone_ends() -> None:
     page = SharedPage()
     ours, theirs = socket.socketpair()
     ours.close()
-    with theirs:
-        numbers = [str(number) for number in (theirs.fileno(), page.descriptor, os.getpid())]
+    channel = ChannelSender()
+    with theirs, closing(channel):
+        descriptors = (theirs.fileno(), page.descriptor, *channel.descriptors)
+        numbers = map(str, (os.getpid(), *descriptors))
         ended = subprocess.run(
-            [sys.executable, "-m", "objstore.server.workers.process", *numbers, "c", "worker-1-1"],
+            [sys.executable, "-m", PROGRAM, "c", "worker-1-1", *numbers],
             capture_output=True,
             timeout=600,
             check=False,
-            pass_fds=(theirs.fileno(), page.descriptor),
+            pass_fds=descriptors,
         )
     page.close()
     assert ended.returncode != 0
     assert b"closed the connection" in ended.stderr
+    assert b"Traceback" not in ended.stderr
