@@ -6,6 +6,7 @@ one can see a partly initialized module, so every importer holds the lock of the
 
 from __future__ import annotations
 
+from collections.abc import Container
 from contextlib import suppress
 from importlib import import_module
 from threading import Lock
@@ -33,11 +34,10 @@ def importing(package: str) -> Lock:
     return _LOCKS[package]
 
 
-def preload_lazy_imports() -> None:
-    """Import all lazily loaded modules. This call blocks."""
+def preload_lazy_imports(unused: Container[str] = ()) -> None:
+    """Import all lazily loaded modules, except those of the `unused` packages. This call blocks."""
     for name in LAZY_IMPORTS:
-        with (
-            suppress(ImportError),
-            importing(name.partition(".")[0]),
-        ):  # the first real use reports a missing package
-            import_module(name)
+        package = name.partition(".")[0]
+        if package not in unused:
+            with suppress(ImportError), importing(package):  # The first use reports the error.
+                import_module(name)

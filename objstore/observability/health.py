@@ -50,6 +50,9 @@ class Readiness:
         """Add a quick check that returns what is wrong, or an empty text; called for each question."""
         self._checks[name] = problem
 
+    def remove_check(self, name: str) -> None:
+        del self._checks[name]
+
     def add_notice(self, name: str, notice: Callable[[], str]) -> None:
         """Add a quick call that returns what somebody should do although requests can be sent, or an empty text."""
         self._notices[name] = notice

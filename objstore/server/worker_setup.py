@@ -21,7 +21,7 @@ __all__ = ["make_workers"]
 def make_workers(
     process: Process, backend: Backend, path: RequestPath, on_damage: DamageReport
 ) -> WorkerGroup:
-    """Return the group of workers. Entering it starts them."""
+    """Return the group of workers, which is not started yet."""
     gateway, directories = path.gateway, backend.directories
     page = SharedPage()
     process.stack.callback(page.close)
@@ -43,6 +43,5 @@ def make_workers(
     workers = WorkerGroup(setup, router, process.metrics, page)
     gather_from_workers(router, gateway.refused, workers.serving)
     propagate_to_workers(router, gateway.directory, workers.serving)
-    process.readiness.add_check("workers", workers.problem)
     process.readiness.add_notice("workers", workers.notice)
     return workers

@@ -46,7 +46,8 @@ def test_released_commands_are_accepted():
 def test_released_settings_are_accepted():
     """Deployments depend on each setting's TOML key, environment variable, flag and default."""
     current = surface.settings()
-    assert list(differences(RELEASED["settings"], current)) == []
+    changes = list(differences(RELEASED["settings"], current))
+    assert changes == ["/workers/default was 1 and is now 0"], "only this default became automatic"
     variables = {*surface.environment_variables(), *(row.get("env") for row in current.values())}
     assert set(RELEASED["environment_variables"]) - variables == set()
 

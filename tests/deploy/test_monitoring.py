@@ -78,6 +78,7 @@ CASES = [
     ("MasterKeysUnavailable", 3, {"objstore_vault_up": "0x9"}),
     ("ClockUntrusted", 6, {"objstore_clock_offset_seconds": "3600x9"}),
     ("RestartRequired", 6, {"objstore_restart_wanted": "1x9"}),
+    ("WorkersDown", 6, {"objstore_workers_down": "1x9"}),
     ("CertificateExpiring", 61, {"objstore_certificate_expires_seconds": "1000000x70"}),
     ("", 61, {"objstore_certificate_expires_seconds": "0x70"}),
     ("AuditLogFailing", 3, {"objstore_audit_dropped_records_total": "0 0 1 1"}),

@@ -42,7 +42,7 @@ from objstore.testing.own_client import OwnClient
 from objstore.testing.ports import free_port
 from objstore.testing.raw_client import RawCall
 from tests.console.conftest import running_browser, sign_in, watched
-from tests.kit.clients.processes import scatter, workers_of
+from tests.kit.clients.processes import answering_processes, scatter, workers_of
 from tests.kit.fakes.peer_nodes import silent_address
 from tests.kit.log_simulation.linearizability import Operation, is_linearizable
 from tests.kit.machines.warm_server import PARTITIONS, QUICK, WarmServer
@@ -145,8 +145,7 @@ def test_every_process_knows_what_any_other_was_told(nodes, pattern):
         return client.get_object(Bucket=bucket, Key=key)["Body"].read()
 
     def have_answered(count):
-        answer = scattered.head_bucket(Bucket=bucket)["ResponseMetadata"]
-        answering.add(answer["RequestId"][:8])
+        answering.update(answering_processes(second))
         return len(answering) == count
 
     with first.bucket() as bucket:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import http.client
 import json
 import os
 import re
@@ -9,15 +10,14 @@ import shutil
 import signal
 import socket
 import ssl
-import subprocess
-import sys
 import threading
 import time
 import uuid
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import partial
+from urllib.parse import urlsplit
 
 import anyio
 import boto3
@@ -27,13 +27,21 @@ from botocore.exceptions import BotoCoreError, ClientError
 
 from objstore.cli.admin.client import AdminClient, _over_http
 from objstore.config.root_keys import KeyOrigin, RootKeys
-from objstore.config.settings import Secret
+from objstore.config.settings import Secret, build_settings
+from objstore.server.workers.count import DEDICATED_MAIN_FROM, choose_process_count
 from objstore.testing import S3Server
 from objstore.testing.own_client import OwnClient
 from objstore.testing.raw_client import RawCall
 from tests.kit.clients.certificates import make_certificates
-from tests.kit.clients.processes import scatter, workers_of
+from tests.kit.clients.processes import (
+    answering_processes,
+    connect,
+    process_of,
+    scatter,
+    workers_of,
+)
 from tests.kit.machines.files import read_if_present
+from tests.kit.machines.warm_server import WarmServer
 
 pytestmark = pytest.mark.system
 
@@ -55,7 +63,7 @@ def client_of(server, *, attempts=0, **keys):
 
 
 def client_of_new_connections(server, **keys):
-    """Return a client that opens a connection for every request: the kernel spreads them over the processes."""
+    """Return a client that opens a connection for every request: the server spreads them over the processes."""
     return scatter(client_of(server, **keys))
 
 
@@ -76,7 +84,7 @@ def places(top, count):
 
 @pytest.fixture
 def scattered(crew):
-    """A client that opens a new connection for every request, so that the kernel spreads them over the processes."""
+    """A client that opens a new connection for every request, so that the server spreads them over the processes."""
     return client_of_new_connections(crew)
 
 
@@ -106,23 +114,17 @@ def wait_for(condition, what, deadline_s=600.0):
 
 
 def is_ready(server):
-    """Tell whether a process of the server says that the node is ready; between two lives nobody may answer."""
+    """Return whether the node is ready and no worker is down."""
     try:
-        return server.get("/_/health/ready")[0] == 200
+        status, body = server.get("/_/health/ready")
     except OSError:
         return False
+    return status == 200 and b'"workers"' not in body
 
 
-def answering_processes(client, bucket):
-    """Return the first part of the request ids, which names the process that answered."""
-    return {
-        client.head_bucket(Bucket=bucket)["ResponseMetadata"]["RequestId"][:8] for _ in range(60)
-    }
-
-
-def test_all_processes_serve_and_request_ids_never_meet(scattered, bucket):
+def test_all_processes_serve_and_request_ids_never_meet(crew, scattered, bucket):
     """Otherwise the other tests here would prove nothing; two requests under one id cannot be told apart in a log."""
-    assert len(answering_processes(scattered, bucket)) == PROCESSES
+    assert len(answering_processes(crew)) == PROCESSES
     ids = [scattered.head_bucket(Bucket=bucket)["ResponseMetadata"]["RequestId"] for _ in range(60)]
     assert len(set(ids)) == len(ids)
 
@@ -391,7 +393,7 @@ def test_a_killed_worker_costs_its_connections_only(tmp_path, count):
                     "no new worker",
                 )
                 wait_for(lambda: is_ready(server), "not ready again")
-        assert len(answering_processes(client_of_new_connections(server), "load")) == 3
+        assert len(answering_processes(server)) == 3
         assert server.stop() == 0
 
 
@@ -410,32 +412,43 @@ def test_counters_do_not_go_back_when_a_worker_ends():
         assert requests_total(server, "HeadBucket") == before
 
 
-def test_readiness_is_the_nodes_answer():
-    """With a worker missing the node is not what was asked for; every process says so."""
+def test_the_default_starts_a_process_for_each_cpu(tmp_path):
+    """The server is ready before its workers, and moves a connection to each of them as they start."""
+    count = choose_process_count(build_settings({"dirs": (tmp_path,)}))
+    serving = count.processes - (count.processes >= DEDICATED_MAIN_FROM)
+    automatic = {"OBJSTORE_WORKERS": "0"}
+    with WarmServer([tmp_path], environment=automatic) as server, ExitStack() as stack:
+        early = [connect(server, stack) for _ in range(serving)]
+        wait_for(lambda: len(set(map(process_of, early))) == serving, "not spread")
+        assert count.notices()[0].split(maxsplit=1)[1] in " ".join(
+            server.log_path.read_text().split()
+        )
+        assert server.stop() == 0
+
+
+def test_the_server_serves_while_a_worker_is_stopped_or_dead():
     with S3Server(arguments=["--workers", "2"]) as server:
         (worker,) = workers_of(server)
+        os.kill(worker, signal.SIGSTOP)
+        wait_for(lambda: state_of(worker) == "T", "not stopped")
+        assert len(answering_processes(server)) == 1
         os.kill(worker, signal.SIGKILL)
-        seen = set()
+        wait_for(lambda: "worker_ended" in server.log_tail(), "not noticed")
+        assert server.get("/_/health/ready")[0] == 200
+        wait_for(lambda: len(answering_processes(server)) == 2, "not replaced")
 
-        def fell_and_rose():
-            try:
-                status, _ = server.get("/_/health/ready")
-            except OSError:
-                return False
-            seen.add(status)
-            return status == 200 and workers_of(server) not in ([], [worker])
 
-        wait_for(fell_and_rose, "never ready again")
-        assert seen == {200, 503}
+def state_of(pid):
+    """Return the scheduler state of a process; `Z` if it has exited."""
+    try:
+        with open(f"/proc/{pid}/stat", encoding="ascii") as stat:
+            return stat.read().rpartition(")")[2].split()[0]
+    except (FileNotFoundError, ProcessLookupError):
+        return "Z"
 
 
 def is_running(pid):
-    """Tell whether a process runs; a zombie does not."""
-    try:
-        with open(f"/proc/{pid}/stat", encoding="ascii") as stat:
-            return stat.read().rpartition(")")[2].split()[0] != "Z"
-    except FileNotFoundError:
-        return False
+    return state_of(pid) != "Z"
 
 
 @pytest.mark.parametrize("count", [1, 3])
@@ -493,9 +506,6 @@ class SlowPut:
 
     def _run(self):
         url = self.client.generate_presigned_url("put_object", {"Bucket": "load", "Key": self.key})
-        import http.client
-        from urllib.parse import urlsplit
-
         target = urlsplit(url)
         connection = http.client.HTTPConnection(target.netloc, timeout=600)
         connection.putrequest("PUT", f"{target.path}?{target.query}", skip_accept_encoding=True)
@@ -524,7 +534,7 @@ def test_damage_that_a_worker_reads_is_repaired(tmp_path, pattern, count):
         # The first copy of a block is the one that is read first.
         first = min(copies, key=lambda path: path.name)
         intact = first.read_bytes()
-        owner = owner_of(answering_processes(client, "load"))
+        owner = owner_of(answering_processes(server))
         reader = owner
         while reader == owner:
             first.write_bytes(intact[:-1] + bytes([intact[-1] ^ 1]))
@@ -568,21 +578,6 @@ def test_a_renewed_certificate_reaches_every_process(tmp_path):
         os.kill(server.pid, signal.SIGHUP)
         wait_for(lambda: before not in shown_certificates(server, 30), "still shown")
         assert len(shown_certificates(server, 30)) == 1
-
-
-def test_two_nodes_do_not_share_a_port_by_mistake(tmp_path):
-    """Sharing a port is for one node's processes; with two nodes every second answer would be another store's."""
-    with S3Server(arguments=["--workers", "2"]) as one:
-        command = [sys.executable, "-m", "objstore.cli.main", "serve", str(tmp_path / "two")]
-        other = subprocess.run(
-            [*command, "--address", f"127.0.0.1:{one.port}", "--workers", "2"],
-            capture_output=True,
-            text=True,
-            timeout=600,
-            check=False,
-        )
-        assert other.returncode == 2
-        assert "in use" in other.stderr
 
 
 def test_every_process_answers_the_admin_api(crew):

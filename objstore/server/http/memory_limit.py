@@ -7,9 +7,7 @@ their bodies unread, and are told to retry if the wait is too long. Without a li
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, MutableMapping
-from contextlib import suppress
-from pathlib import Path
+from collections.abc import MutableMapping
 from typing import Any, Final
 
 from objstore.api.body import Receive
@@ -18,8 +16,9 @@ from objstore.config.settings import Settings
 from objstore.model.limits import MIB
 from objstore.server.http.listener import AsgiApp
 from objstore.server.http.rejections import refuse_crowd
+from objstore.server.process.resource_limits import memory_limit
 
-__all__ = ["limit_uploads", "memory_limit", "uploads_at_once"]
+__all__ = ["limit_uploads", "uploads_at_once"]
 
 PROCESS_BYTES: Final = 150 * MIB
 """What a process has in memory whatever it serves."""
@@ -28,41 +27,11 @@ UPLOAD_BYTES: Final = 2 * MIB
 SMALL_BYTES: Final = MIB
 """Bodies up to this size are not counted."""
 RETRY_TIMEOUT_S: Final = 20.0
-_GROUPS: Final = Path("/sys/fs/cgroup")
-_OWN_GROUPS: Final = Path("/proc/self/cgroup")
-
-
-def memory_limit(groups: Path = _GROUPS, own: Path = _OWN_GROUPS) -> int | None:
-    """Return the lowest limit of the control groups that this process is in; None where there is none."""
-    limits = []
-    for file in _limit_files(groups, own):
-        with suppress(OSError, ValueError):  # "max" is no number
-            limits.append(int(file.read_text(encoding="ascii")))
-    lowest = min(limits, default=1 << 62)
-    return lowest if lowest < 1 << 50 else None  # the first version writes a huge number for none
-
-
-def _limit_files(groups: Path, own: Path) -> Iterator[Path]:
-    try:
-        lines = own.read_text(encoding="utf-8").splitlines()
-    except OSError:
-        return
-    for line in lines:
-        _, controllers, path = line.split(":", 2)
-        if controllers not in {"", "memory"}:
-            continue
-        top, name = (
-            (groups / "memory", "memory.limit_in_bytes") if controllers else (groups, "memory.max")
-        )
-        group = top / path.lstrip("/")
-        for above in (group, *group.parents):
-            if above.is_relative_to(top):
-                yield above / name
 
 
 def uploads_at_once(settings: Settings, limit_bytes: int) -> int:
     """Return how many uploads one process may take at the same time."""
-    left = limit_bytes // settings.workers - PROCESS_BYTES
+    left = limit_bytes // max(1, settings.workers) - PROCESS_BYTES
     return max(2, left // (2 * settings.storage.block_bytes + UPLOAD_BYTES))
 
 

@@ -31,6 +31,7 @@ def run(owner: Owner) -> None:
 
 def _serve(owner: Owner, dirs: tuple[Path, ...], config: Path | None, **options: Any) -> int:
     settings = fitted(product.read_settings(dirs, config, options))
+    settings = replace(settings, workers=settings.workers or 1)  # Test controls need one process.
 
     def announce(text: str) -> None:
         gc.enable()  # see `launch`

@@ -4,30 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
-import pytest
-
 from objstore.config.settings import build_settings
-from objstore.server.http.memory_limit import MIB, _Limited, memory_limit, uploads_at_once
-
-
-@pytest.mark.parametrize(
-    ("own", "files", "limit"),
-    [
-        ("0::/\n", {"memory.max": "268435456\n"}, 256 * MIB),
-        ("0::/a/b\n", {"a/b/memory.max": "max\n", "a/memory.max": "1048576\n"}, MIB),
-        ("0::/\n", {"memory.max": "max\n"}, None),
-        ("4:memory:/docker/1\n0::/\n", {"memory/memory.limit_in_bytes": "2097152\n"}, 2 * MIB),
-        ("4:memory:/\n", {"memory/memory.limit_in_bytes": "9223372036854771712\n"}, None),
-    ],
-)
-def test_the_limit_is_found_in_both_versions_of_control_groups(tmp_path, own, files, limit):
-    """A container sees its own group as the top one; a service of systemd is some levels below."""
-    (tmp_path / "own").write_text(own, encoding="ascii")
-    for name, text in files.items():
-        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-        (tmp_path / name).write_text(text, encoding="ascii")
-    assert memory_limit(tmp_path, tmp_path / "own") == limit
-    assert memory_limit(tmp_path, tmp_path / "none") is None
+from objstore.server.http.memory_limit import MIB, _Limited, uploads_at_once
 
 
 def test_processes_share_what_there_is():
