@@ -54,7 +54,7 @@ class RowBuffer:
         """Read the rows of many keys that will be asked for, with few statements."""
         known = self._known
         wanted = [key for key in dict.fromkeys(keys) if (shard, key) not in known]
-        for chunk in _chunks(wanted, sql.ROWS_AT_ONCE):
+        for chunk in _chunks(wanted):
             for key in chunk:
                 known[shard, key] = None
             for row in self._execute(sql.SELECT_CURRENT_ROWS[len(chunk)], (shard, *chunk)):
@@ -119,19 +119,17 @@ class RowBuffer:
     def _run(
         self, texts: Mapping[int, str], first: tuple[int, ...], rows: Sequence[tuple[Any, ...]]
     ) -> None:
-        for chunk in _chunks(rows, sql.ROWS_AT_ONCE):
+        for chunk in _chunks(rows):
             values = [*first]
             for row in chunk:
                 values += row
             self._execute(texts[len(chunk)], values)
 
 
-def _chunks(items: Sequence[_T], sizes: Sequence[int]) -> Iterator[Sequence[_T]]:
-    """Cut into pieces of the given sizes, largest first; the smallest is one."""
+def _chunks(items: Sequence[_T]) -> Iterator[Sequence[_T]]:
+    """Split rows into pieces of the sizes for which there are statements."""
     start = 0
-    left = len(items)
-    for size in sizes:
-        while left >= size:
-            yield items[start : start + size]
-            start += size
-            left -= size
+    while left := len(items) - start:
+        size = sql.ROWS_MANY if left >= sql.ROWS_MANY else min(left, sql.ROWS_FEW)
+        yield items[start : start + size]
+        start += size

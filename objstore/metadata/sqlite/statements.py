@@ -62,8 +62,10 @@ READ_DUE: Final = (
 
 # --- versions
 
-ROWS_AT_ONCE: Final = (64, *range(16, 0, -1))
-"""For how many rows there are statements; more are done in several, the largest first. A batch of few clients takes one."""
+ROWS_FEW: Final = 16
+ROWS_MANY: Final = 64
+ROWS_AT_ONCE: Final = (ROWS_MANY, *range(ROWS_FEW, 0, -1))
+"""The numbers of rows for which there are statements. Other numbers take several, the largest first."""
 
 
 def _marks(rows: int, each: str) -> str:

@@ -97,7 +97,8 @@ def put_version(state: CatalogState, shard: BucketPartition, command: PutVersion
         return Written(
             VersionId(current.version_id), last_modified, shard.versioning, current.sequence
         )
-    check_encryption(shard.settings, version.encryption)
+    if shard.settings is not None:
+        check_encryption(shard.settings, version.encryption)
     judge(command.conditions, current, version.key)
     if command.quota is not None:
         replaced = _replaced_null(state, shard, version.key, current)
@@ -362,8 +363,8 @@ def _find(
 def _newest_hidden(
     state: CatalogState, shard: BucketPartition, key: ObjectKey
 ) -> VersionRow | None:
-    """Return the marker that is current where no object is; a bucket without versioning has none."""
-    if shard.versioning is Versioning.UNSET:
+    """Return the delete marker that is the newest version of a key without a current object."""
+    if not shard.usage.delete_markers:
         return None
     return state.newest_noncurrent(shard, key)
 

@@ -9,9 +9,6 @@ A write whose rows have since been replaced or deleted cannot be recognized. Onl
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any, Final
-
 from objstore.metadata.state_machine.commands import (
     Command,
     CommandResult,
@@ -41,38 +38,43 @@ def replayed_result(
     The release fadf873 applies such a command again, and replicas whose results differ stop serving. In a cluster, replays are
     therefore recognized only in bucket partitions whose own state proves that all nodes support feature level 2.
     """
-    recognize = _RECOGNIZERS.get(type(command))
-    if recognize is None or (is_cluster_entry and not shard.generation and shard.settings is None):
+    if is_cluster_entry and not shard.generation and shard.settings is None:
         return None
-    return recognize(state, shard, command)
-
-
-def _put_version(
-    state: CatalogState, shard: BucketPartition, command: PutVersion
-) -> Written | None:
-    version = command.version
-    row = _version(state, shard, version.key, version.version_id)
-    if row is None:
+    if type(command) is PutPart:
+        return _put_part(state, shard, command)
+    if type(command) is CreateUpload:
+        return _create_upload(state, shard, command)
+    if shard.versioning is Versioning.UNSET:
         return None
-    return Written(version.version_id, Instant(row.last_modified), Versioning.ENABLED, row.sequence)
-
-
-def _delete_key(state: CatalogState, shard: BucketPartition, command: DeleteKey) -> Deleted | None:
-    version_id = command.marker.version_id
-    if _version(state, shard, command.key, version_id) is None:
-        return None
-    return Deleted(found=False, is_delete_marker=True, version_id=version_id)
+    # A cluster's leader may have lowered the command's time when it first proposed it.
+    not_before = Instant(0) if is_cluster_entry else command.at
+    if type(command) is PutVersion:
+        version_id = command.version.version_id
+        if row := _version(state, shard, command.version.key, version_id, not_before):
+            return Written(version_id, Instant(row.last_modified), Versioning.ENABLED, row.sequence)
+    elif type(command) is DeleteKey:
+        version_id = command.marker.version_id
+        if _version(state, shard, command.key, version_id, not_before):
+            return Deleted(found=False, is_delete_marker=True, version_id=version_id)
+    return None
 
 
 def _version(
-    state: CatalogState, shard: BucketPartition, key: ObjectKey, version_id: VersionId
+    state: CatalogState,
+    shard: BucketPartition,
+    key: ObjectKey,
+    version_id: VersionId,
+    not_before: Instant,
 ) -> VersionRow | None:
-    """Find a version by ID. The counters spare the lookup of a noncurrent version where none can exist."""
-    if shard.versioning is Versioning.UNSET:
-        return None
+    """Find a version by ID whose last-modified time is at least `not_before`.
+
+    An ordinary write needs no lookup of noncurrent versions: they are all older than the current one, or the counters show none.
+    """
     current = state.current(shard, key)
     if current is not None and current.version_id == version_id:
         return current
+    if current is not None and current.last_modified < not_before:
+        return None
     usage = shard.usage
     if not usage.delete_markers and (current is None or usage.versions == usage.objects):
         return None
@@ -89,13 +91,3 @@ def _put_part(state: CatalogState, shard: BucketPartition, command: PutPart) -> 
     """Recognize a part also after its upload was completed."""
     row = state.part(shard, command.upload_id, command.part.number)
     return Done() if row is not None and is_same_write(row.record, command.part.body) else None
-
-
-_RECOGNIZERS: Final[
-    dict[type[Command], Callable[[CatalogState, BucketPartition, Any], CommandResult | None]]
-] = {
-    PutVersion: _put_version,
-    DeleteKey: _delete_key,
-    CreateUpload: _create_upload,
-    PutPart: _put_part,
-}

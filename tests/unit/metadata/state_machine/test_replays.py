@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from msgspec import structs
 
 from objstore.metadata.state_machine.apply import apply
 from objstore.metadata.state_machine.commands import (
@@ -43,6 +44,33 @@ def test_cluster_recognizes_a_replay_only_after_a_command_of_level_2(proof, fiel
     apply(state, kit.make(proof, **fields))
     first, second = (apply(state, late, is_cluster_entry=True) for _ in range(2))
     assert second == first
+
+
+@pytest.mark.parametrize("later_ms", [-5_000, 0, 5_000])
+def test_a_replay_is_recognized_after_an_overwrite_whatever_its_clock(later_ms):
+    kit, state = versioned()
+    put, delete = kit.put(b"key", b"x"), kit.delete(b"key")
+    first, marker = apply(state, put), apply(state, delete)
+    apply(state, structs.replace(kit.put(b"key", b"y"), at=put.at + later_ms))
+    assert apply(state, put) == first
+    assert apply(state, delete).version_id == marker.version_id
+    assert apply(state, kit.put(b"next")).sequence == first.sequence + 3
+
+
+def test_cluster_recognizes_a_replay_whose_time_the_leader_lowered():
+    kit, state = versioned()
+    apply(state, kit.make(ApplySettings, settings=BucketSettings(1)))
+    put = kit.put(b"key", b"x")
+    first = apply(state, put, is_cluster_entry=True)
+    apply(state, kit.put(b"key", b"y"), is_cluster_entry=True)
+    assert apply(state, structs.replace(put, at=put.at + 60_000), is_cluster_entry=True) == first
+
+
+def test_an_ordinary_overwrite_reads_no_noncurrent_version(monkeypatch):
+    kit, state = versioned()
+    monkeypatch.setattr(state, "noncurrent", None)
+    for number, command in enumerate([*(kit.put(b"key") for _ in range(3)), kit.delete(b"key")]):
+        apply(state, structs.replace(command, at=command.at + 10 * number))
 
 
 def test_replayed_replace_extent_keeps_the_data_and_the_sequence_numbers_of_the_release():
