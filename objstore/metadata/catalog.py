@@ -103,9 +103,14 @@ class Catalog(Protocol):
         ...
 
     async def find(
-        self, bucket: BucketRecord, key: ObjectKey, version_id: VersionId | None = None
+        self,
+        bucket: BucketRecord,
+        key: ObjectKey,
+        version_id: VersionId | None = None,
+        *,
+        with_data: bool = True,
     ) -> VersionState:
-        """Return the current or the named version, with inline bytes in its body."""
+        """Return the current or the named version. Without `with_data`, its inline bytes may be left out."""
         ...
 
     async def list_current(

@@ -204,15 +204,21 @@ class SqlCatalog:
         return await self._stores.at(partition).writer.submit(partition, command)
 
     async def find(
-        self, bucket: BucketRecord, key: ObjectKey, version_id: VersionId | None = None
+        self,
+        bucket: BucketRecord,
+        key: ObjectKey,
+        version_id: VersionId | None = None,
+        *,
+        with_data: bool = True,
     ) -> VersionState:
         """See `Catalog`."""
         partition = partition_of(bucket.bucket_id, bucket.spread, key)
         reader = self._stores.at(partition).reader
         try:
-            return VersionState(*reader.find(bucket.bucket_id, partition, key, version_id))
+            found = reader.find(bucket.bucket_id, partition, key, version_id, with_data=with_data)
         except NoSuchBucket as error:
             raise _no_bucket(bucket) from error
+        return VersionState(*found)
 
     async def list_current(
         self, bucket: BucketRecord, *, prefix: bytes, delimiter: bytes, after: bytes, limit: int

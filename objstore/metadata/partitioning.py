@@ -25,8 +25,11 @@ makes listings, CreateBucket and DeleteBucket slower in proportion."""
 
 def partition_of(bucket_id: BucketId, spread: int, key: ObjectKey) -> PartitionId:
     """Return the partition that holds a key of a bucket."""
-    slot = xxhash.xxh3_64_intdigest(key) & (spread - 1) if spread > 1 else 0
-    return _partition_of_slot(bucket_id, spread, slot)
+    position = xxhash.xxh3_64_intdigest(bucket_id)
+    if spread > 1:
+        slot = xxhash.xxh3_64_intdigest(key) & (spread - 1)
+        position += slot * (PARTITIONS_COUNT // spread)
+    return PartitionId(position % PARTITIONS_COUNT)
 
 
 def partitions_of(bucket_id: BucketId, spread: int) -> tuple[PartitionId, ...]:
@@ -35,11 +38,6 @@ def partitions_of(bucket_id: BucketId, spread: int) -> tuple[PartitionId, ...]:
         0 < spread <= PARTITIONS_COUNT and spread & (spread - 1) == 0,
         "the spread of a bucket is a power of two",
     )
-    first = _partition_of_slot(bucket_id, spread, 0)
+    first = xxhash.xxh3_64_intdigest(bucket_id) % PARTITIONS_COUNT
     slots = range(first, first + PARTITIONS_COUNT, PARTITIONS_COUNT // spread)
     return tuple([PartitionId(slot % PARTITIONS_COUNT) for slot in slots])
-
-
-def _partition_of_slot(bucket_id: BucketId, spread: int, slot: int) -> PartitionId:
-    start = xxhash.xxh3_64_intdigest(bucket_id)
-    return PartitionId((start + slot * (PARTITIONS_COUNT // spread)) % PARTITIONS_COUNT)

@@ -178,7 +178,7 @@ class ObjectService:
     async def put_object(self, call: Call, request: PutObjectInput) -> PutObjectOutput:
         """Store an object (s3 rules 4.4 to 4.8, 3.4.1)."""
         if request.conditions != _ANY_WRITE:
-            state = await self._catalog.find(call.bucket, request.key)
+            state = await self._catalog.find(call.bucket, request.key, with_data=False)
             judge_early(state, request.key, request.conditions)
         if call.bucket.quota is not None:
             await judge_room(self._catalog, call.bucket, request.key, call.body.size)
@@ -283,7 +283,9 @@ class ObjectService:
     async def _head(
         self, call: Call, request: GetObjectInput, *, method: str
     ) -> tuple[ObjectHead, DataKey | None]:
-        state = await self._catalog.find(call.bucket, request.key, request.version_id)
+        state = await self._catalog.find(
+            call.bucket, request.key, request.version_id, with_data=method == "GET"
+        )
         call.permission.to_use(state.version)
         version = visible(state, request.key, request.version_id, method=method, now=call.now)
         key = None

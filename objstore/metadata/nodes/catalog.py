@@ -97,10 +97,17 @@ class ClusterCatalog:
     # --- what concerns a key
 
     async def find(
-        self, bucket: BucketRecord, key: ObjectKey, version_id: VersionId | None = None
+        self,
+        bucket: BucketRecord,
+        key: ObjectKey,
+        version_id: VersionId | None = None,
+        *,
+        with_data: bool = True,
     ) -> VersionState:
         """See `Catalog`."""
-        return await self._of_key("find", _STATE, bucket, key, version_id=version_id)
+        return await self._of_key(
+            "find", _STATE, bucket, key, version_id=version_id, with_data=with_data
+        )
 
     async def find_upload(
         self, bucket: BucketRecord, key: ObjectKey, upload_id: UploadId

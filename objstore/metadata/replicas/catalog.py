@@ -151,10 +151,16 @@ class ReplicatedCatalog:
         return await self._change((partition,), lambda: self._inner.submit_to(partition, command))
 
     async def find(
-        self, bucket: BucketRecord, key: ObjectKey, version_id: VersionId | None = None
+        self,
+        bucket: BucketRecord,
+        key: ObjectKey,
+        version_id: VersionId | None = None,
+        *,
+        with_data: bool = True,
     ) -> VersionState:
         """See `Catalog`."""
-        return await self._look_up(bucket, key, partial(self._reads.find, bucket, key, version_id))
+        call = partial(self._reads.find, bucket, key, version_id, with_data=with_data)
+        return await self._look_up(bucket, key, call)
 
     async def list_current(
         self, bucket: BucketRecord, *, prefix: bytes, delimiter: bytes, after: bytes, limit: int

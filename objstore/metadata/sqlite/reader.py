@@ -118,9 +118,12 @@ class CatalogReader:
         partition: PartitionId,
         key: ObjectKey,
         version_id: VersionId | None,
+        *,
+        with_data: bool = True,
     ) -> tuple[Versioning, ObjectVersion | None]:
-        """Return the versioning state and the current or named version, inline bytes included."""
-        row = self._execute(sql.FIND_CURRENT, (key, bucket_id, partition)).get
+        """Return the versioning state and the current or named version. See `Catalog.find`."""
+        query = sql.FIND_CURRENT if with_data else sql.FIND_CURRENT_HEAD
+        row = self._execute(query, (key, bucket_id, partition)).get
         if row is None or not row[0]:
             raise NoSuchBucket
         versioning = versioning_in(row[1])[0]

@@ -172,12 +172,14 @@ SELECT_RESULTS: Final = 'SELECT "index", at, record FROM results WHERE partition
 
 # --- reads; the shard is in each, so that one statement is one snapshot
 
-_SHARD_JOIN: Final = "FROM shards s LEFT JOIN"
+_FOUND: Final = "s.is_open, s.versioning, o.sequence, o.version_id, o.record"
+_CURRENT_JOIN: Final = "FROM shards s LEFT JOIN objects o ON o.shard=s.number AND o.key=?"
+_OF_SHARD: Final = "WHERE s.bucket_id=? AND s.partition=?"
 FIND_CURRENT: Final = (
-    "SELECT s.is_open, s.versioning, o.sequence, o.version_id, o.record, o.inline_id, i.digest, i.data "
-    f"{_SHARD_JOIN} objects o ON o.shard=s.number AND o.key=? "
-    "LEFT JOIN inline i ON i.id=o.inline_id WHERE s.bucket_id=? AND s.partition=?"
+    f"SELECT {_FOUND}, o.inline_id, i.digest, i.data {_CURRENT_JOIN} "
+    f"LEFT JOIN inline i ON i.id=o.inline_id {_OF_SHARD}"
 )
+FIND_CURRENT_HEAD: Final = f"SELECT {_FOUND}, NULL, NULL, NULL {_CURRENT_JOIN} {_OF_SHARD}"
 FIND_NEWEST: Final = (
     "SELECT record FROM versions WHERE shard="
     "(SELECT number FROM shards WHERE bucket_id=? AND partition=?) AND key=? "

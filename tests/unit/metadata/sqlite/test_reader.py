@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import apsw
 import pytest
+from msgspec.structs import replace
 
 from objstore.metadata.partitioning import partition_of
 from objstore.metadata.sqlite.file import open_catalog_writer
@@ -11,6 +12,7 @@ from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.state_machine.commands import OpenShard
 from objstore.metadata.unreplicated.transaction import Transactor
 from objstore.model.errors import CorruptRecord, NoSuchBucket
+from objstore.model.objects import InlineBody
 from objstore.observability.catalog_stats import CatalogStats
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 
@@ -45,6 +47,14 @@ def test_a_reader_sees_what_is_committed(files):
     assert find(reader) is not None
     writer.execute("COMMIT")
     assert find(reader) is None
+
+
+def test_a_lookup_without_data_does_not_read_inline_bytes(files):
+    writer, reader = files
+    whole = find(reader)
+    writer.execute("DELETE FROM inline")
+    _, head = reader.find(BUCKET.bucket_id, PARTITION, b"k", None, with_data=False)
+    assert head == replace(whole, body=InlineBody())
 
 
 def test_a_damaged_record_is_never_absent(files):
