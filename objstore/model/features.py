@@ -131,27 +131,24 @@ def required_feature(value: Struct) -> Feature | None:
 
     This covers its type, its fields, and the fields of records that it holds directly, such as `PutVersion.version`.
     """
-    for feature, is_used in _probes(type(value)):
-        if is_used(value):
+    for read, default, feature in _probes(type(value)):
+        if read(value) != default:
             return feature
     return None
 
 
 @cache
-def _probes(kind: type[Struct]) -> tuple[tuple[Feature, Callable[[Struct], bool]], ...]:
-    """Return the features that values of a type can use, highest level first, each with a test for its use."""
-    probes = [(field.feature, _is_set(field.name, field.default)) for field in gated_fields(kind)]
+def _probes(kind: type[Struct]) -> tuple[tuple[Callable[[Struct], object], object, Feature], ...]:
+    """Return the features that values of a type can use, highest level first, each with a getter and its result if unused."""
+    probes: list[tuple[Callable[[Struct], object], object, Feature]] = [
+        (attrgetter(field.name), field.default, field.feature) for field in gated_fields(kind)
+    ]
     if own := feature_of(kind.__name__):
-        probes.append((own, lambda _: True))
+        probes.append((type, None, own))
     for member in structs.fields(kind):
         if isinstance(member.type, type) and issubclass(member.type, Struct):
             probes += [
-                (field.feature, _is_set(f"{member.name}.{field.name}", field.default))
+                (attrgetter(f"{member.name}.{field.name}"), field.default, field.feature)
                 for field in gated_fields(member.type)
             ]
-    return tuple(sorted(probes, key=lambda probe: -probe[0].level))
-
-
-def _is_set(path: str, default: object) -> Callable[[Struct], bool]:
-    read = attrgetter(path)
-    return lambda value: bool(read(value) != default)
+    return tuple(sorted(probes, key=lambda probe: -probe[2].level))
