@@ -54,7 +54,7 @@ class Caller:
     """None for a long-term access key."""
     has_limits: bool = field(init=False, repr=False, compare=False)
     """An identity policy, a permissions boundary or a session policy applies."""
-    _surely: dict[str, tuple[str, ...]] = field(
+    _surely: dict[str, tuple[tuple[str, ...], frozenset[str]]] = field(
         default_factory=dict, init=False, repr=False, compare=False
     )
 
@@ -67,29 +67,29 @@ class Caller:
         return Rights(owner_account, self.policies, self.boundary, self.session, resource)
 
     def surely_may(self, action: str, resource: str) -> bool:
-        """Tell whether his own policies allow an action, whatever a request says: the ordinary case, and quick.
+        """Tell whether the caller's own policies allow an action, whatever else the request contains.
 
-        False says nothing. What a policy of the resource has against it is for others to ask.
+        False means that a full evaluation must decide. Resource policies are not considered.
         """
-        beginnings = self._surely.get(action)
-        if beginnings is None:
-            beginnings = self._surely[action] = tuple(self._beginnings(action))
-        return resource.startswith(beginnings)
+        allowed = self._surely.get(action)
+        if allowed is None:
+            allowed = self._surely[action] = self._always_allowed(action)
+        prefixes, literals = allowed
+        return resource.startswith(prefixes) or resource in literals
 
-    def _beginnings(self, action: str) -> list[str]:
-        """Return the beginnings of resources that are allowed without a condition; none where anything limits him."""
-        found: list[str] = []
+    def _always_allowed(self, action: str) -> tuple[tuple[str, ...], frozenset[str]]:
+        """Return the prefixes and the exact ARNs that are allowed without a condition; none if anything could deny."""
+        prefixes: list[str] = []
+        literals: set[str] = set()
         statements = [statement for policy in self.policies for statement in policy.on(action)]
-        if self.boundary is not None or self.session is not None:
-            return found
-        if isinstance(self.facts, _PartialFacts):
-            return found
-        if not all(statement.is_allow for statement in statements):
-            return found
-        for statement in statements:
-            if not (statement.conditions or statement.excludes_resources):
-                found += statement.resources.beginnings(self.facts.get)
-        return found
+        is_limited = self.boundary is not None or self.session is not None
+        has_deny = not all(statement.is_allow for statement in statements)
+        if not (is_limited or has_deny or isinstance(self.facts, _PartialFacts)):
+            for statement in statements:
+                if not (statement.conditions or statement.excludes_resources):
+                    prefixes += statement.resources.beginnings(self.facts.get)
+                    literals |= statement.resources.literals
+        return tuple(prefixes), frozenset(literals)
 
     @property
     def arn(self) -> str:

@@ -16,6 +16,8 @@ from collections.abc import Iterable
 from enum import Enum
 from typing import Final, NamedTuple
 
+from msgspec import Struct
+
 from objstore.policy.statement import Policy, Question, Reach, Statement
 
 __all__ = ["Decision", "Rights", "Source", "decide"]
@@ -61,7 +63,7 @@ class Decision(NamedTuple):
     """None where nothing was said: a right of the owner, or a refusal because nobody allows it."""
 
 
-class _Opinion(NamedTuple):
+class _Opinion(Struct, frozen=True):
     """What policies of one kind say."""
 
     deny: Statement | None = None
@@ -145,7 +147,7 @@ def _limit(question: Question, rights: Rights) -> Decision | None:
 def _ask(policies: Iterable[Policy], question: Question) -> _Opinion:
     """Return the first Deny that applies, or else the Allow that means the principal most closely."""
     allow: Statement | None = None
-    closest = Reach.NOT
+    closest = _SILENCE.reach
     for policy in policies:
         for statement in policy.on(question.action, question.alias):
             reach = statement.reach(question)
@@ -155,4 +157,4 @@ def _ask(policies: Iterable[Policy], question: Question) -> _Opinion:
                 return _Opinion(deny=statement)
             if reach > closest:
                 allow, closest = statement, reach
-    return _Opinion(None, allow, closest)
+    return _SILENCE if allow is None else _Opinion(None, allow, closest)

@@ -101,6 +101,11 @@ class Patterns:
                 return True
         return False
 
+    @property
+    def literals(self) -> frozenset[str]:
+        """The patterns without wildcards and variables."""
+        return self._equal
+
     def beginnings(self, lookup: Lookup) -> list[str]:
         """Return texts after which anything matches; with variables, those whose values are known."""
         found = [template.beginning(lookup) for template in self._templates]

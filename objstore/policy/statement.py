@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import IntEnum
-from typing import Final, NamedTuple
+from typing import Final
 
 from msgspec import Struct
 
@@ -40,6 +40,10 @@ class Reach(IntEnum):
     """It names the principal itself. Only an explicit Deny overrides it."""
 
 
+_NOT: Final = Reach.NOT
+_ITSELF: Final = Reach.ITSELF
+
+
 class Principal(Struct, frozen=True):
     """Who asks."""
 
@@ -55,7 +59,7 @@ class Principal(Struct, frozen=True):
     """As on AWS, `NotPrincipal` never exempts a principal with a permissions boundary from a Deny."""
 
 
-class Question(NamedTuple):
+class Question(Struct, frozen=True):
     """One action on one resource."""
 
     principal: Principal
@@ -96,21 +100,21 @@ class Statement(Struct, frozen=True, kw_only=True):
     def reach(self, question: Question) -> Reach:
         """Tell whether a statement on the action is about the question, and how closely it means the one who asks."""
         lookup = question.lookup
-        reach = Reach.ITSELF if self.principals is None else self._means(question.principal)
+        reach = _ITSELF if self.principals is None else self._means(question.principal)
         if not reach:
             return reach
         try:
             if self.resources.matches(question.resource, lookup) == self.excludes_resources:
-                return Reach.NOT
+                return _NOT
             for condition in self.conditions:
                 if not condition.holds(lookup):
-                    return Reach.NOT
+                    return _NOT
         except UnknownClaim:
-            return Reach.NOT if self.is_allow else reach
+            return _NOT if self.is_allow else reach
         return reach
 
     def _means(self, principal: Principal) -> Reach:
-        reach = Reach.NOT
+        reach = _NOT
         for name in self.principals or ():
             found = principal.names.get(name)
             if found is not None and found > reach:
@@ -118,10 +122,10 @@ class Statement(Struct, frozen=True, kw_only=True):
         if not self.excludes_principals:
             return reach
         if self.is_allow or ANYBODY in (self.principals or ()):
-            return Reach.NOT if reach else Reach.ANYBODY
+            return _NOT if reach else Reach.ANYBODY
         # Naming an account or a role does not exempt its users or sessions from a Deny.
         is_exempt = reach >= Reach.PARENT and not principal.has_boundary
-        return Reach.NOT if is_exempt else Reach.ANYBODY
+        return _NOT if is_exempt else Reach.ANYBODY
 
 
 @dataclass(frozen=True, slots=True)

@@ -66,24 +66,16 @@ def authorise(asked: AuthorizationContext) -> None:
     is_judged_by_key = asked.operation.name == "DeleteObjects" and asked.key is None
     if is_judged_by_key and (asked.caller.has_limits or _may_let_in(asked.bucket)):
         return  # later (s3 rule 7.4.7), unless nothing could let the caller in anyway
-    if _may_surely(asked):
-        return
     for action in actions_of(asked):
         _require(asked, action)
 
 
-def _may_surely(asked: AuthorizationContext) -> bool:
-    """Tell the next ordinary case quickly: a user whose own policy is enough, and nothing else that could speak against it."""
+def _is_surely_allowed(asked: AuthorizationContext, action: str) -> bool:
+    """Tell whether the caller's own policies suffice, and neither a bucket policy nor an ACL could contradict them."""
     caller, bucket = asked.caller, asked.bucket
     if bucket is None or bucket.policy or bucket.owner != caller.principal.account:
         return False
-    if bucket.ownership in WITH_LISTS:
-        return False
-    resource = resource_of(asked)
-    for action in actions_of(asked):  # noqa: SIM110 - a generator takes longer, and this is for every request
-        if not caller.surely_may(action, resource):
-            return False
-    return True
+    return bucket.ownership not in WITH_LISTS and caller.surely_may(action, resource_of(asked))
 
 
 def require(asked: AuthorizationContext, action: str) -> None:
@@ -93,6 +85,8 @@ def require(asked: AuthorizationContext, action: str) -> None:
 
 
 def _require(asked: AuthorizationContext, action: str) -> None:
+    if _is_surely_allowed(asked, action):
+        return
     decision = decision_on(asked, action)
     if not decision.is_allowed:
         raise AccessDenied from Refusal(asked, action, decision)
@@ -159,15 +153,17 @@ def _denials(policy: Policy) -> tuple[Statement, ...]:
 
 def rights_of(caller: Caller, bucket: BucketRecord | None, object_acl: str = "") -> Rights:
     """Gather everything that speaks about a caller and a bucket."""
-    block = None if bucket is None else bucket.public_access_block
+    if bucket is None:
+        return caller.rights(None)
+    block = bucket.public_access_block
     return Rights(
-        owner_account=None if bucket is None else bucket.owner,
-        identity=caller.policies,
-        boundary=caller.boundary,
-        session=caller.session,
-        resource=None if bucket is None else policy_of(bucket),
-        lists=() if bucket is None else lists_of(bucket, object_acl),
-        restricts_public=block is not None and block.restrict_public_buckets,
+        bucket.owner,
+        caller.policies,
+        caller.boundary,
+        caller.session,
+        policy_of(bucket),
+        lists_of(bucket, object_acl),
+        block is not None and block.restrict_public_buckets,
     )
 
 

@@ -7,6 +7,7 @@ This module validates only the headers. The body reader computes and compares th
 from __future__ import annotations
 
 import re
+from binascii import b2a_base64
 from collections.abc import Mapping
 from typing import Final
 
@@ -288,5 +289,9 @@ def checksum_headers(checksum: Checksum | None) -> list[tuple[bytes, bytes]]:
     """Return `x-amz-checksum-<alg>` and `x-amz-checksum-type` (s3 rule 3.4.1); nothing for None."""
     if checksum is None:
         return []
-    value = checksum_text(checksum).encode()
+    value = (
+        checksum_text(checksum).encode()
+        if checksum.parts_count
+        else b2a_base64(checksum.digest, newline=False)
+    )
     return [(_HEADER_NAMES[checksum.algorithm], value), _TYPE_HEADERS[checksum.type]]

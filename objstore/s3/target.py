@@ -10,7 +10,6 @@ from __future__ import annotations
 import re
 from binascii import a2b_qp
 from collections.abc import Sequence
-from itertools import chain
 from types import MappingProxyType
 from typing import Final
 
@@ -35,13 +34,11 @@ _NO_QUERY: Final = Query((), MappingProxyType({}))
 _MALFORMED_ESCAPE: Final = re.compile(rb"%(?![0-9A-Fa-f]{2})")
 _ABSOLUTE: Final = re.compile(rb"https?://([^/]*)(.*)", re.IGNORECASE | re.DOTALL)
 _ONCE_ONLY: Final = ("host", "content-length")
-_HEADER_LINE_EXTRA_BYTES: Final = 2
-"""A line has `: ` and a line end: four bytes, of which the join below brings two."""
+_HEADER_LINE_EXTRA_BYTES: Final = len(": \r\n")
 _URI_SHOWN_CHARACTERS_MAX: Final = 2048
 _PLUS: Final = ord("+")
 _PERCENT: Final = ord("%")
 """Testing bytes for an integer is several times as fast as testing for `b"%"`."""
-_flatten: Final = chain.from_iterable
 
 
 def parse_target(raw: RawRequest, names: HostNames = _NO_NAMES) -> S3Request:
@@ -191,27 +188,23 @@ def parse_headers(pairs: Sequence[tuple[bytes, bytes]]) -> Headers:
     Content-Length: two parties that each believe another one of them would disagree about what the
     request is.
     """
-    joined = b"\0".join(_flatten(pairs))
-    if len(joined) + _HEADER_LINE_EXTRA_BYTES * len(pairs) > HEADER_SECTION_BYTES_MAX:
+    headers = {}
+    size = _HEADER_LINE_EXTRA_BYTES * len(pairs) - 1  # without the last line feed
+    for name, value in pairs:
+        size += len(name) + len(value)
+        try:
+            headers[name.decode()] = value.decode()
+        except UnicodeDecodeError:
+            headers[_header_text(name)] = _header_text(value)
+    if size > HEADER_SECTION_BYTES_MAX:
         raise HeaderSectionTooLarge(max_size_allowed=HEADER_SECTION_BYTES_MAX)
-    # One join, one decode and one split cost a third of decoding header by header. A NUL inside a
-    # header shows as a wrong number of pieces.
-    try:
-        pieces = joined.decode().split("\0")
-    except UnicodeDecodeError:
-        return _headers_with_care(pairs)
-    alternating = iter(pieces)
-    headers = dict(zip(alternating, alternating))  # noqa: B905 - the lengths are compared below
-    if len(headers) == len(pairs) and len(pieces) == 2 * len(pairs):
-        return headers
-    return _headers_with_care(pairs)
+    return headers if len(headers) == len(pairs) else _join_repeated(pairs)
 
 
-def _headers_with_care(pairs: Sequence[tuple[bytes, bytes]]) -> Headers:
+def _join_repeated(pairs: Sequence[tuple[bytes, bytes]]) -> Headers:
     headers: dict[str, str] = {}
     for raw_name, raw_value in pairs:
-        name = str(raw_name, "latin-1")
-        value = _header_text(raw_value)
+        name, value = _header_text(raw_name), _header_text(raw_value)
         if name not in headers:
             headers[name] = value
         elif name in _ONCE_ONLY:

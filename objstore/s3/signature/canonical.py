@@ -58,8 +58,6 @@ class SignedParts(msgspec.Struct, frozen=True, gc=False):
 _UNRESERVED: Final = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-._~"
 _PLAIN_PATH: Final = re.compile(rb"[A-Za-z0-9\-._~/]*")
 _PLAIN_COMPONENT: Final = re.compile(rb"[A-Za-z0-9\-._~]*")
-_CANONICAL_PARAMETER: Final = re.compile(rb"[\w.~-]*=[\w.~-]*(?:%2F[\w.~-]*)*")
-"""Most parameters are sent in canonical spelling, and escape nothing but slashes."""
 _PERCENT: Final = ord("%")
 _ENCODED: Final = tuple(
     bytes([byte]) if byte in _UNRESERVED else b"%%%02X" % byte for byte in range(256)
@@ -100,10 +98,13 @@ def query_pairs(query: bytes) -> QueryPairs:
     """Split a raw query and bring names and values into canonical spelling (s3 rule 2.2.4)."""
     if not query:
         return []
+    punctuation = query.replace(b"%2F", b"").translate(None, _UNRESERVED)
+    # SDKs send `name=value` pairs in canonical spelling, and most escape nothing but slashes.
+    is_canonical = punctuation == b"=&" * (len(punctuation) // 2) + b"="
     pairs: QueryPairs = []
     for parameter in query.split(b"&"):
         name, _, value = parameter.partition(b"=")
-        if _CANONICAL_PARAMETER.fullmatch(parameter) is None:
+        if not is_canonical:
             name, value = _canonical_component(name), _canonical_component(value)
         pairs.append((name, value))
     return pairs

@@ -66,6 +66,20 @@ def test_repeated_headers_join_in_order():
     assert SignedHeaders(b"a;b;c").lines(join_headers(headers)) == b"a:x\nb:1,,2 3\nc:\n"
 
 
+@pytest.mark.parametrize(
+    ("sent", "canonical"),
+    [
+        (b"a=x%2Fy&b=", b"a=x%2Fy&b="),
+        (b"a=x%2fy&b=", b"a=x%2Fy&b="),
+        (b"a=x=y&b", b"a=x%3Dy&b="),
+        (b"a=%%2F2F", b"a=%25%2F2F"),
+        (b"a=x/y", b"a=x%2Fy"),
+    ],
+)
+def test_a_query_that_is_almost_canonical_is_encoded_again(sent, canonical):
+    assert canonical_query(query_pairs(sent)) == canonical
+
+
 def test_signed_names_are_sorted_and_in_lower_case():
     """See s3 rule 2.2.5."""
     assert SignedHeaders(b"X-Amz-Date;HOST").text == b"host;x-amz-date"
