@@ -225,8 +225,9 @@ class ListenSettings:
     )
     connections_max: int = _setting(
         Kind.COUNT,
-        "Maximum number of open connections, divided evenly among the processes. At the limit, a new connection replaces the "
-        "one that has been idle longest. If none is idle, it gets 503 SlowDown and is closed.",
+        "Maximum number of open connections. It is divided among the processes, but applies to each if `workers` is set. At "
+        "the limit, a new connection replaces the one that has been idle longest. If none is idle, it gets 503 SlowDown "
+        "and is closed.",
         renamed="max_connections",
         default=4096,
         danger="Each connection needs a file descriptor and up to 2 MiB of buffers.",
@@ -644,7 +645,7 @@ class Settings:
         "memory, or one with `dev` or `witness`. Container and systemd limits count. The main process commits all changes, "
         "and also serves S3 if there are fewer than four processes.",
         default=0,
-        danger="Each process uses about 60 MiB of memory when idle.",
+        danger="Each process uses about 60 MiB of memory when idle. With an explicit number, `max_connections` applies to each.",
     )
     dev: bool = _setting(
         Kind.FLAG,

@@ -108,8 +108,11 @@ class ServedNode(Protocol):
 class Workers(Protocol):
     """The worker processes that serve S3 for this node."""
 
-    def start(self, listener: Listener) -> None:
-        """Launch them in the background, and share the listener's new connections with those that serve."""
+    def start(self, listener: Listener, *, divides_limit: bool) -> None:
+        """Launch them in the background, and share the listener's new connections with those that serve.
+
+        With `divides_limit`, the connection limit applies to all processes together, and otherwise to each.
+        """
         ...
 
     async def started(self) -> None:
@@ -176,13 +179,13 @@ async def _serve(
     reloads: list[Callable[[], object]] = [lambda: reload_certificate(tls, settings)]
     reload = partial(_reload, reloads, supervisor)
     alive = listener.sweep, console.sweep, supervisor.keep_told
-    if count.is_awaited:
+    if count.is_explicit and count.processes > 1:
         readiness.add_check("workers", lambda: "starting")
 
     async def finish_start(node: ServedNode) -> None:
         notices = [*node.notices, *count.notices(), *console.notices]
         notices += _see_certificate(tls, node.metrics)
-        await _start_workers(node, listener, is_awaited=count.is_awaited)
+        await _start_workers(node, listener, is_explicit=count.is_explicit)
         announce(_banner(settings, node.root_keys, notices, begun_s=begun_s))
         supervisor.say_ready()
         asyncio.get_running_loop().run_in_executor(
@@ -216,10 +219,10 @@ async def _serve(
     return EXIT_REQUESTS_CUT if cut else EXIT_IN_ORDER
 
 
-async def _start_workers(node: ServedNode, listener: Listener, *, is_awaited: bool) -> None:
+async def _start_workers(node: ServedNode, listener: Listener, *, is_explicit: bool) -> None:
     if node.workers is not None:
-        node.workers.start(listener)
-        if is_awaited:
+        node.workers.start(listener, divides_limit=not is_explicit)
+        if is_explicit:
             await node.workers.started()
             node.readiness.remove_check("workers")
 

@@ -32,9 +32,10 @@ _connections: Final = attrgetter("connections")
 class Balancer:
     """Distributes the connections of the main process's listener."""
 
-    def __init__(self, listener: Listener, connections_max: int) -> None:
+    def __init__(self, listener: Listener, connections_max: int, *, divides_limit: bool) -> None:
         self._listener = listener
         self._connections_max = connections_max
+        self._divides_limit = divides_limit
         self._workers: list[ChannelSender] = []
         self._turn = 0
         self._is_closed = False
@@ -55,17 +56,17 @@ class Balancer:
             self.remove(worker)
 
     def dispatch(self, connection: socket.socket) -> None:
-        """Pass a new connection on, together with the receiver's share of the connection limit."""
+        """Pass a new connection on, together with the receiver's connection limit."""
         targets = self._targets()
-        share = math.ceil(self._connections_max / len(targets))
+        limit = math.ceil(self._connections_max / (len(targets) if self._divides_limit else 1))
         self._turn = first = (self._turn + 1) % len(targets)
         for target in sorted(targets[first:] + targets[:first], key=_connections):
             try:
-                target.adopt(connection, share)
+                target.adopt(connection, limit)
             except OSError:  # The channel is full.
                 continue
             return
-        self._listener.adopt(connection, share)
+        self._listener.adopt(connection, limit)
 
     async def run(self) -> None:
         """Call `rebalance` periodically until cancelled."""

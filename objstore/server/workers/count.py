@@ -29,13 +29,13 @@ class ProcessCount(NamedTuple):
     """The limit that decided the number; empty if the settings did."""
 
     @property
-    def is_awaited(self) -> bool:
-        """Whether the server is ready only after its workers have started. Workers that it chose itself do not delay it."""
-        return self.processes > 1 and not self.reason
+    def is_explicit(self) -> bool:
+        """Whether the settings decided the number."""
+        return not self.reason
 
     def notices(self) -> tuple[str, ...]:
         """Return the banner line, unless a single process was requested."""
-        if self.processes == 1 and not self.reason:
+        if self.processes == 1 and self.is_explicit:
             return ()
         if self.processes == 1:
             roles = "1 process serves S3"

@@ -297,7 +297,7 @@ def _serve(
         ctypes.CDLL(None).prctl(
             PR_SET_DUMPABLE, 1
         )  # as after `exec`: else its /proc/self belongs to root
-    tune(tuned | {"objstore.server.workers.group.PROGRAM": TUNED_WORKER})
+    tune(tuned | {"objstore.server.workers.supervisor.PROGRAM": TUNED_WORKER})
     os.environ |= {TUNED: json.dumps(tuned), "PYTHONPATH": str(ROOT)}
     sys.argv = ["objstore-node", *arguments]
     code = 1

@@ -7,6 +7,7 @@ import os
 from collections import Counter
 from contextlib import AsyncExitStack, asynccontextmanager, closing
 
+import pytest
 import uvloop
 
 from objstore.config.addresses import Address
@@ -26,10 +27,10 @@ async def until(condition):
 class Server:
     """A main listener, named `0`, to which tests add workers."""
 
-    def __init__(self, stack, connections_max):
+    def __init__(self, stack, connections_max, divides_limit):
         self.stack = stack
         self.main = self.listener("0")
-        self.balancer = Balancer(self.main, connections_max)
+        self.balancer = Balancer(self.main, connections_max, divides_limit=divides_limit)
         self.main.dispatch = self.balancer.dispatch
         (self.bound,) = bind(Address("127.0.0.1", 0))
 
@@ -66,9 +67,9 @@ class Server:
 
 
 @asynccontextmanager
-async def serving(connections_max=100):
+async def serving(connections_max=100, *, divides_limit=True):
     async with AsyncExitStack() as stack, asyncio.timeout(600):
-        server = Server(stack, connections_max)
+        server = Server(stack, connections_max, divides_limit)
         await server.main.start([server.bound])
         yield server
 
@@ -176,11 +177,12 @@ def test_closing_drops_the_connections_that_no_worker_has_received():
     uvloop.run(scenario())
 
 
-def test_the_connection_limit_applies_to_all_processes_together():
+@pytest.mark.parametrize(("divides_limit", "closed"), [(True, 6), (False, 2)])
+def test_the_connection_limit_applies_to_all_processes_or_to_each(divides_limit, closed):
     async def scenario():
-        async with serving(connections_max=4) as server:
+        async with serving(connections_max=4, divides_limit=divides_limit) as server:
             server.workers("1")
             clients = [one for found in (await spread(server, 10)).values() for one in found]
-            await until(lambda: sum(reader.at_eof() for reader, _ in clients) == 6)
+            await until(lambda: sum(reader.at_eof() for reader, _ in clients) == closed)
 
     uvloop.run(scenario())

@@ -27,7 +27,7 @@ PLENTY = ResourceLimits(cpus=8, memory_bytes=65_536 * MIB, tasks=None)
 )
 def test_the_tightest_limit_decides(limits, processes, line):
     count = choose_process_count(build_settings({}), lambda: PLENTY._replace(**limits))
-    assert (count.processes, count.is_awaited) == (processes, False)
+    assert (count.processes, count.is_explicit) == (processes, False)
     assert line in count.notices()[0]
 
 
@@ -44,4 +44,3 @@ def test_the_tightest_limit_decides(limits, processes, line):
 def test_settings_override_the_limits(values, processes, lines):
     count = choose_process_count(build_settings(values), lambda: PLENTY)
     assert (count.processes, len(count.notices())) == (processes, lines)
-    assert count.is_awaited == (processes > 1)

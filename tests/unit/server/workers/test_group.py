@@ -1,81 +1,95 @@
-"""The group of workers, where it cannot do what was asked. What it does when all is well is tested end to end."""
+"""The worker group when workers cannot start. Normal operation is tested end to end."""
 
 from __future__ import annotations
 
 import asyncio
+from contextlib import asynccontextmanager, closing
 
 import pytest
-from structlog.testing import capture_logs
+from structlog import wrap_logger
+from structlog.testing import LogCapture
 
 from objstore.config.root_keys import KeyOrigin, RootKeys
-from objstore.config.settings import ListenSettings, Secret, build_settings
+from objstore.config.settings import Secret, build_settings
 from objstore.observability.metrics import Metrics
 from objstore.rpc.router import Router
 from objstore.rpc.shared_page import SharedPage
 from objstore.server.http.listener import Listener
 from objstore.server.node import _process_gauges
-from objstore.server.workers import group as workers
-from objstore.server.workers.group import WorkerGroup, WorkerSetup
+from objstore.server.workers import supervisor
+from objstore.server.workers.group import WorkerGroup
+from objstore.server.workers.messages import Assignment
 
 
-def crew_of(directory, workers=3):
-    settings = build_settings({"dirs": (directory,), "workers": workers})
-    return WorkerSetup(
-        settings, RootKeys("root", Secret("secret-key"), KeyOrigin.GIVEN), bytes(24), "c", list
-    )
+@asynccontextmanager
+async def started_group():
+    """Yield a group of one worker, once that serves or cannot start."""
+    settings = build_settings({"workers": 2})
+    keys = RootKeys("root", Secret("secret-key"), KeyOrigin.GIVEN)
+    assignment = Assignment(settings, keys, bytes(24))
+    with closing(SharedPage()) as page:
+        setup = supervisor.WorkerSetup(assignment, "c", Router(), page, Metrics(), list)
+        async with WorkerGroup(setup) as group:
+            assert group.notice() == ""
+            group.start(Listener(None, settings.listen), divides_limit=True)
+            await group.started()
+            yield group
 
 
-def test_no_worker_is_started_from_a_program_that_was_replaced(tmp_path, monkeypatch) -> None:
-    """It would not understand its owner. The others go on, somebody is told, and what was put back counts."""
+def exposition(group):
     metrics = Metrics()
-    looks = iter(["objstore 9 instead of 8", ""])
-    monkeypatch.setattr(workers, "replacement", lambda: next(looks))
-    monkeypatch.setattr(workers, "REPLACED_S", 0.0)
+    metrics.add(*_process_gauges(group))
+    return metrics.exposition()[0]
+
+
+@pytest.fixture(autouse=True)
+def _failing_program(monkeypatch):
+    monkeypatch.setattr(supervisor, "PROGRAM", "no_such_module")
+    monkeypatch.setattr(supervisor, "PAUSE_S", 0.0)
+
+
+def test_no_worker_is_started_from_a_program_that_was_replaced(monkeypatch) -> None:
+    """It might not understand the main process. Once the program is restored, workers start again."""
+    installed = ["objstore 9 instead of 8"]
+    monkeypatch.setattr(supervisor, "replacement", lambda: installed[-1])
+    monkeypatch.setattr(supervisor, "REPLACED_S", 0.01)
 
     async def scenario():
-        group = WorkerGroup(crew_of(tmp_path, 2), Router(), metrics, None)
-        (slot,) = group._slots
-        assert await group._is_replaced(slot)
-        assert group.notice() == "restart the server: objstore 9 instead of 8 is installed"
-        metrics.add(*_process_gauges(group))
-        assert b"objstore_restart_wanted 1.0" in metrics.exposition()[0]
-        await group.started()
-        assert not await group._is_replaced(slot)
-        assert group.notice() == ""
+        async with started_group() as group, asyncio.timeout(600):
+            assert group.notice() == "restart the server: objstore 9 instead of 8 is installed"
+            assert b"objstore_restart_wanted 1.0" in exposition(group)
+            assert not group.down()
+            installed.append("")
+            while not group.down():  # noqa: ASYNC110 - the group has no such event
+                await asyncio.sleep(0.01)
+            assert group.replaced_by() == ""
 
     asyncio.run(scenario())
 
 
-def test_a_worker_that_cannot_start_is_reported(tmp_path, monkeypatch) -> None:
+def test_a_worker_that_cannot_start_is_reported(monkeypatch) -> None:
     """The server continues without it, so the log, a notice and a metric have to say so."""
-    monkeypatch.setattr(workers, "PROGRAM", "no_such_module")
-    monkeypatch.setattr(workers, "PAUSE_S", 0.0)
-    monkeypatch.setattr(workers, "START_S", 600.0)
-    monkeypatch.setattr(workers, "replacement", str)
+    monkeypatch.setattr(supervisor, "replacement", str)
+    logs = LogCapture()
+    monkeypatch.setattr(supervisor, "_log", wrap_logger(None, [logs]))
 
     async def scenario():
-        page = SharedPage()
-        async with WorkerGroup(crew_of(tmp_path, 2), Router(), Metrics(), page) as group:
-            assert group.notice() == ""
-            group.start(Listener(None, ListenSettings()))
-            await group.started()
-            assert (group.down(), group.notice()) == (1, "1 of 1 worker processes are down")
+        async with started_group() as group:
+            assert group.notice() == "1 of 1 worker processes are down"
+            assert b"objstore_workers_down 1.0" in exposition(group)
             assert await group.drain(1.0) == 0
-        page.close()
 
-    with capture_logs() as logs:
-        asyncio.run(scenario())
-    assert [log["event"] for log in logs].count("worker_cannot_start") == 1
+    asyncio.run(scenario())
+    assert [log["event"] for log in logs.entries].count("worker_cannot_start") == 1
 
 
-def test_a_bug_in_a_supervisor_is_not_swallowed(tmp_path, monkeypatch) -> None:
+def test_a_bug_in_a_supervisor_is_not_swallowed(monkeypatch) -> None:
     """Its worker would never be started again."""
-    monkeypatch.setattr(workers, "replacement", lambda: 1 / 0)
+    monkeypatch.setattr(supervisor, "replacement", lambda: 1 / 0)
 
     async def scenario():
-        async with WorkerGroup(crew_of(tmp_path, 2), Router(), Metrics(), None) as group:
-            group.start(Listener(None, ListenSettings()))
-            await asyncio.Event().wait()
+        async with started_group():
+            raise AssertionError
 
     with pytest.raises(ExceptionGroup) as raised:
         asyncio.run(scenario())

@@ -10,7 +10,7 @@ from contextlib import closing
 
 from objstore.rpc.shared_page import SharedPage
 from objstore.server.workers.channel import ChannelSender
-from objstore.server.workers.group import PROGRAM
+from objstore.server.workers.supervisor import PROGRAM
 
 
 def test_a_worker_whose_owner_is_gone_ends() -> None:
