@@ -12,8 +12,10 @@ from objstore.server.request_path import Process, RequestPath
 from objstore.server.workers.announcements import register_announcements
 from objstore.server.workers.damage_reports import register_damage_reports
 from objstore.server.workers.denials import gather_from_workers
-from objstore.server.workers.group import WorkerGroup, WorkerSetup
+from objstore.server.workers.group import WorkerGroup
 from objstore.server.workers.iam_changes import propagate_to_workers
+from objstore.server.workers.messages import Assignment
+from objstore.server.workers.supervisor import WorkerSetup
 
 __all__ = ["make_workers"]
 
@@ -30,17 +32,23 @@ def make_workers(
     register_control_writes(router, backend.control)
     register_damage_reports(router, on_damage)
     register_announcements(router, gateway.quotas.own_writes)
-    setup = WorkerSetup(
+    assignment = Assignment(
         backend.settings,
         backend.root_keys,
         path.parts.host_id,
-        directories.cluster_id,
-        directories=lambda: published_directories(directories),
         is_replicated=directories.is_replicated or backend.place is not None,
-        forget=gateway.quotas.own_writes.forget,
         place=backend.place,
     )
-    workers = WorkerGroup(setup, router, process.metrics, page)
+    setup = WorkerSetup(
+        assignment,
+        directories.cluster_id,
+        router,
+        page,
+        process.metrics,
+        directories=lambda: published_directories(directories),
+        forget=gateway.quotas.own_writes.forget,
+    )
+    workers = WorkerGroup(setup)
     gather_from_workers(router, gateway.refused, workers.serving)
     propagate_to_workers(router, gateway.directory, workers.serving)
     process.readiness.add_notice("workers", workers.notice)

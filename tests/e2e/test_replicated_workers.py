@@ -26,7 +26,7 @@ WORKERS = ["--workers", str(PROCESSES)]
 
 
 def client_of(server, *, attempts=0):
-    """Return a client that opens a connection for every request: the kernel spreads them over the processes."""
+    """Return a client that opens a connection for every request: the server spreads them over the processes."""
     config = Config(
         retries={"total_max_attempts": attempts + 1, "mode": "standard"},
         s3={"addressing_style": "path"},
@@ -50,11 +50,12 @@ def wait_for(condition, what, deadline_s=600.0):
 
 
 def is_ready(server):
-    """Tell whether the node says that it is ready."""
+    """Return whether the node is ready and no worker is down."""
     try:
-        return server.get("/_/health/ready")[0] == 200
+        status, body = server.get("/_/health/ready")
     except OSError:
         return False
+    return status == 200 and b'"workers"' not in body
 
 
 def value_of(server, name):

@@ -481,6 +481,7 @@ def test_a_termination_lets_all_processes_finish():
         assert [feeder.status for feeder in feeders] == [200] * 12
         wait_for(lambda: not any(map(is_running, [*workers, server.pid])), "still running")
         assert server.stop() == 0
+        assert "owner_gone" not in server.log_tail(), "a worker had no time to flush its logs"
 
 
 class SlowPut:
