@@ -59,6 +59,8 @@ class Connection(Protocol):
     loop: asyncio.AbstractEventLoop
     flow: FlowControl
     date: HeadDate
+    write_bytes_max: int
+    """The longest piece of a body that the transport gets at once."""
 
     def resume_reading(self) -> None:
         """Read from the client again."""
@@ -252,9 +254,22 @@ class Exchange:
             return
         if message["type"] != "http.response.body" or self.response_complete:
             raise InvariantError("a response message arrived out of order")
-        self._write(message.get("body", b""), more=message.get("more_body", False))
+        body, more = message.get("body", b""), message.get("more_body", False)
+        if len(body) > self._connection.write_bytes_max:
+            await self._send_in_slices(memoryview(body), more=more)
+            return
+        self._write(body, more=more)
         if self._connection.flow.write_paused:
             await self._connection.flow.drain()
+
+    async def _send_in_slices(self, body: memoryview, *, more: bool) -> None:
+        step = self._connection.write_bytes_max
+        for start in range(0, len(body), step):
+            if self.is_disconnected and not more:
+                return
+            is_more = more or start + step < len(body)
+            piece = body[start : start + step]
+            await self.send({"type": "http.response.body", "body": piece, "more_body": is_more})
 
     def _start(self, message: MutableMapping[str, Any]) -> None:
         if message["type"] != "http.response.start":

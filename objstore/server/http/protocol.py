@@ -17,6 +17,7 @@ from __future__ import annotations
 import asyncio
 import math
 import socket
+import sys
 from collections import deque
 from time import monotonic
 from typing import Any, cast
@@ -37,7 +38,7 @@ from objstore.server.http.head import HeadDate, render_error
 from objstore.server.http.proxies import TrustedProxies
 from objstore.server.http.rejections import REFUSALS, RefusedError, refuse_host
 from objstore.server.http.request_lines import decoded_path, escape_line, origin_form, part_end
-from objstore.server.http.send_queue import queue_bytes
+from objstore.server.http.send_queue import TLS_WRITE_BYTES_MAX, queue_bytes
 
 __all__ = ["ConnectionLimits", "HttpProtocol"]
 
@@ -91,6 +92,7 @@ class HttpProtocol(HttpToolsProtocol):
         "_idle", "_is_at_end", "_is_deaf", "_is_from_proxy", "_is_in_head", "_is_in_message", "_is_lingering", "_is_reframing",
         "_line_is_open", "_linger_bytes", "_moved_mark", "_moved_s", "_scope_template", "_unread_after", "app", "cycle", "date",
         "flow", "headers", "is_retiring", "limits", "loop", "parser", "pipeline", "server_state", "tasks", "transport", "url",
+        "write_bytes_max",
     )  # fmt: skip
 
     # Our exchange takes the place of uvicorn's; transport and cycle are missing before the first connection and request.
@@ -110,6 +112,7 @@ class HttpProtocol(HttpToolsProtocol):
         self.is_retiring = False
         """Set by the listener: the next response closes the connection, so that the client reconnects to another process."""
         self.date = limits.date
+        self.write_bytes_max = sys.maxsize
         self.url = b""
         self.headers = []
         self._scope_template: dict[str, Any] = {}
@@ -144,7 +147,11 @@ class HttpProtocol(HttpToolsProtocol):
         """Take a connection, or answer 503 where there are too many."""
         self.transport = transport
         self.flow = FlowControl(transport)
-        transport.set_write_buffer_limits(high=queue_bytes(len(self.connections)))
+        tls = transport.get_extra_info("ssl_object")
+        if tls is not None:
+            self.write_bytes_max = TLS_WRITE_BYTES_MAX
+        high = min(queue_bytes(len(self.connections)), self.write_bytes_max)
+        transport.set_write_buffer_limits(high=high)
         surplus = len(self.connections) - self.limits.connections_max
         self.connections.add(self)
         if surplus >= 0 and not self._make_room():
@@ -152,7 +159,6 @@ class HttpProtocol(HttpToolsProtocol):
             return
         client = get_remote_addr(transport)
         self._is_from_proxy = self.limits.proxies.trusts(client)
-        tls = transport.get_extra_info("ssl_object")
         self.scheme = "http" if tls is None else "https"
         self._scope_template = {
             **dict.fromkeys(
@@ -262,6 +268,11 @@ class HttpProtocol(HttpToolsProtocol):
             self._close_now()
         else:
             self.cycle.keep_alive = False
+
+    def resume_writing(self) -> None:
+        """Let the application write again. This counts as progress, even if every sweep finds the queue equally full."""
+        self._moved_s = self.limits.now_s
+        self.flow.resume_writing()
 
     def resume_reading(self) -> None:
         """Read from the socket again; called when the application asks for more of the body."""

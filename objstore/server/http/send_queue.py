@@ -10,11 +10,13 @@ from typing import Final
 
 from objstore.model.limits import KIB, MIB
 
-__all__ = ["queue_bytes"]
+__all__ = ["TLS_WRITE_BYTES_MAX", "queue_bytes"]
 
 QUEUE_BYTES_MAX: Final = 1 * MIB
 """One piece of a block, so that reading and sending overlap."""
 QUEUE_BYTES_MIN: Final = 64 * KIB
+TLS_WRITE_BYTES_MAX: Final = 256 * KIB
+"""Bytes that are encrypted at once. The TLS layer copies them three times, which is cheap while they fit in the L2 cache."""
 _SHARED_BYTES: Final = 128 * MIB
 
 

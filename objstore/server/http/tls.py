@@ -27,6 +27,8 @@ def load_tls(cert: Path, key: Path) -> ssl.SSLContext:
     """Return a server context of TLS 1.2 or later. Raises `StartupError` when the pair cannot be used."""
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
+    # Clients know which cipher is fast on their hardware. Many prefer AES-128, which also costs the server less than AES-256.
+    context.options &= ~ssl.OP_CIPHER_SERVER_PREFERENCE
     context.set_alpn_protocols(["http/1.1"])
     _load_pair(context, cert, key)
     return context

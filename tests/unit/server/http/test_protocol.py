@@ -889,3 +889,43 @@ def test_a_request_that_fails_leaves_the_next_ones_alone(connect, state) -> None
         assert not state.tasks
 
     asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("is_cut", [False, True])
+def test_a_long_body_is_written_in_slices_as_the_client_reads(connect, is_cut) -> None:
+    """As over TLS. A client that keeps reading is not stalled, although its queue is equally full at every sweep."""
+    body = bytes(range(100))
+
+    async def app(scope, receive, send) -> None:
+        await answer(send, body)
+
+    async def scenario() -> None:
+        wire = connect(app, stall_timeout_s=10)
+        wire.protocol.write_bytes_max = 30
+        wire.protocol.pause_writing()
+        await wire.send(GET)
+        for count in (1, 2, 3):
+            assert len(wire.transport.writes) == count
+            wire.pass_time(8)
+            if is_cut and count == 2:
+                wire.protocol.connection_lost(None)
+                break
+            wire.protocol.resume_writing()
+            wire.protocol.pause_writing()
+            await wire.settle()
+        wire.protocol.resume_writing()
+        await wire.settle()
+        assert not wire.transport.is_aborted
+        assert not wire.state.tasks
+        assert wire.output.partition(b"\r\n\r\n")[2] == (body[:60] if is_cut else body)
+
+    asyncio.run(scenario())
+
+
+def test_a_length_may_have_thousands_of_leading_zeros(connect) -> None:
+    async def scenario() -> None:
+        wire = connect(hello)
+        await wire.send(put(2).replace(b": 2", b": " + b"0" * 5000 + b"2") + b"\xff\xff" + GET)
+        assert wire.statuses == [200, 200]
+
+    asyncio.run(scenario())

@@ -3,8 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+from urllib.parse import unquote
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from objstore.server.http.request_lines import decoded_path
 
 RAW = "GET /b/é HTTP/1.1\r\nHost: h\r\nx-amz-meta-a: ü\r\n\r\n".encode()
 PLAIN = b"GET /b HTTP/1.1\r\nHost: h\r\n\r\n"
@@ -53,3 +58,8 @@ def test_a_raw_target_behind_another_request_is_answered(connect, first, cut) ->
     path = first.split()[1].replace("é".encode(), b"%C3%A9")
     body = b"" if first in {PLAIN, RAW} else BODY
     assert seen == [(path, body), *[(b"/b/%C3%A9", b"")] * 2]
+
+
+@given(st.text("%/=+4aAc3G_ \n", max_size=12))
+def test_the_path_is_decoded_as_by_the_standard_library(path) -> None:
+    assert decoded_path(path.encode()) == unquote(path)
