@@ -102,15 +102,11 @@ class Exchange:
         connection: Connection,
         app: Callable[[Any, Any, Any], Awaitable[None]],
         scope: MutableMapping[str, Any],
-        *,
-        expects_continue: bool,
-        keep_alive: bool,
     ) -> None:
         self._connection = connection
         self.app = app
         self.scope = scope
-        self.expects_continue = expects_continue
-        self.keep_alive = keep_alive
+        self.keep_alive = self.expects_continue = False
         self.is_disconnected = self.body_complete = self._body_told = False
         self.response_started = self.response_complete = False
         self.body_end: str | None = None

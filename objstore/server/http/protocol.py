@@ -79,8 +79,14 @@ class ConnectionLimits:
         return self.now_s
 
 
+def _has_valid_host(scope: dict[str, Any]) -> bool:
+    """Return whether a request has exactly one Host header. HTTP/1.0 may have none."""
+    count = [name for name, _ in scope["headers"]].count(b"host")
+    return count == 1 or (count == 0 and scope["http_version"] == "1.0")
+
+
 def _expects_continue(headers: list[tuple[bytes, bytes]]) -> bool:
-    return any(name == b"expect" and value.lower() == b"100-continue" for name, value in headers)
+    return b"100-continue" in [value.lower() for name, value in headers if name == b"expect"]
 
 
 class HttpProtocol(HttpToolsProtocol):
@@ -216,7 +222,9 @@ class HttpProtocol(HttpToolsProtocol):
         self._is_deaf = True
         if self._idle is not None and not self._idle.done():
             self._idle.set_result(None)
-        self.parser = None  # type: ignore[assignment]  # breaks the cycle of references between parser and protocol
+        # Break the reference cycles, or the TLS buffers would stay allocated until the next garbage collection.
+        self.parser = None  # type: ignore[assignment]  # not used again
+        self.cycle = self._begun = None
 
     def eof_received(self) -> bool:  # type: ignore[override]  # asyncio's meaning, which uvicorn leaves out
         """Answer what was asked, and let that be the last; return whether the transport stays open for it.
@@ -367,21 +375,13 @@ class HttpProtocol(HttpToolsProtocol):
             # The parser accepts only 64-bit lengths, but more leading zeros than `int` does.
             self._body_left = int(by_name[b"content-length"].rstrip()[-20:])
         scope = self._make_scope(by_name)
-        is_current = scope["http_version"] == "1.1"
-        if len(by_name) == len(self.headers):
-            hosts_count = int(b"host" in by_name)
-        else:
-            hosts_count = sum(name == b"host" for name, _ in self.headers)
         previous = self.cycle
-        self.cycle = exchange = Exchange(
-            self,
-            self.app if hosts_count == 1 or not (hosts_count or is_current) else refuse_host,
-            scope,
-            expects_continue=b"expect" in by_name
-            and is_current
-            and _expects_continue(self.headers),
-            keep_alive=is_current and self.parser.should_keep_alive() and not self.is_retiring,
-        )
+        self.cycle = exchange = Exchange(self, self.app, scope)
+        if len(by_name) != len(self.headers) or b"host" not in by_name:
+            exchange.app = self.app if _has_valid_host(scope) else refuse_host
+        if scope["http_version"] == "1.1":
+            exchange.keep_alive = self.parser.should_keep_alive() and not self.is_retiring
+            exchange.expects_continue = b"expect" in by_name and _expects_continue(self.headers)
         if previous is None or previous.response_complete:
             self._begin(exchange)
         else:
