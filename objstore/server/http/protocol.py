@@ -313,11 +313,13 @@ class HttpProtocol(HttpToolsProtocol):
     def _parse_in_parts(self, data: bytes) -> None:
         """Feed the parser, so that each request line in which there are raw bytes begins a part."""
         while data and not self._is_deaf:
-            if self._line_is_open:
-                data = escape_line(data)
-            end = self._body_left
-            if end <= 0:
-                end = len(data) if data.isascii() else part_end(data, is_in_head=self._is_in_head)
+            if self._body_left > 0:
+                end = self._body_left
+            elif data.isascii():
+                end = len(data)
+            else:
+                data = escape_line(data) if self._line_is_open else data
+                end = part_end(data, is_in_head=self._is_in_head)
             self._parse(data[:end])
             data = data[end:]
 
@@ -353,6 +355,7 @@ class HttpProtocol(HttpToolsProtocol):
         self.url = b""
         self.headers = []
         self._is_in_message = True
+        self._line_is_open = not self._is_reframing
 
     def on_url(self, url: bytes) -> None:
         """Collect the request target."""

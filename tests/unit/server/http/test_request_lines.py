@@ -60,6 +60,21 @@ def test_a_raw_target_behind_another_request_is_answered(connect, first, cut) ->
     assert seen == [(path, body), *[(b"/b/%C3%A9", b"")] * 2]
 
 
+@pytest.mark.parametrize("first", [b"\r\n", "GET /é HTTP/1.1\r\nHost: h\r\n\r\n".encode()])
+def test_a_read_may_end_just_before_the_raw_bytes(connect, first) -> None:
+    async def app(scope, receive, send) -> None:
+        await send({"type": "http.response.start", "status": 204, "headers": []})
+        await send({"type": "http.response.body"})
+
+    async def scenario() -> None:
+        wire = connect(app)
+        start = (first, RAW[:7]) if first.isascii() else (first + RAW[:7],)
+        await wire.send(*start, RAW[7:])
+        assert set(wire.statuses) == {204}
+
+    asyncio.run(scenario())
+
+
 @given(st.text("%/=+4aAc3G_ \n", max_size=12))
 def test_the_path_is_decoded_as_by_the_standard_library(path) -> None:
     assert decoded_path(path.encode()) == unquote(path)
