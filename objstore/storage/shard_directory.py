@@ -1,11 +1,13 @@
 """Blocking shard I/O in a data directory, which runs on the threads of a drive.
 
-Order of a write: check identity and free space -> unnamed file -> preallocate -> write -> sync file -> link -> (all shards of the
+Order of a write: check identity and free space -> unnamed file -> write -> sync file -> link -> (all shards of the
 batch) -> sync each directory -> return. After a crash at any point, each name holds a whole shard or does not exist; the unnamed
 file disappears by itself. On an error, the names that the call created are removed.
 
 A failed sync takes the drive out of service until the process exits. The kernel may have dropped the dirty pages and report
 success for the next sync, so nothing written since the last good sync can be trusted.
+
+Every system call gives up the GIL, and winning it back from the event loop costs more than most calls. So their number matters.
 
 Methods may run concurrently in several threads. Names are unique, so they never work on the same file, except for repeated writes
 of one shard, where the link decides.
@@ -36,7 +38,7 @@ from objstore.model.errors import (
     UnknownFormat,
 )
 from objstore.model.instant import Instant
-from objstore.model.limits import MIB
+from objstore.model.limits import GIB, MIB
 from objstore.model.names import DriveId
 from objstore.storage.aligned import ALIGNMENT_BYTES, BUFFERS, is_aligned
 from objstore.storage.drive import DriveUsage, TrashReport
@@ -63,7 +65,6 @@ from objstore.storage.layout import (
     TMP_NAME,
     TRASH_NAME,
     complete_drive,
-    shard_path,
 )
 from objstore.storage.open_shards import GENERATION_MAX, OpenShard, OpenShards, read_once
 from objstore.storage.publish import sync_directory
@@ -82,6 +83,10 @@ _AT_ONCE_BYTES_MAX: Final = 1 * MIB
 """What is copied out of the page cache and verified without a hop into a thread: 1 MiB takes 150 microseconds, a hop 100."""
 _VOUCHED_S: Final = 0.1
 """For how long reads trust that the identity of the drive was there."""
+_AMPLE_BYTES: Final = 8 * GIB
+_AMPLE_FILES: Final = 100_000
+_AMPLE_S: Final = 0.1
+"""A drive with this much space and this many inodes above its reserve cannot reach it within this time."""
 _SETTLED_S: Final = 1.0
 _NS_PER_MS: Final = 1_000_000
 
@@ -113,6 +118,8 @@ class ShardDirectory:
         self._history = ReadHistory()
         self._open_shards = OpenShards(kept_shards)
         self._vouched_until_s = 0.0
+        self._ample_until_s = 0.0
+        self._fan_out: dict[str, Path] = {}
         self._reads_at_once = True
         self._failure = ""
         self._refusal = ""
@@ -187,12 +194,15 @@ class ShardDirectory:
     def _write(self, shards: Sequence[NewShard]) -> None:
         """Raises `FileNotFoundError` if a folder is missing."""
         linked: list[Path] = []
+        changed: dict[Path, None] = {}
         try:
             for shard in shards:
-                path = self._publish(shard)
+                parent = self._directory(shard.header.shard_id)
+                path = self._publish(shard, parent)
                 if path is not None:
                     linked.append(path)
-            for parent in dict.fromkeys(path.parent for path in linked):
+                    changed[parent] = None
+            for parent in changed:
                 self._sync_directory(parent)
         except (OSError, ObjstoreError) as error:
             self._take_back(linked)
@@ -378,12 +388,24 @@ class ShardDirectory:
         except OSError as error:
             raise self._translated(error) from error
 
+    def _directory(self, shard_id: ShardId) -> Path:
+        """Return the fan-out directory of a shard. Building a `Path` costs as much as a system call, so all 256 are kept."""
+        name = directory_name(shard_id)
+        return self._fan_out.get(name) or self._fan_out.setdefault(name, self._shards / name)
+
     def _path(self, shard_id: ShardId) -> Path:
-        return shard_path(self._root, shard_id)
+        return self._directory(shard_id) / shard_id.name
 
     def _check_room(self, size_bytes: int) -> None:
         """Raise `StorageFull` when the write would touch the reserve, after emptying the trash."""
+        now_s = monotonic()
+        if now_s < self._ample_until_s:
+            self.check_in_service()
+            return
         usage = self.usage()
+        has_files = not usage.total_files or usage.free_files > usage.reserve_files + _AMPLE_FILES
+        if has_files and usage.takes_bytes(size_bytes + _AMPLE_BYTES):
+            self._ample_until_s = now_s + _AMPLE_S
         if usage.takes(size_bytes):
             return
         if self.purge_trash(None).shards_count and (usage := self.usage()).takes(size_bytes):
@@ -404,13 +426,12 @@ class ShardDirectory:
             reserve_bytes=usage.reserve_bytes,
         )
 
-    def _publish(self, shard: NewShard) -> Path | None:
+    def _publish(self, shard: NewShard, parent: Path) -> Path | None:
         """Write one shard and name it; return the new name, or None when it was there already."""
         prefix = encode_prefix(shard)
-        path = self._path(shard.header.shard_id)
-        temporary, fd = self._open_new(path)
+        path = parent / shard.header.shard_id.name
+        temporary, fd = self._open_new(parent, path)
         try:
-            self._system.allocate(fd, len(prefix) + len(shard.payload))
             self._fill(fd, prefix, shard.payload)
             self._sync(fd)
             return path if self._name(fd, temporary, shard, path) else None
@@ -436,14 +457,15 @@ class ShardDirectory:
                 if len(payload) % ALIGNMENT_BYTES:
                     self._system.truncate(fd, len(prefix) + len(payload))
                 return
+        self._system.allocate(fd, len(prefix) + len(payload))
         self._system.write(fd, (prefix, payload))
 
-    def _open_new(self, path: Path) -> tuple[Path | None, int]:
+    def _open_new(self, parent: Path, path: Path) -> tuple[Path | None, int]:
         if self._uses_unnamed_files:
             try:
-                return None, self._system.open_unnamed(path.parent)
+                return None, self._system.open_unnamed(parent)
             except OSError as error:
-                if error.errno not in _NO_UNNAMED_FILES or not path.parent.is_dir():
+                if error.errno not in _NO_UNNAMED_FILES or not parent.is_dir():
                     raise
                 self._uses_unnamed_files = False
         temporary = self._root / TMP_NAME / path.name
@@ -485,7 +507,7 @@ class ShardDirectory:
                 shard=shard_id.name,
             )
         # Whoever wrote it may not have come to its directory sync.
-        self._sync_directory(self._path(shard_id).parent)
+        self._sync_directory(self._directory(shard_id))
         return True
 
     def _sync(self, fd: int) -> None:

@@ -63,8 +63,7 @@ class System:
         """
         if machine.DIRECT is None:
             raise _missing()
-        flags = fcntl.fcntl(fd, fcntl.F_GETFL)
-        fcntl.fcntl(fd, fcntl.F_SETFL, flags | machine.DIRECT)
+        fcntl.fcntl(fd, fcntl.F_SETFL, machine.DIRECT)  # a new file has no other status flags
         try:
             rest = list(buffers)
             offset = 0
@@ -76,7 +75,7 @@ class System:
                 if written:
                     rest[0] = rest[0][written:]
         except OSError:
-            fcntl.fcntl(fd, fcntl.F_SETFL, flags & ~machine.DIRECT)
+            fcntl.fcntl(fd, fcntl.F_SETFL, 0)
             raise
 
     def truncate(self, fd: int, size_bytes: int) -> None:

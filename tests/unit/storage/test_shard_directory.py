@@ -176,7 +176,6 @@ def test_aligned_memory_is_written_past_the_cache(formatted, serve, make_shard, 
     truncate = ["truncate"] if size % 4096 else []
     assert system.calls == [
         "open_unnamed",
-        "allocate",
         "write_direct",
         *truncate,
         "sync",
