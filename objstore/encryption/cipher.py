@@ -14,6 +14,8 @@ from typing import Final
 from objstore.lazy_imports import importing
 from objstore.model.digests import Buffer
 from objstore.model.encryption import (
+    CHUNK_BYTES,
+    STORED_CHUNK_BYTES,
     CustomerKey,
     Encryption,
     EncryptionMode,
@@ -64,10 +66,19 @@ class ChunkCipher:
         """Write a chunk and its tag to `target`, which must have exactly their size."""
         self._aead.encrypt_into(self._nonce(index, is_final=is_final), chunk, None, target)
 
-    def decrypt(self, index: int, stored: Buffer, target: memoryview, *, is_final: bool) -> None:
-        """Write the plaintext of a stored chunk to `target`. Raises `UnreadableData` if it is not authentic."""
+    def decrypt(self, index: int, stored: memoryview, target: memoryview, final_index: int) -> None:
+        """Write the plaintext of consecutive chunks, beginning with chunk `index`, to `target`, which must have exactly its size.
+
+        Raises `UnreadableData` if a chunk is not authentic.
+        """
+        decrypt_into, filled = self._aead.decrypt_into, 0
         try:
-            self._aead.decrypt_into(self._nonce(index, is_final=is_final), stored, None, target)
+            for start in range(0, len(stored), STORED_CHUNK_BYTES):
+                nonce = self._nonce(index, is_final=index == final_index)
+                chunk = stored[start : start + STORED_CHUNK_BYTES]
+                decrypt_into(nonce, chunk, None, target[filled : filled + CHUNK_BYTES])
+                index += 1
+                filled += CHUNK_BYTES
         except _library().InvalidTag:
             raise UnreadableData(
                 "encrypted data failed authentication", part_number=self._part, chunk=index

@@ -1,8 +1,8 @@
 """Streaming encryption of bodies and decryption of ranges, in constant memory.
 
 The cipher writes directly into the buffer that goes to the drives or to the client. It runs on the event loop, in batches that
-take less than a millisecond. A thread would compete with the loop for the GIL after every chunk, and the plaintext would have
-left the CPU cache before it is sent.
+take less than a millisecond. A thread would compete with the loop for the GIL after every chunk. Drive threads read
+ahead meanwhile.
 """
 
 from __future__ import annotations
@@ -29,8 +29,8 @@ __all__ = ["EncryptingReader", "RangeDecryptor"]
 
 _BATCH_BYTES: Final = 8 * CHUNK_BYTES
 _EMPTY: Final = memoryview(b"")
-_DECRYPT_BYTES: Final = 4 * STORED_CHUNK_BYTES
-"""Ciphertext per step of a download: small enough that the plaintext is still in the CPU cache when it is sent."""
+_DECRYPT_BYTES: Final = 16 * STORED_CHUNK_BYTES
+"""Ciphertext per step of a download, which takes 0.6 ms. A quarter of this costs 25% more CPU time."""
 _POOLED_BYTES_MIN: Final = 32 * KIB
 """For less than this, a pooled buffer costs more than it saves."""
 
@@ -109,7 +109,7 @@ class RangeDecryptor:
 
     def decrypt(self, stored: Buffer) -> Buffer:
         """Return the range, given all of its stored bytes. Raises `UnreadableData`."""
-        plain = self._feed(stored)
+        plain = self._feed(memoryview(stored))
         self._finish()
         return plain
 
@@ -117,49 +117,46 @@ class RangeDecryptor:
         """Yield the range, given its stored bytes in pieces of any size. Only authenticated bytes are yielded."""
         async with aclosing(stored):
             async for piece in stored:
-                view = memoryview(piece)
-                for start in range(0, len(view), _DECRYPT_BYTES):
-                    if start:
-                        await asyncio.sleep(0)  # a fast client never suspends this task
-                    if plain := self._feed(view[start : start + _DECRYPT_BYTES]):
+                rest = memoryview(piece)
+                while rest:
+                    # A chunk that spans two pieces is completed on its own, so that nothing else is copied.
+                    step = -len(self._partial) % STORED_CHUNK_BYTES or _DECRYPT_BYTES
+                    if plain := self._feed(rest[:step]):
                         yield plain
+                    if rest := rest[step:]:
+                        await asyncio.sleep(0)  # a fast client never suspends this task
+                del piece, rest  # returns the buffer before the next one is taken
         self._finish()
 
-    def _feed(self, piece: Buffer) -> memoryview:
-        chunks = self._complete_chunks(memoryview(piece))
-        size = sum(len(chunk) - TAG_BYTES for chunk in chunks)
+    def _feed(self, piece: memoryview) -> memoryview:
+        """Return the wanted plaintext of the chunks that a piece completes."""
+        stored = self._complete_chunks(piece)
+        if not stored:
+            return _EMPTY
+        count = -(-len(stored) // STORED_CHUNK_BYTES)
+        size = len(stored) - count * TAG_BYTES
         plain = BUFFERS.take(size) if size >= _POOLED_BYTES_MIN else memoryview(bytearray(size))
-        filled = 0
-        for chunk in chunks:
-            target = plain[filled : filled + len(chunk) - TAG_BYTES]
-            is_final = self._index == self._final_index
-            self._cipher.decrypt(self._index, chunk, target, is_final=is_final)
-            self._index += 1
-            filled += len(target)
-        if chunks:
-            plain, self._skipped = plain[self._skipped :][: self._wanted], 0
-            self._wanted -= len(plain)
+        self._cipher.decrypt(self._index, stored, plain, self._final_index)
+        self._index += count
+        plain, self._skipped = plain[self._skipped :][: self._wanted], 0
+        self._wanted -= len(plain)
         return plain
 
-    def _complete_chunks(self, piece: memoryview) -> list[Buffer]:
-        """Split a piece into chunks. Only a chunk that spans two pieces is copied."""
-        chunks: list[Buffer] = []
-        while piece:
-            if not self._left:
-                raise UnreadableData("encrypted data is longer than its metadata states")
-            size = min(STORED_CHUNK_BYTES, self._left)
-            missing = size - len(self._partial)
-            head, piece = piece[:missing], piece[missing:]
-            if len(head) == size:
-                chunks.append(head)
-            else:
-                self._partial += head
-                if len(self._partial) < size:
-                    break
-                chunks.append(self._partial)
-                self._partial = bytearray()
-            self._left -= size
-        return chunks
+    def _complete_chunks(self, piece: memoryview) -> memoryview:
+        """Return the whole chunks that are now available, and keep the rest for the next piece."""
+        if self._partial:
+            self._partial += piece
+            if len(self._partial) < min(STORED_CHUNK_BYTES, self._left):
+                return _EMPTY
+            piece = memoryview(self._partial)
+        size = len(piece)
+        if size > self._left:
+            raise UnreadableData("encrypted data is longer than its metadata states")
+        if size < self._left:
+            size -= size % STORED_CHUNK_BYTES
+        self._partial = bytearray(piece[size:])
+        self._left -= size
+        return piece[:size]
 
     def _finish(self) -> None:
         if self._left:

@@ -430,3 +430,24 @@ def test_a_drive_without_files_says_so(monkeypatch, serve, make_shard):
     monkeypatch.setattr(shard_directory, "usage_of", lambda *_: used_up)
     with pytest.raises(StorageFull, match=r"out of inodes.*free_files=4"):
         serve().write([make_shard()])
+
+
+@pytest.mark.parametrize(
+    ("free_bytes", "is_noticed_at_once"), [(2 * GIB, True), (100 * GIB, False)]
+)
+def test_free_space_is_trusted_only_briefly_and_if_ample(
+    monkeypatch, serve, make_shard, free_bytes, is_noticed_at_once
+):
+    state = {"now": 1000.0, "free": free_bytes}
+    monkeypatch.setattr(shard_directory, "monotonic", lambda: state["now"])
+    monkeypatch.setattr(
+        shard_directory, "usage_of", lambda *_: DriveUsage(200 * GIB, state["free"], GIB, 0, 0, 0)
+    )
+    drive = serve()
+    drive.write([make_shard()])
+    state["free"] = GIB
+    if not is_noticed_at_once:
+        drive.write([make_shard(block=1)])
+        state["now"] += 0.2
+    with pytest.raises(StorageFull):
+        drive.write([make_shard(block=2)])
