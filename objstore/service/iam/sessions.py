@@ -11,6 +11,7 @@ import base64
 import hmac
 import secrets
 from collections.abc import Callable
+from functools import lru_cache
 from typing import Final, NamedTuple
 
 import msgspec
@@ -35,6 +36,7 @@ _TAG_LETTERS: Final = 6
 """By these a made-up key is told from one of ours without asking anybody."""
 _TOKEN_CHARACTERS_MAX: Final = 6000
 """All headers of a request share 8 KiB. This leaves room for the signature and the other headers."""
+_CACHED_MAX: Final = 1024
 
 
 class Session(msgspec.Struct, frozen=True, array_like=True):
@@ -79,10 +81,13 @@ class Sessions:
     def __init__(
         self, sealer: Sealer, directory: Directory, parent_of: Callable[[str], Caller]
     ) -> None:
-        """Take who tells the holder of a permanent key; he raises `InvalidAccessKeyId` for one that is gone."""
+        """`parent_of` returns the holder of a permanent key, and raises `InvalidAccessKeyId` for a deleted one."""
         self._sealer = sealer
         self._directory = directory
         self._parent_of = parent_of
+        # Both results depend only on the store key. Expiry, revocation and permissions are checked on every request.
+        self._secrets = lru_cache(_CACHED_MAX)(self._derive_secret)
+        self._sessions = lru_cache(_CACHED_MAX)(self._open_token)
 
     def issue(self, session: Session) -> Credentials:
         """Return credentials; `session.access_key` is chosen here. Raises `PackedPolicyTooLarge`."""
@@ -99,6 +104,9 @@ class Sessions:
 
     def secret_of(self, access_key: str) -> str | None:
         """Return the secret of a temporary key that was given out here, however long ago; None for any other key."""
+        return self._secrets(access_key)
+
+    def _derive_secret(self, access_key: str) -> str | None:
         random = access_key[len(_PREFIX) : -_TAG_LETTERS]
         is_ours = access_key.startswith(_PREFIX) and len(random) == _RANDOM_LETTERS
         if not is_ours or not hmac.compare_digest(
@@ -109,11 +117,7 @@ class Sessions:
 
     def caller_of(self, access_key: str, token: str, now: Instant) -> Caller:
         """Return who uses a session. Raises `InvalidToken`, `ExpiredToken` or `InvalidAccessKeyId` (s3 rule 2.2.16)."""
-        try:
-            text = self._sealer.open(base64.urlsafe_b64decode(token), access_key)
-        except (ValueError, CorruptRecord) as error:
-            raise InvalidToken from error
-        session = msgspec.json.decode(text, type=Session)
+        session = self._sessions(access_key, token)
         if now >= session.expires:
             raise ExpiredToken
         caller = self._owner(session)
@@ -136,6 +140,13 @@ class Sessions:
             return caller
         claims = Claims.unpacked(session.claims)
         return with_claims(caller, session.provider, claims.values, claims.unknown)
+
+    def _open_token(self, access_key: str, token: str) -> Session:
+        try:
+            text = self._sealer.open(base64.urlsafe_b64decode(token), access_key)
+        except (ValueError, CorruptRecord) as error:
+            raise InvalidToken from error
+        return msgspec.json.decode(text, type=Session)
 
     def _owner(self, session: Session) -> Caller | None:
         """Return the user, account or role whose permissions the session has."""
