@@ -21,7 +21,9 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from math import inf
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, TypeVar
+
+from msgspec import Struct
 
 from objstore import tracing
 from objstore.model.errors import (
@@ -73,7 +75,7 @@ Handler = Callable[[str, bytes], Awaitable[bytes]]
 """Serves one request: method name and body -> response body. Usually `Router.handle`."""
 
 
-class _Call(NamedTuple):
+class _Call(Struct, frozen=True):
     """A request that waits for its response."""
 
     response: asyncio.Future[Any]
@@ -107,7 +109,7 @@ class FramedConnection:
         """One timer serves the deadlines of all calls."""
         self._timer_due = inf
         self._serving: dict[int, asyncio.Future[Any]] = {}
-        self._slots = asyncio.Semaphore(limits.requests_max)
+        self._released = asyncio.Event()
 
     # --- calls to the other side
 
@@ -216,11 +218,13 @@ class FramedConnection:
             frames = self._early or await self._stream.receive()
             while frames:
                 for frame in frames:
-                    if isinstance(frame, Request):
-                        await self._slots.acquire()
-                        self._serve(frame)
-                    else:
+                    if not isinstance(frame, Request):
                         self._take(frame)
+                        continue
+                    while len(self._serving) >= self._limits.requests_max:
+                        self._released.clear()
+                        await self._released.wait()
+                    self._serve(frame)
                 frames = await self._stream.receive()
 
     def _take(self, frame: Answer | Failure | Cancel | Hello) -> None:
@@ -293,7 +297,7 @@ class FramedConnection:
 
     def _release(self, request: Request) -> None:
         self._serving.pop(request.request_id, None)
-        self._slots.release()
+        self._released.set()
 
 
 def _failure(request: Request, error: Exception) -> Failure:

@@ -10,6 +10,7 @@ What methods and bodies mean is no business of this module.
 
 from __future__ import annotations
 
+import struct
 from typing import Final, TypeAlias
 
 import msgspec
@@ -33,7 +34,8 @@ __all__ = [
 PROTOCOL_VERSION: Final = 1
 FRAME_BYTES_MAX: Final = 16 * MIB
 """Larger than every message there is: a command holds an inline body or a list of 10,000 parts. Streams may allow less."""
-_LENGTH_BYTES: Final = 4
+_LENGTH: Final = struct.Struct(">I")
+_LENGTH_BYTES: Final = _LENGTH.size
 
 
 class Hello(msgspec.Struct, frozen=True, array_like=True, tag=1):
@@ -98,7 +100,7 @@ def encode_frame(frame: Frame, bytes_max: int = FRAME_BYTES_MAX) -> bytearray:
     size = len(buffer) - _LENGTH_BYTES
     if size > bytes_max:
         raise CorruptRecord("frame is larger than allowed", size=size)
-    buffer[:_LENGTH_BYTES] = size.to_bytes(_LENGTH_BYTES, "big")
+    _LENGTH.pack_into(buffer, 0, size)
     return buffer
 
 
@@ -121,24 +123,25 @@ class FrameDecoder:
         The stream cannot be used after that.
         """
         buffer = self._buffer
-        buffer += data
+        if buffer:
+            buffer += data
         frames: list[Frame] = []
         start = 0
-        while (body := start + _LENGTH_BYTES) <= len(buffer):
-            size = int.from_bytes(buffer[start:body], "big")
-            if not 0 < size <= self._bytes_max:
-                raise CorruptRecord("frame has a length out of bounds", size=size)
-            if body + size > len(buffer):
-                break
-            start = body + size
-            with memoryview(buffer) as whole, whole[body:start] as content:
-                frames.append(_decode(content))
-        del buffer[:start]
+        # Usually the data consists of whole frames, which are decoded in place.
+        with memoryview(buffer or data) as view:
+            while (body := start + _LENGTH_BYTES) <= len(view):
+                (size,) = _LENGTH.unpack_from(view, start)
+                if not 0 < size <= self._bytes_max:
+                    raise CorruptRecord("frame has a length out of bounds", size=size)
+                if body + size > len(view):
+                    break
+                start = body + size
+                try:
+                    frames.append(_DECODER.decode(view[body:start]))
+                except msgspec.DecodeError as error:
+                    raise CorruptRecord(f"frame cannot be decoded: {error}") from error
+        if buffer:
+            del buffer[:start]
+        else:
+            buffer += data[start:]
         return frames
-
-
-def _decode(content: memoryview) -> Frame:
-    try:
-        return _DECODER.decode(content)
-    except msgspec.DecodeError as error:
-        raise CorruptRecord(f"frame cannot be decoded: {error}") from error

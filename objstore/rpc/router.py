@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Generator, Sequence
-from dataclasses import dataclass
 from typing import Any, Final, Generic, TypeAlias, TypeVar
+
+from msgspec import Struct
 
 from objstore.model.errors import InvariantError, ObjstoreError, Unavailable
 from objstore.rpc.client import Buffer
@@ -21,8 +22,7 @@ _UNKNOWN_METHOD: Final = "the node does not offer this, or not yet"
 _Route: TypeAlias = tuple[Codec[Any], Callable[..., Awaitable[Any]], Codec[Any]]
 
 
-@dataclass(slots=True)
-class Deferred(Generic[Response]):
+class Deferred(Struct, Generic[Response], frozen=True):
     """A response body that depends only on a future. A transport can use a callback instead of awaiting it in a task."""
 
     future: asyncio.Future[Response]
