@@ -4,8 +4,8 @@ A commit costs about as much CPU time as ten small commands, so the cost of a wr
 got their responses together send their next requests at about the same time. For a short window after a commit, the next one
 therefore waits until most of them are back.
 
-The window is twice as long as the last commit took, and at most `WAIT_MAX_S`. One or two clients never wait, and neither does a
-command that arrives at an idle file.
+The window is four times as long as the last commit took, and at most `WAIT_MAX_S`. One or two clients never wait, and neither
+does a command that arrives at an idle file.
 """
 
 from __future__ import annotations
@@ -17,7 +17,9 @@ from typing import Final
 
 __all__ = ["CommitBatching"]
 
-WAIT_MAX_S: Final = 0.005
+WAIT_MAX_S: Final = 0.008
+IN_FLIGHT_MAX_S: Final = 0.025
+"""How long a commit in flight delays the next one. It may be waiting for the quorum of another partition."""
 EXPECTED_MAX: Final = 32
 """A batch of this size never waits for more commands."""
 
@@ -50,17 +52,17 @@ class CommitBatching:
             self._timer = asyncio.get_running_loop().call_later(wait_s, self._run)
 
     def note_started(self) -> None:
-        """Record the start of a commit. Under load, later commands wait for its end, but no longer than `WAIT_MAX_S`."""
+        """Record the start of a commit. Under load, later commands wait for its end."""
         self._started_s = monotonic()
-        self._until_s = self._started_s + WAIT_MAX_S
+        self._until_s = self._started_s + IN_FLIGHT_MAX_S
 
     def note_committed(self, answered: int, queued: int) -> None:
         """Open the window after a commit. The caller must `schedule` the commands that are queued."""
         self._cancel_timer()
         now = monotonic()
         # Not all of them: the slowest clients would delay the rest, and the server would idle during the commit.
-        self._expected = min(EXPECTED_MAX, (answered + queued) * 3 // 4)
-        self._until_s = now + min(WAIT_MAX_S, 2 * (now - self._started_s))
+        self._expected = min(EXPECTED_MAX, (answered + queued) * 5 // 6)
+        self._until_s = now + min(WAIT_MAX_S, 4 * (now - self._started_s))
 
     def _run(self) -> None:
         self._timer, self._is_scheduled = None, False

@@ -125,6 +125,7 @@ class CatalogStore:
         *,
         on_fatal: Callable[[Exception], None],
         is_shared: bool = False,
+        is_dedicated: bool = False,
         kept_bytes: int = 0,
         reserve_bytes: int | None = 0,
     ) -> None:
@@ -134,6 +135,7 @@ class CatalogStore:
         )
         self.reader = CatalogReader(path)
         self._is_shared = is_shared
+        self._is_dedicated = is_dedicated
 
     @property
     def stats(self) -> CatalogStats:
@@ -141,7 +143,7 @@ class CatalogStore:
         return self.writer.stats
 
     async def __aenter__(self) -> Self:
-        self.writer.start(None if self._is_shared else self.reader)
+        self.writer.start(None if self._is_shared else self.reader, is_dedicated=self._is_dedicated)
         return self
 
     async def __aexit__(

@@ -35,10 +35,6 @@ class _PoisonError(Exception):
         self.error = error
 
 
-class _UnclearError(Exception):
-    """The rows of a batch cannot be written, and nobody knows whose they are."""
-
-
 class MixedError(Exception):
     """A batch has to be carried out one by one; nothing of it is in the file."""
 
@@ -57,7 +53,8 @@ class Transactor:
         self._stats = stats
         self._inline_ids = InlineIds(connection)
         self._appliers: dict[PartitionId, Applier] = {}
-        self._applied_count = 0
+        self._unwritten: list[tuple[Applier, list[Command]]] = []
+        self._answers: Sequence[Answer | None] = ()
         self._apply_s = 0.0
         self._committing_since_s = 0.0
         self._syncs = True
@@ -80,7 +77,7 @@ class Transactor:
 
         Where SQLite `syncs`, it is when `commit` has returned; otherwise the caller syncs the WAL after that.
 
-        Raises `MixedError` where that takes several transactions, and `apsw.Error` for faults of the file.
+        Raises `apsw.Error` for faults of the file.
         """
         self._set_syncs(syncs)
         answers: list[Answer | None] = [None] * len(batch)
@@ -92,17 +89,40 @@ class Transactor:
                 self._roll_back()
                 answers = _without_results(answers)
                 answers[poison.position] = poison.error
-            except _UnclearError:
-                self._roll_back()
-                raise MixedError(_without_results(answers)) from None
             except apsw.Error:
                 self._appliers.clear()
                 raise
             else:
+                self._answers = answers
                 return [answer for answer in answers if answer is not None]
 
+    def write_rows(self) -> None:
+        """Write the results, buffered rows, counters and cursors into the open transaction, unless that is done.
+
+        Raises `MixedError` if the batch needs several transactions, and `apsw.Error` for faults of the file.
+        """
+        started = perf_counter()
+        unwritten, self._unwritten = self._unwritten, []
+        try:
+            with self._full_as_such:
+                for applier, commands in unwritten:
+                    at = max([command.at for command in commands])
+                    applier.finish_entry(applier.state.applied + 1, at)
+                    applier.state.flush()
+        except Exception as error:
+            if _is_fault_of_file(error):
+                self._appliers.clear()
+                raise
+            self._roll_back()
+            # Rows share statements, so the faulty command is known only if it is alone.
+            known = [_bug(error)] if len(self._answers) == 1 else _without_results(self._answers)
+            raise MixedError(known) from error
+        self._apply_s += perf_counter() - started
+
     def commit(self) -> None:
-        """Commit what was applied; raise `apsw.Error` if that is uncertain. Any thread may do it."""
+        """Commit what was applied, from any thread. Raises like `write_rows`; after `apsw.Error` the outcome is unknown."""
+        if self._unwritten:
+            self.write_rows()
         self._committing_since_s = perf_counter()
         try:
             with self._full_as_such:
@@ -114,7 +134,7 @@ class Transactor:
     def confirm(self) -> None:
         """Count the committed batch, which is now durable."""
         self._stats.count_batch(
-            self._applied_count,
+            len(self._answers),
             apply_s=self._apply_s,
             commit_s=perf_counter() - self._committing_since_s,
         )
@@ -155,10 +175,10 @@ class Transactor:
         for position, (partition, command) in enumerate(batch):
             if answers[position] is None:
                 entries.setdefault(partition, {})[position] = command
+        self._unwritten = []
         self._connection.execute("BEGIN IMMEDIATE")
         for partition, entry in entries.items():
             self._apply(partition, entry, answers)
-        self._applied_count = len(batch)
         self._apply_s = perf_counter() - started
 
     def _apply(
@@ -178,15 +198,7 @@ class Transactor:
                 if _is_fault_of_file(error):
                     raise
                 raise _PoisonError(position, _bug(error)) from error
-        try:
-            applier.finish_entry(applier.state.applied + 1, max([each.at for each in commands]))
-            applier.state.flush()  # buffered rows reach SQLite only here
-        except Exception as error:
-            if _is_fault_of_file(error):
-                raise
-            if len(commands) > 1:
-                raise _UnclearError from error
-            raise _PoisonError(next(iter(entry)), _bug(error)) from error
+        self._unwritten.append((applier, commands))
 
     def _open(self, partition: PartitionId, position: int) -> Applier:
         """Load a partition and begin a new epoch in it, whose first log position is a leader's empty entry."""

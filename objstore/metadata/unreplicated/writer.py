@@ -136,6 +136,7 @@ class CatalogWriter:
         self._loop: asyncio.AbstractEventLoop | None = None
         self._failure: Exception | None = None
         self._is_closing = False
+        self._is_dedicated = False
         self._snapshot: Snapshot = _Nobody()
         self._open_sync = open_sync
         self._sync: WalSync | None = None
@@ -152,11 +153,14 @@ class CatalogWriter:
             target=self._run, name=f"catalog-writer {path.parent.name}", daemon=True
         )
 
-    def start(self, snapshot: Snapshot | None = None) -> None:
+    def start(self, snapshot: Snapshot | None = None, *, is_dedicated: bool = False) -> None:
         """Begin to write; answers go to the running event loop.
 
         `snapshot` is the file's only reader. Where there are others, in other processes, only threads commit.
+
+        A dedicated event loop serves no S3 requests. It rarely holds the GIL, so the thread also writes the rows of a batch.
         """
+        self._is_dedicated = is_dedicated
         self._loop = asyncio.get_running_loop()
         self._thread.start()
         self._rest()  # what an earlier process left to be done
@@ -216,6 +220,8 @@ class CatalogWriter:
         try:
             commands = [(item.partition, item.command) for item in batch]
             answers = self._transactor.apply(commands, syncs=sync is None)
+            if not self._is_dedicated:
+                self._transactor.write_rows()
             if sync is None:
                 self._jobs.put(partial(self._commit, batch, answers))
                 return

@@ -36,17 +36,25 @@ def test_one_or_two_clients_never_wait(clock, clients):
 
 def test_a_batch_waits_for_most_clients_of_the_last_one(clock):
     policy = after_commit(clock, 14, queued=2)
-    assert not policy.is_due(11)
-    assert policy.is_due(12)
+    assert not policy.is_due(12)
+    assert policy.is_due(13)
     assert after_commit(clock, 500).is_due(EXPECTED_MAX)
 
 
-@pytest.mark.parametrize(("took_s", "window_s"), [(0.001, 0.002), (1.0, WAIT_MAX_S)])
+@pytest.mark.parametrize(("took_s", "window_s"), [(0.001, 0.004), (1.0, WAIT_MAX_S)])
 def test_the_window_follows_the_commit_time_and_is_bounded(clock, took_s, window_s):
     policy = after_commit(clock, 16, took_s=took_s)
     clock.now += window_s * 0.9
     assert not policy.is_due(1)
     clock.now += window_s * 0.2
+    assert policy.is_due(1)
+
+
+def test_a_commit_that_hangs_delays_the_next_one_for_a_bounded_time(clock):
+    policy = after_commit(clock, 16)
+    policy.note_started()
+    assert not policy.is_due(1)
+    clock.now += batching.IN_FLIGHT_MAX_S * 1.1
     assert policy.is_due(1)
 
 

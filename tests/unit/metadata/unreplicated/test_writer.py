@@ -33,13 +33,13 @@ BUCKET = bucket_record()
 PARTITION = partition_of(BUCKET.bucket_id, 1, b"k")
 
 
-def run(tmp_path, scenario):
+def run(tmp_path, scenario, **options):
     """Run a scenario on a writer with one open bucket."""
 
     async def inside():
         failures = []
         writer = CatalogWriter(tmp_path / "catalog.sqlite", on_fatal=failures.append)
-        writer.start()
+        writer.start(**options)
         kit = CommandKit(BUCKET.bucket_id)
         assert await writer.submit(PARTITION, kit.make(OpenShard)) == Done()
         try:
@@ -84,7 +84,8 @@ def test_a_refusal_in_a_batch_is_its_own(tmp_path):
     assert run(tmp_path, scenario) == []
 
 
-def test_a_command_with_a_bug_does_not_poison_its_batch(tmp_path):
+@pytest.mark.parametrize("is_dedicated", [False, True])
+def test_a_command_with_a_bug_does_not_poison_its_batch(tmp_path, is_dedicated):
     """One impossible command must cost its caller an error, and nobody else anything."""
 
     async def scenario(writer, kit):
@@ -99,10 +100,11 @@ def test_a_command_with_a_bug_does_not_poison_its_batch(tmp_path):
         assert isinstance(first, Written)
         assert isinstance(third, Written)
 
-    assert run(tmp_path, scenario) == []
+    assert run(tmp_path, scenario, is_dedicated=is_dedicated) == []
 
 
-def test_a_row_that_cannot_be_written_does_not_poison_its_batch(tmp_path):
+@pytest.mark.parametrize("is_dedicated", [False, True])
+def test_a_row_that_cannot_be_written_does_not_poison_its_batch(tmp_path, is_dedicated):
     """Rows are written together; the others of the batch must not pay for the one that SQLite refuses."""
 
     async def scenario(writer, kit):
@@ -119,7 +121,7 @@ def test_a_row_that_cannot_be_written_does_not_poison_its_batch(tmp_path):
         rows = writer._connection.execute("SELECT key FROM objects ORDER BY key").fetchall()
         assert rows == [(b"a",), (b"b",)]
 
-    assert run(tmp_path, scenario) == []
+    assert run(tmp_path, scenario, is_dedicated=is_dedicated) == []
 
 
 def test_a_damaged_row_fails_only_who_needs_it(tmp_path):
@@ -227,7 +229,8 @@ def test_the_reserve_is_for_deletes(tmp_path):
     assert run(tmp_path, scenario) == []
 
 
-def test_a_full_drive_refuses_writes_and_lets_deletes_through(tmp_path):
+@pytest.mark.parametrize("is_dedicated", [False, True])
+def test_a_full_drive_refuses_writes_and_lets_deletes_through(tmp_path, is_dedicated):
     """A full store that refused deletes could never be emptied; and it must go on once there is room."""
 
     async def scenario(writer, kit):
@@ -244,7 +247,7 @@ def test_a_full_drive_refuses_writes_and_lets_deletes_through(tmp_path):
         assert all(isinstance(outcome, Deleted) and outcome.found for outcome in deleted)
         assert isinstance(await writer.submit(PARTITION, kit.put(b"fits", bytes(4000))), Written)
 
-    assert run(tmp_path, scenario) == []
+    assert run(tmp_path, scenario, is_dedicated=is_dedicated) == []
 
 
 def test_the_wal_is_brought_in_when_nobody_writes(tmp_path, monkeypatch):
