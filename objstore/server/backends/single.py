@@ -28,6 +28,7 @@ from objstore.rpc.router import Router
 from objstore.server.backends.interface import Backend, with_inline_limit
 from objstore.server.backends.standalone import add_health_checks, load_root_keys, startup_notices
 from objstore.server.request_path import Process
+from objstore.server.workers.count import DEDICATED_MAIN_FROM
 from objstore.sqlite.ballast import KEPT_BYTES
 
 if TYPE_CHECKING:
@@ -79,6 +80,7 @@ async def open_single(
             path,
             on_fatal=end_process,
             is_shared=settings.workers > 1,
+            is_dedicated=settings.workers >= DEDICATED_MAIN_FROM,
             kept_bytes=KEPT_BYTES,
             reserve_bytes=directories.reserve_bytes,
         )
