@@ -58,6 +58,8 @@ class Connection(Protocol):
     transport: asyncio.Transport
     loop: asyncio.AbstractEventLoop
     flow: FlowControl
+    tasks: set[asyncio.Task[None]]
+    """The requests in flight on all connections of the listener."""
     date: HeadDate
     write_bytes_max: int
     """The longest piece of a body that the transport gets at once."""
@@ -246,6 +248,9 @@ class Exchange:
                 raise ClientDisconnected("client disconnected during the response")
             return
         if not self.response_started:
+            if len(self._connection.tasks) > 1:
+                # A write wakes the client, which may take over this core. Let the other requests run first, on warm caches.
+                await asyncio.sleep(0)
             self._start(message)
             return
         if message["type"] != "http.response.body" or self.response_complete:
