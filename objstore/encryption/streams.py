@@ -30,7 +30,7 @@ __all__ = ["EncryptingReader", "RangeDecryptor"]
 _BATCH_BYTES: Final = 8 * CHUNK_BYTES
 _EMPTY: Final = memoryview(b"")
 _DECRYPT_BYTES: Final = 16 * STORED_CHUNK_BYTES
-"""Ciphertext per step of a download, which takes 0.6 ms. A quarter of this costs 25% more CPU time."""
+"""Ciphertext per step of a download, which takes 0.6 ms. Smaller steps cost more CPU time, and larger ones no less."""
 _POOLED_BYTES_MIN: Final = 32 * KIB
 """For less than this, a pooled buffer costs more than it saves."""
 

@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterable, Mapping
 from objstore.model.errors import UnreadableData, check
 from objstore.model.objects import Scheme
 from objstore.replication import isal
+from objstore.storage.aligned import ALIGNMENT_BYTES
 from objstore.storage.format import Buffer
 
 __all__ = ["decode", "encode", "has_code", "rebuild", "require_code", "shard_bytes"]
@@ -47,12 +48,12 @@ def encode(
 ) -> list[Buffer]:
     """Return the payloads of all shards in order.
 
-    Whole data shards and copies share the block's memory; `take` returns some for a parity shard.
+    Copies and most data shards share the block's memory. `take` returns the memory for all other shards.
     """
     check(len(block) > 0, "a block has at least one byte")
     if scheme.k == 1:
         return [block] * scheme.width
-    data = _data_shards(scheme, memoryview(block))
+    data = _data_shards(scheme, memoryview(block), take)
     sources, parity = tuple(range(scheme.k)), tuple(range(scheme.k, scheme.width))
     return [*data, *isal.combine(scheme, sources, parity, data, take)]
 
@@ -90,13 +91,21 @@ def rebuild(
     return dict(zip(wanted, isal.combine(scheme, sources, tuple(wanted), shards), strict=True))
 
 
-def _data_shards(scheme: Scheme, block: memoryview) -> list[Buffer]:
-    """Slices of the block, all of one length; only what reaches beyond its end is copied."""
+def _data_shards(scheme: Scheme, block: memoryview, take: Callable[[int], Buffer]) -> list[Buffer]:
+    """Split a block into k shards of one length.
+
+    A shard is copied if it needs padding or begins inside a page. The copy allows a direct write, which saves more than it costs.
+    """
     size = shard_bytes(scheme, len(block))
     shards: list[Buffer] = []
     for start in range(0, scheme.k * size, size):
         shard = block[start : start + size]
-        shards.append(shard if len(shard) == size else bytes(shard).ljust(size, b"\0"))
+        if len(shard) < size or start % ALIGNMENT_BYTES:
+            copy = memoryview(take(size))
+            copy[: len(shard)] = shard
+            copy[len(shard) :] = bytes(size - len(shard))
+            shard = copy
+        shards.append(shard)
     return shards
 
 

@@ -733,7 +733,8 @@ def test_small_bodies_are_copied_where_others_are_coded(world, body, data_id):
     anyio.run(story)
 
 
-def test_parity_goes_past_the_page_cache_too(world, body, data_id, monkeypatch):
+@pytest.mark.parametrize("size", [BLOCK_BYTES, BLOCK_BYTES - 1, BLOCK_BYTES - 2])
+def test_every_shard_goes_past_the_page_cache(world, body, data_id, monkeypatch, size):
     """Copied into it, the parity of 64 MiB over four drives cost the processor as much as all the rest of its way to them."""
     drives, direct = world(Scheme(2, 2), 4), []
 
@@ -744,7 +745,7 @@ def test_parity_goes_past_the_page_cache_too(world, body, data_id, monkeypatch):
 
     async def story():
         async with drives.store() as store:
-            await store.write(data_id, 1, body(bytes(BLOCK_BYTES)))
+            await store.write(data_id, 1, body(bytes(size)))
 
     anyio.run(story)
     assert direct == [True] * 4
