@@ -36,9 +36,9 @@ def raise_file_limit(connections_max: int, directories: int) -> None:
     needed = _needed(connections_max, directories)
     if granted < needed:
         raise StartupError(
-            f"connections_max is {connections_max}, which requires {needed} open files with "
+            f"max_connections is {connections_max}, which requires {needed} open files with "
             f"{counted(directories, 'directory', 'directories')}, but this process may open only {granted} files",
-            next_step="lower connections_max or raise the limit (ulimit -n, LimitNOFILE=)",
+            next_step="lower --max-connections or raise the limit (ulimit -n, LimitNOFILE=)",
         )
 
 

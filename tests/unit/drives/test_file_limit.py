@@ -53,7 +53,7 @@ def test_numbers_that_cannot_hold_together_are_refused(machine):
     machine(256, 256)
     with pytest.raises(StartupError, match="only 256 files") as refusal:
         raise_file_limit(200, 6)
-    assert "connections_max" in refusal.value.next_step
+    assert "--max-connections" in refusal.value.next_step
     raise_file_limit(100, 2)
 
 
