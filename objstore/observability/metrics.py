@@ -3,8 +3,8 @@
 Counting happens on the hot path, so it is a few additions on plain numbers (under 3 microseconds). Metric families are built
 only during a scrape. The code that owns a value declares a `Gauge` for it.
 
-With several processes, the main process collects the counters of its workers and shows their sum. Per-process values carry a
-`worker` label, where 0 is the main process. The counts of a worker that exited stay in the sum.
+With several processes, the main process collects the counters of its workers and shows their sum. The counts of a worker that
+exited stay in the sum.
 
 Names, labels and units are a public interface. docs/metrics.md lists them.
 """
@@ -106,7 +106,9 @@ class Totals(NamedTuple):
 class Metrics:
     """Everything that is counted in this process."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, labels_workers: bool = True) -> None:
+        """Without `labels_workers`, the `process_*` gauges are one series each, as for a single process."""
+        self._labels_workers = labels_workers
         self._operations: dict[str, _Operation] = {}
         self._gauges: dict[str, Gauge] = {}
         self._counters: defaultdict[str, Counter[str]] = defaultdict(Counter)
@@ -373,25 +375,31 @@ class Metrics:
             else:
                 family.add_metric((), found)
             yield family
-        labels = ("worker",) if self._workers else ()
-        files = GaugeMetricFamily("process_open_fds", "Open file descriptors.", labels=labels)
-        memory = GaugeMetricFamily(
-            "process_resident_memory_bytes",
-            "Resident memory size.",
-            labels=labels,
-        )
-        files.add_metric(("0",)[: len(labels)], _open_files())
-        memory.add_metric(("0",)[: len(labels)], machine.resident_bytes())
-        for worker, counts in sorted(self._workers.items()):
-            files.add_metric((worker,), counts.open_files)
-            memory.add_metric((worker,), counts.resident_bytes)
-        yield files
-        yield memory
+        yield from self._process_gauges()
         yield InfoMetricFamily(
             "objstore_build",
             "Versions of objstore, Python, SQLite and the libraries.",
             value=versions(),
         )
+
+    def _process_gauges(self) -> Iterator[Metric]:
+        with importing("prometheus_client"):
+            from prometheus_client.core import GaugeMetricFamily  # noqa: PLC0415
+
+        own = ("0", _open_files(), machine.resident_bytes())
+        workers = [(n, c.open_files, c.resident_bytes) for n, c in sorted(self._workers.items())]
+        names, files, memory = zip(own, *workers, strict=True)
+        for name, text, values, combine in (
+            ("process_open_fds", "Open file descriptors.", files, max),  # The limit is per process.
+            ("process_resident_memory_bytes", "Resident memory size.", memory, sum),
+        ):
+            if workers and self._labels_workers:
+                family = GaugeMetricFamily(name, text, labels=("worker",))
+                for worker, value in zip(names, values, strict=True):
+                    family.add_metric((worker,), value)
+                yield family
+            else:
+                yield GaugeMetricFamily(name, text, value=combine(values))
 
     def _value(self, name: str) -> float | Mapping[str, float]:
         """Return a present value; one that cannot be read must not take the others with it."""

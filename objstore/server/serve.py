@@ -170,7 +170,7 @@ async def _serve(
     seen = see_files(pair)
     tls = load_tls(listen.tls_cert, listen.tls_key) if listen.tls_cert and listen.tls_key else None
     settings, sockets, console = _bind_ports(settings)
-    readiness, metrics = Readiness(), Metrics()
+    readiness, metrics = Readiness(), Metrics(labels_workers=count.is_explicit)
     pages = health_app(readiness=readiness, metrics=metrics, clock=SystemClock(), cluster=dict)
     gate = StartupGate(pages, host_names(listen, machine=socket.gethostname()))
     listener = Listener(gate, listen, tls=tls)

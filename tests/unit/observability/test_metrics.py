@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 
+from msgspec.structs import replace
 from prometheus_client.parser import text_string_to_metric_families
 
 from objstore.observability.metrics import Gauge, Metrics
@@ -83,6 +84,17 @@ def test_the_node_is_the_sum_of_its_processes() -> None:
     assert 'objstore_sent_bytes_total{operation="PutObject"} 25.0' in text
     for worker in ("0", "1", "2"):
         assert f'process_open_fds{{worker="{worker}"}}' in text
+
+
+def test_automatic_workers_keep_the_series_of_a_single_process() -> None:
+    """A program that reads the metrics of a default server expects no `worker` label."""
+    owner, worker = Metrics(labels_workers=False), Metrics().counts()
+    owner.take("1", replace(worker, open_files=10**6, resident_bytes=2**40))
+    samples = {sample.name: sample for family in owner.collect() for sample in family.samples}
+    files, memory = samples["process_open_fds"], samples["process_resident_memory_bytes"]
+    assert files.labels == memory.labels == {}
+    assert files.value == 10**6
+    assert memory.value > 2**40
 
 
 def test_what_a_worker_counted_outlives_it() -> None:
