@@ -27,6 +27,7 @@ __all__ = ["AsgiApp", "Listener"]
 AsgiApp = Callable[[Any, Any, Any], Awaitable[None]]
 
 _SWEEP_S = 1.0
+_DRAIN_POLL_S = 0.01
 _ACCEPT_AGAIN_S = 0.1
 _ACCEPT_BATCH = 32
 """Connections accepted in one iteration of the event loop."""
@@ -203,7 +204,7 @@ class Listener:
                 connection.expire(now_s)
 
     async def drain(self, deadline_s: float) -> int:
-        """Take no new connections, let requests in flight finish, cut what is left; return how many were cut."""
+        """Stop accepting, and wait until requests have finished and responses are sent. Return how many requests were cut."""
         loop = asyncio.get_running_loop()
         while self._sockets:
             with self._sockets.pop() as bound:
@@ -213,8 +214,13 @@ class Listener:
         for connection in self._connections():
             connection.shutdown()
         end_s = loop.time() + deadline_s
-        while self._state.tasks and (left_s := end_s - loop.time()) > 0:
-            await asyncio.wait(self._state.tasks, timeout=left_s)
+        while loop.time() < end_s:
+            closing = [connection for connection in self._connections() if connection.is_ending]
+            if not (closing or self._state.tasks):
+                break
+            for connection in closing:
+                connection.skip_close_notify()
+            await asyncio.sleep(_DRAIN_POLL_S)
         cut = list(self._state.tasks)
         for task in cut:
             task.cancel()

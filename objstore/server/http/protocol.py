@@ -19,6 +19,7 @@ import math
 import socket
 import sys
 from collections import deque
+from contextlib import suppress
 from time import monotonic
 from typing import Any, cast
 
@@ -276,6 +277,27 @@ class HttpProtocol(HttpToolsProtocol):
             self._close_now()
         else:
             self.cycle.keep_alive = False
+
+    @property
+    def is_ending(self) -> bool:
+        """Whether the connection takes no more requests. It may still have response bytes to send."""
+        return self._is_deaf
+
+    def skip_close_notify(self) -> None:
+        """Stop waiting for the client's TLS `close_notify`, once the TLS layer has passed on all that it has to send.
+
+        End of input makes that layer close the TCP transport, which still sends its own buffer. `abort` would discard it.
+        """
+        transport = self.transport
+        if (
+            self.scheme == "https"
+            and transport.is_closing()
+            and not transport.get_write_buffer_size()
+        ):
+            connected = transport.get_extra_info("socket")
+            if connected is not None:
+                with suppress(OSError), connected.dup() as duplicate:  # uvloop's has no shutdown
+                    duplicate.shutdown(socket.SHUT_RD)
 
     def resume_writing(self) -> None:
         """Let the application write again. This counts as progress, even if every sweep finds the queue equally full."""

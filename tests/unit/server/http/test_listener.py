@@ -186,3 +186,53 @@ def test_http_on_a_port_with_tls_is_told_so(tmp_path) -> None:
         assert await listener.drain(1) == 0
 
     uvloop.run(scenario())
+
+
+@pytest.mark.parametrize("is_tls", [False, True])
+@pytest.mark.parametrize("is_in_flight", [False, True])
+@pytest.mark.parametrize("size", [2, 200_000])
+def test_drain_sends_every_response_and_does_not_wait_for_the_client_to_close(
+    tls_files, is_tls, is_in_flight, size
+) -> None:
+    """The longer response is complete for the application while most of it is still in the server's send buffers."""
+    body = b"x" * size
+
+    async def scenario() -> None:
+        has_begun, may_respond = asyncio.Event(), asyncio.Event()
+
+        async def app(_scope, _receive, send) -> None:
+            has_begun.set()
+            await may_respond.wait()
+            headers = [(b"Content-Length", b"%d" % size)]
+            await send({"type": "http.response.start", "status": 200, "headers": headers})
+            await send({"type": "http.response.body", "body": body})
+
+        tls = load_tls(tls_files.cert, tls_files.key) if is_tls else None
+        listener = Listener(app, ListenSettings(), tls=tls)
+        (bound,) = bind(Address("127.0.0.1", 0))
+        bound.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 16_384)
+        await listener.start([bound])
+        client = socket.socket()
+        client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 16_384)
+        client.settimeout(60)
+        if is_tls:
+            context = ssl.create_default_context(cafile=tls_files.authority)
+            client = context.wrap_socket(client, server_hostname="127.0.0.1")
+        with client, client.makefile("rb") as stream:
+            await asyncio.to_thread(client.connect, bound.getsockname())
+            client.sendall(b"GET / HTTP/1.1\r\nHost: h\r\n\r\n")
+            await has_begun.wait()
+            if not is_in_flight:
+                may_respond.set()
+                while listener.requests:  # noqa: ASYNC110 - no event marks the end of a request
+                    await asyncio.sleep(0.01)
+            draining = asyncio.get_running_loop().create_task(listener.drain(600))
+            await asyncio.sleep(0)
+            may_respond.set()
+            await asyncio.wait([draining], timeout=0.05)  # A drain that aborts does so by now.
+            received = await asyncio.to_thread(stream.read)
+            assert received.partition(b"\r\n\r\n")[2] == body
+            # The TLS layer gives up waiting by itself after 30 s.
+            assert await asyncio.wait_for(draining, 25) == 0
+
+    uvloop.run(scenario())
