@@ -28,6 +28,8 @@ AsgiApp = Callable[[Any, Any, Any], Awaitable[None]]
 
 _SWEEP_S = 1.0
 _DRAIN_POLL_S = 0.01
+_TLS_SHUTDOWN_S = 86_400.0
+"""The TLS layer's default of 30 s would cut a response that is read slowly. The protocol's stall limit applies instead."""
 _ACCEPT_AGAIN_S = 0.1
 _ACCEPT_BATCH = 32
 """Connections accepted in one iteration of the event loop."""
@@ -170,7 +172,11 @@ class Listener:
             else:
                 timeout_s = self._limits.head_s
                 await connect(
-                    self._connection, connection, ssl=self._tls, ssl_handshake_timeout=timeout_s
+                    self._connection,
+                    connection,
+                    ssl=self._tls,
+                    ssl_handshake_timeout=timeout_s,
+                    ssl_shutdown_timeout=_TLS_SHUTDOWN_S,
                 )
         except OSError:
             connection.close()

@@ -31,6 +31,7 @@ from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 from uvicorn.protocols.utils import get_local_addr, get_remote_addr
 from uvicorn.server import ServerState
 
+from objstore import machine
 from objstore.clock import SystemClock
 from objstore.config.settings import ListenSettings
 from objstore.model.limits import KIB, MIB
@@ -244,10 +245,7 @@ class HttpProtocol(HttpToolsProtocol):
     def expire(self, now_s: float) -> None:
         """Enforce the time limits; called about once a second."""
         if now_s > self._deadline_s:
-            if self.transport.is_closing():
-                self.transport.abort()
-            else:
-                self._close_now()
+            self._time_out(now_s)
             return
         exchange = self.cycle
         if exchange is None or exchange.response_complete:
@@ -256,15 +254,33 @@ class HttpProtocol(HttpToolsProtocol):
         if not is_sending and not exchange.is_waiting_for_body:
             self._moved_s = now_s
             return
-        mark = self.transport.get_write_buffer_size() if is_sending else self._fed_bytes
+        mark = self._unsent_bytes() if is_sending else self._fed_bytes
         if mark != self._moved_mark:
             self._moved_mark = mark
             self._moved_s = now_s
         elif now_s - self._moved_s > self.limits.stall_s:
             self._stall(exchange, is_sending=is_sending)
 
+    def _unsent_bytes(self) -> int:
+        """Return the queued response bytes, including the kernel's: a slow client can read from those for minutes."""
+        connected = self.transport.get_extra_info("socket")
+        in_kernel = 0 if connected is None else machine.unacknowledged_bytes(connected.fileno())
+        return self.transport.get_write_buffer_size() + in_kernel
+
+    def _time_out(self, now_s: float) -> None:
+        """Close the connection at its deadline, unless the client is still reading a complete response."""
+        unsent = self._unsent_bytes()
+        if unsent and unsent != self._moved_mark:
+            self._moved_mark = unsent
+            self._deadline_s = now_s + self.limits.stall_s
+        elif self.transport.is_closing():
+            self.transport.abort()
+        else:
+            self._close_now()
+
     def _stall(self, exchange: Exchange, *, is_sending: bool) -> None:
         if is_sending:
+            _log.info("response_stalled", timeout_s=self.limits.stall_s)
             self.transport.abort()
             return
         self._moved_s = self.limits.now_s
@@ -547,8 +563,9 @@ class HttpProtocol(HttpToolsProtocol):
             self._close_now()
 
     def _close_now(self) -> None:
-        """Close once what was written is sent, or at the latest after the stall limit."""
+        """Close once what was written is sent, or when the client has read nothing for the stall limit."""
         self._is_deaf = True
+        self._moved_mark = self._unsent_bytes()
         self._deadline_s = self.limits.now_s + self.limits.stall_s
         if not self.transport.is_closing():
             self.transport.close()

@@ -4,9 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import re
+import socket
+from contextlib import suppress
+from types import SimpleNamespace
 
 import pytest
 
+from objstore import machine
 from objstore.server.http.exchange import BodyEnd
 from objstore.server.http.protocol import DRAIN_BYTES_MAX, HEAD_BYTES_MAX, LINGER_S
 
@@ -929,3 +933,49 @@ def test_a_length_may_have_thousands_of_leading_zeros(connect) -> None:
         assert wire.statuses == [200, 200]
 
     asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("phase", ["streaming", "idle", "closing"])
+def test_a_slow_reader_makes_progress_in_the_kernels_queue(connect, monkeypatch, phase) -> None:
+    """The socket does not become writable, and the transport's buffer stays as it is."""
+    in_kernel = [4_000_000]
+    monkeypatch.setattr(machine, "unacknowledged_bytes", lambda _descriptor: in_kernel[0])
+
+    async def app(scope, receive, send) -> None:
+        await send({"type": "http.response.start", "status": 200, "headers": []})
+        await send({"type": "http.response.body", "body": b"x", "more_body": phase == "streaming"})
+
+    async def scenario() -> None:
+        wire = connect(app, stall_timeout_s=10, idle_timeout_s=10)
+        wire.transport._extra["socket"] = SimpleNamespace(fileno=lambda: 0)
+        wire.transport.unsent_bytes = 1000
+        wire.protocol.pause_writing()
+        await wire.send(
+            GET.replace(b"h\r", b"h\r\nConnection: close\r") if phase == "closing" else GET
+        )
+        for _ in range(20):
+            in_kernel[0] -= 1000
+            wire.pass_time(6)
+        assert (wire.transport.is_aborted, wire.transport.is_closed) == (False, phase == "closing")
+        for _ in range(6):
+            wire.pass_time(6)
+        assert wire.transport.is_aborted
+        wire.protocol.connection_lost(None)
+        await wire.settle()
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.skipif(not machine.is_linux(), reason="only Linux reports the send queue")
+def test_the_kernel_reports_its_send_queue() -> None:
+    with (
+        socket.create_server(("127.0.0.1", 0)) as server,
+        socket.create_connection(server.getsockname()) as sender,
+    ):
+        assert machine.unacknowledged_bytes(sender.fileno()) == 0
+        sender.setblocking(False)
+        with suppress(BlockingIOError):
+            while True:
+                sender.send(bytes(1 << 20))
+        assert machine.unacknowledged_bytes(sender.fileno()) > 0
+    assert machine.unacknowledged_bytes(sender.fileno()) == 0
