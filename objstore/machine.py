@@ -12,6 +12,7 @@ Linux are made only in this module. `LACKING`, set at process start, lists what 
     O_TMPFILE, /proc   a new shard has a name under `tmp/` until it is complete
     O_DIRECT           bodies are written through the page cache
     large pages        ordinary pages
+    SIOCOUTQ           a slow download shows progress only when its socket becomes writable
     /proc              open files are not counted
     more threads       work waits for the existing threads (`ThreadPool`)
 
@@ -23,11 +24,13 @@ from __future__ import annotations
 
 import ctypes
 import errno
+import fcntl
 import mmap
 import os
 import resource
 import sys
 import tempfile
+import termios
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
@@ -47,6 +50,7 @@ __all__ = [
     "resident_bytes",
     "shared_memory",
     "sync_content",
+    "unacknowledged_bytes",
     "use_large_pages",
 ]
 
@@ -164,3 +168,12 @@ def resident_bytes() -> int:
     except OSError:
         return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
     return int(pages) * os.sysconf("SC_PAGE_SIZE")
+
+
+def unacknowledged_bytes(descriptor: int) -> int:
+    """Return the length of a TCP socket's send queue in the kernel, or 0 if the system does not report it."""
+    try:
+        count = fcntl.ioctl(descriptor, termios.TIOCOUTQ, bytes(4))  # SIOCOUTQ on Linux
+    except (OSError, ValueError):
+        return 0
+    return int.from_bytes(count, sys.byteorder)
