@@ -50,6 +50,6 @@ def make_workers(
     )
     workers = WorkerGroup(setup)
     gather_from_workers(router, gateway.refused, workers.serving)
-    propagate_to_workers(router, gateway.directory, workers.serving)
+    propagate_to_workers(router, gateway.directory, workers)
     process.readiness.add_notice("workers", workers.notice)
     return workers

@@ -15,7 +15,7 @@ import time
 import uuid
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from functools import partial
 from urllib.parse import urlsplit
 
@@ -435,6 +435,21 @@ def test_the_server_serves_while_a_worker_is_stopped_or_dead():
         os.kill(worker, signal.SIGKILL)
         wait_for(lambda: "worker_ended" in server.log_tail(), "not noticed")
         assert server.get("/_/health/ready")[0] == 200
+        wait_for(lambda: len(answering_processes(server)) == 2, "not replaced")
+
+
+def test_a_worker_that_misses_a_revocation_is_replaced():
+    """It would accept the deleted key when it resumes."""
+    with S3Server(arguments=["--workers", "2"]) as server:
+        with closing(boto3.client("iam", **server.client_arguments())) as iam:
+            iam.create_user(UserName="leaver")
+            key = iam.create_access_key(UserName="leaver")["AccessKey"]["AccessKeyId"]
+        (worker,) = workers_of(server)
+        os.kill(worker, signal.SIGSTOP)
+        wait_for(lambda: state_of(worker) == "T", "not stopped")
+        with closing(boto3.client("iam", **server.client_arguments())) as iam:
+            iam.delete_access_key(UserName="leaver", AccessKeyId=key)
+        wait_for(lambda: not is_running(worker), "not killed")
         wait_for(lambda: len(answering_processes(server)) == 2, "not replaced")
 
 

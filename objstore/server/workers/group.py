@@ -6,6 +6,7 @@ The server does not depend on its workers: the remaining processes serve in plac
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Container
 from contextlib import AsyncExitStack, suppress
 from types import TracebackType
 from typing import Final, Self
@@ -77,6 +78,13 @@ class WorkerGroup:
         """Return the workers that serve, by their connection."""
         return {worker.serving: worker for worker in self._workers if worker.serving is not None}
 
+    def kill_outdated(self, connections: Container[FramedConnection]) -> None:
+        """Kill the workers that did not confirm a change. Their supervisors restart them."""
+        for connection, worker in self.serving().items():
+            if connection in connections and connection not in self._drained:
+                _log.warning("worker_does_not_follow", worker=worker.number)
+                worker.kill()
+
     def down(self) -> int:
         """Return the number of workers that have exited and do not serve again yet."""
         return sum(worker.is_down for worker in self._workers)
@@ -137,10 +145,7 @@ class WorkerGroup:
             if behind := workers.keys() - applied:
                 responses, errors = await SET_DIRECTORIES.broadcast(behind, current)
                 applied |= {one: current for one, is_complete in responses.items() if is_complete}
-                for connection in errors:
-                    if (worker := workers[connection]).serving is connection:
-                        _log.warning("worker_does_not_follow", worker=worker.number)
-                        worker.kill()
+                self.kill_outdated(errors)
             await asyncio.sleep(UPDATE_EVERY_S)
 
     def _stop_starting(self) -> None:
