@@ -54,6 +54,10 @@ BLOCK_BYTES = 4096
 NEW_FIELDS = "system", "user", "tags", "storage_class"
 
 
+class PatchableBody(RequestBody):
+    """A body without slots, so that a test can replace a method."""
+
+
 class PowerCut(Exception):
     """The process is gone at this point."""
 
@@ -203,7 +207,7 @@ class World:
             if checksum is None
             else Checksum(checksum[0], ChecksumType.FULL_OBJECT, checksum[1])
         )
-        return RequestBody(
+        return PatchableBody(
             receiver([data] if pieces is None else pieces),
             BodyExpectations(
                 md5, value, trailer, announced or None if size is not True else announced
