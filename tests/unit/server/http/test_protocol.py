@@ -966,7 +966,6 @@ def test_a_slow_reader_makes_progress_in_the_kernels_queue(connect, monkeypatch,
     asyncio.run(scenario())
 
 
-@pytest.mark.skipif(not machine.is_linux(), reason="only Linux reports the send queue")
 def test_the_kernel_reports_its_send_queue() -> None:
     with (
         socket.create_server(("127.0.0.1", 0)) as server,
@@ -977,5 +976,5 @@ def test_the_kernel_reports_its_send_queue() -> None:
         with suppress(BlockingIOError):
             while True:
                 sender.send(bytes(1 << 20))
-        assert machine.unacknowledged_bytes(sender.fileno()) > 0
+        assert (machine.unacknowledged_bytes(sender.fileno()) > 0) == machine.is_linux()
     assert machine.unacknowledged_bytes(sender.fileno()) == 0
