@@ -528,6 +528,8 @@ def test_a_removed_machine_counts_no_longer_and_can_be_taken_back(nodes):
 
     until(is_wanted)
     until(lambda: "etcd_serves" in third.log_path.read_text().partition("etcd_was_removed")[2])
+    # The removal left some partitions with two replicas, and DeleteBucket needs every partition.
+    until(lambda: can_lose(first, nodes))
     first.kill()  # from now on its etcd is needed
     make_and_remove_a_bucket(third)
     first.start()
