@@ -469,6 +469,8 @@ def test_late_replay_neither_changes_contents_nor_frees_live_data(steps, version
             answer = answer_of(memory, command)
             assert isinstance(command, JOB_COMMANDS) or not isinstance(answer, ObjstoreError)
             after = memory.rows()
-            # A replay may add an entry to the due index, which only holds hints.
             assert after | {name: before[name] for name in ("sequence", "garbage", "due")} == before
+            # The due index holds hints. A replay may add one, but must not remove or delay one.
+            times = {row[:4]: row[5] for row in after["due"]}
+            assert all(times[row[:4]] <= row[5] for row in before["due"])
             assert live_extents(after).isdisjoint(row[2:] for row in after["garbage"])

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import inspect
+
 import pytest
 
 from objstore.config.settings import Settings
@@ -20,7 +22,9 @@ def test_every_handler_of_the_table_is_a_method_of_a_service():
     """A row that names a method nobody has would fail at its first request instead of at start."""
     handlers = services().handlers()
     assert set(handlers) == {row.handler for row in OPERATIONS if row.handler}
-    assert all(map(callable, handlers.values()))
+    for name, handler in handlers.items():
+        returned = str(inspect.signature(handler).return_annotation)
+        assert inspect.iscoroutinefunction(handler) or returned.startswith("Awaitable["), name
 
 
 def test_handler_that_two_services_have_is_refused():
