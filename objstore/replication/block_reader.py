@@ -39,8 +39,7 @@ __all__ = ["CODING_THREAD_BYTES_MIN", "BlockReader"]
 CODING_THREAD_BYTES_MIN: Final = 4 * MIB + 1
 """Coding less than this holds the event loop for less than a millisecond."""
 _READ_SLOW_S: Final = 2.0
-"""After this another drive is asked, where there is one."""
-_READ_DEADLINE_S: Final = 30.0
+"""After this time, the read moves on to another drive if there is one."""
 
 
 class BlockReader:
@@ -244,7 +243,9 @@ class BlockReader:
         if data is not None:
             return data
         try:
-            async with asyncio.timeout(_READ_DEADLINE_S if is_last else _READ_SLOW_S):
+            if is_last:  # The drive has its own deadline.
+                return await drive.read(shard_id, start=start, length=length)
+            async with asyncio.timeout(_READ_SLOW_S):
                 return await drive.read(shard_id, start=start, length=length)
         except TimeoutError as error:
             raise DriveUnavailable("drive did not respond in time", drive=str(drive_id)) from error

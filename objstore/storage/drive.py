@@ -95,7 +95,8 @@ class Drive(Protocol):
         """Return `length` verified bytes of the payload from `start`.
 
         Raises `ShardMissing` when there is no such shard, `CorruptShard` when the bytes, the ids or
-        the length do not fit, `UnknownFormat` for a shard of a newer version.
+        the length do not fit, `UnknownFormat` for a shard of a newer version, and `DriveUnavailable` if the
+        drive has not responded after about 30 seconds.
         """
         ...
 

@@ -41,7 +41,9 @@ T = TypeVar("T")
 
 _THREADS_DEFAULT: Final = 8
 _IDLE_S: Final = 5.0
-"""Files that were read stay open for one to two times so long."""
+"""The interval at which a drive closes idle files and fails overdue reads. A file stays open for one to two intervals."""
+_READ_INTERVALS_MAX: Final = 6
+"""The deadline of a read. A timer for each read would add 5% to the CPU time of a 300 KiB download."""
 
 
 class DriveSettings(msgspec.Struct, frozen=True):
@@ -78,7 +80,9 @@ class PosixDrive:
         self._suspensions_count = 0
         self._reads, self._writes = Flow(), Flow()
         self._waiting: dict[ThreadCall[Any], Flow] = {}
-        self._idle_timer: asyncio.TimerHandle | None = None
+        self._read_intervals: dict[ThreadCall[Any], int] = {}
+        """For how many intervals each unfinished read has waited."""
+        self._tend_timer: asyncio.TimerHandle | None = None
 
     @classmethod
     def open(
@@ -134,8 +138,8 @@ class PosixDrive:
         Without `cancels` what is queued still runs: those who wait for it are told, not cancelled.
         """
         self._is_closed = True
-        if self._idle_timer is not None:
-            self._idle_timer.cancel()
+        if self._tend_timer is not None and not self._reads.pending:
+            self._tend_timer.cancel()
         self._shards.close_files()
         self._threads.close(cancels=cancels)
         lock_fd, self._lock_fd = self._lock_fd, -1
@@ -210,7 +214,7 @@ class PosixDrive:
 
     async def read(self, shard_id: ShardId, *, start: int, length: int) -> Buffer:
         """See `Drive.read`."""
-        self._close_idle_later()
+        self._tend_later()
         work = partial(self._shards.read, shard_id, start=start, length=length)
         with tracing.span("disk read", drive=self.drive_id):
             return await self._follow(self._reads, work)
@@ -275,19 +279,31 @@ class PosixDrive:
 
     def _on_end(self, call: ThreadCall[Any]) -> None:
         self._waiting.pop(call).end(monotonic())
+        self._read_intervals.pop(call, None)
 
-    def _close_idle_later(self) -> None:
-        """See to it that files which stay open after reads are closed when reads end."""
-        if self._idle_timer is None:
-            loop = asyncio.get_running_loop()
-            self._idle_timer = loop.call_later(_IDLE_S, self._close_idle)
+    def _tend_later(self) -> None:
+        if self._tend_timer is None:
+            self._tend_timer = asyncio.get_running_loop().call_later(_IDLE_S, self._tend)
 
-    def _close_idle(self) -> None:
-        self._idle_timer = None
+    def _tend(self) -> None:
+        """Fail overdue reads and close idle files. Repeats while there are reads or open files."""
+        self._tend_timer = None
+        self._fail_overdue_reads()
         if not self._is_closed:
             self._threads.submit(ThreadCall(self._shards.close_idle))
-            if self._shards.open_files_count:
-                self._close_idle_later()
+        if self._read_intervals or (self._shards.open_files_count and not self._is_closed):
+            self._tend_later()
+
+    def _fail_overdue_reads(self) -> None:
+        self._read_intervals = {
+            call: self._read_intervals.get(call, 0) + 1
+            for call, flow in self._waiting.items()
+            if flow is self._reads and not call.future.done()
+        }
+        for call, intervals in self._read_intervals.items():
+            if intervals > _READ_INTERVALS_MAX:
+                late = DriveUnavailable("drive did not respond in time", drive=self.drive_id)
+                call.future.set_exception(late)
 
     def _check_open(self) -> None:
         if self._is_closed:

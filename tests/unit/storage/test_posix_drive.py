@@ -19,6 +19,7 @@ import pytest
 from objstore.model.errors import DriveUnavailable, ShardMissing, StorageFull
 from objstore.storage import DriveSettings, PosixDrive
 from objstore.storage.read_history import DIRECT_READS_MAX
+from objstore.storage.shard_directory import ShardDirectory
 from objstore.storage.system import System
 
 
@@ -154,6 +155,27 @@ def test_nobody_waits_for_a_drive_that_is_suspended(open_drive, make_shard):
         return await drive.verify(shard.header.shard_id)
 
     assert asyncio.run(scenario()) == shard.header
+
+
+@pytest.mark.parametrize("is_closed", [False, True])
+def test_a_hung_read_fails_at_its_deadline(open_drive, make_shard, monkeypatch, is_closed):
+    """The last copy of a block is read without a timeout of the caller."""
+    monkeypatch.setattr("objstore.storage.posix_drive._IDLE_S", 0.01)
+    drive, shard, released = open_drive(), make_shard(), threading.Event()
+    monkeypatch.setattr(ShardDirectory, "read", lambda *_, **__: released.wait(600))
+
+    async def scenario():
+        reading = asyncio.ensure_future(drive.read(shard.header.shard_id, start=0, length=1))
+        await asyncio.sleep(0)
+        if is_closed:
+            drive.close(cancels=False)
+        with pytest.raises(DriveUnavailable, match="did not respond in time"):
+            await reading
+
+    try:
+        asyncio.run(scenario())
+    finally:
+        released.set()
 
 
 def test_a_drive_that_is_to_be_waited_for_answers_again(open_drive, make_shard):
