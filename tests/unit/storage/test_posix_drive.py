@@ -164,13 +164,16 @@ def test_a_hung_read_fails_at_its_deadline(open_drive, make_shard, monkeypatch, 
     drive, shard, released = open_drive(), make_shard(), threading.Event()
     monkeypatch.setattr(ShardDirectory, "read", lambda *_, **__: released.wait(600))
 
-    async def scenario():
-        reading = asyncio.ensure_future(drive.read(shard.header.shard_id, start=0, length=1))
-        await asyncio.sleep(0)
-        if is_closed:
-            drive.close(cancels=False)
+    async def read():
         with pytest.raises(DriveUnavailable, match="did not respond in time"):
-            await reading
+            await drive.read(shard.header.shard_id, start=0, length=1)
+
+    async def scenario():
+        async with asyncio.TaskGroup() as group:
+            group.create_task(read())
+            await asyncio.sleep(0)
+            if is_closed:
+                drive.close(cancels=False)
 
     try:
         asyncio.run(scenario())
