@@ -170,7 +170,7 @@ class Kubelet:
         probe, address = pod.spec["readinessProbe"]["httpGet"], self.network.address(pod.host)
         url = f"{probe['scheme'].lower()}://{address}:{pod.port(probe['port'])}{probe['path']}"
         is_ready = self.network.responds(url)
-        assert is_ready or exit_code(pod.container) is None, f"{pod.name} has exited"
+        assert is_ready or exit_code(pod.container) is None, f"{pod.name}: {logs(pod.container)}"
         if is_ready != pod.is_ready:
             pod.is_ready = is_ready
             condition = {"type": "Ready", "status": str(is_ready), "lastTransitionTime": LONG_AGO}

@@ -275,10 +275,16 @@ def check_client_address(proxy, s3, bucket):
 
 
 def check_expect(proxy, bucket):
-    """An upload without permission is denied before its body is sent."""
-    headers = {"Content-Length": 100_000_000, "Expect": "100-continue"}
-    response, body = proxy.request("PUT", f"/{bucket}/denied", headers=headers)
-    assert (response.status, b"AccessDenied" in body) == (403, True)
+    """An upload without permission is denied before its body is sent.
+
+    The response body is not read: Caddy 2.6 sometimes writes its own `100 Continue` in place of it.
+    """
+    headers = {"Content-Length": "100000000", "Expect": "100-continue"}
+    with proxy.connect() as connection:
+        connection.request("PUT", f"/{bucket}/denied", headers=headers)
+        with connection.getresponse() as response:
+            assert response.status == 403
+            assert response.headers["x-amz-request-id"]
 
 
 def check_console(proxy, bucket):
