@@ -54,6 +54,7 @@ def assert_refused(cluster, node, code, text, options=()):
     cluster.processes.pop(node)
 
 
+@pytest.mark.extended
 def test_cluster_rejects_a_feature_until_all_nodes_are_upgraded(release, tmp_path):
     require("etcd")
     new = with_feature(tmp_path / "new", 2)

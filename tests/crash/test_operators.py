@@ -98,6 +98,7 @@ def test_histories_of_folders():
         play_all(places)
 
 
+@pytest.mark.extended
 def test_histories_of_mounts():
     """The same on mounts, which can also be full, read-only, and of another user."""
     require("drives")

@@ -122,6 +122,7 @@ def test_grafana_has_no_default_password() -> None:
     assert "write GRAFANA_PASSWORD=... into the file .env" in done.stderr
 
 
+@pytest.mark.extended
 def test_a_cluster_serves_behind_its_balancer_and_is_scraped(tmp_path, pattern) -> None:
     require("haproxy")
     require("prometheus")

@@ -10,7 +10,7 @@ import pytest
 from tests.kit.machines.mixed_cluster import MixedCluster, http_get, wait_until
 from tests.kit.s3_twin.arena import quick_directory
 
-pytestmark = pytest.mark.system(long=True)
+pytestmark = [pytest.mark.system(long=True), pytest.mark.extended]
 
 BUCKETS = [f"bucket-{number}" for number in range(4)]
 KEYS = [f"key-{number}" for number in range(6)]

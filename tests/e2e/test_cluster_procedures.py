@@ -13,7 +13,7 @@ from tests.kit.machines.mixed_cluster import extract_release
 from tests.kit.s3_twin.arena import quick_directory
 from tests.needs import require
 
-pytestmark = [pytest.mark.system(long=True), pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.system(long=True), pytest.mark.extended, pytest.mark.timeout(1800)]
 
 
 class PrivateLoopback:

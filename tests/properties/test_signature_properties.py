@@ -172,7 +172,7 @@ def test_hostile_requests_end_in_an_error_leaf(path, query, authorization, other
 @settings(max_examples=200, deadline=None)
 @given(raw=st.binary(max_size=60))
 def test_canonical_path_equals_the_dumb_one(raw):
-    """The table and the fast path against the library's encoder, twice for stability."""
+    """The result equals that of the standard library, and does not change when it is encoded again."""
     path = b"/" + raw
     expected = quote_from_bytes(unquote_to_bytes(path), safe="/-._~").encode()
     assert canonical_path(path) == expected
