@@ -57,8 +57,9 @@ def test_a_cancelled_call_is_skipped_but_reports_its_end():
 @pytest.mark.parametrize("cancels", [False, True])
 def test_closing_runs_or_cancels_queued_calls(cancels):
     async def story():
-        threads, gate = Threads(1, "test"), threading.Event()
-        submit(threads, gate.wait)
+        threads, started, gate = Threads(1, "test"), threading.Event(), threading.Event()
+        submit(threads, lambda: started.set() or gate.wait())
+        started.wait()
         queued = submit(threads, int)
         threads.close(cancels=cancels)
         gate.set()
