@@ -82,7 +82,7 @@ async def open_followed(directory):
     reader = PageReader(os.dup(page.descriptor), owner_pid=os.getppid())
     async with open_group(directory) as group:
         board = ServingBoard(page, group.keeper.suspect)
-        group.keeper.publish_to(board.show)
+        group.keeper.publish_to(board.show, board.show_full)
         router = router_with(board.register)
         register_replica_writer(router, group.keeper)
         async with beside(directory, router) as owner:

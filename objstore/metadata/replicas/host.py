@@ -96,6 +96,7 @@ class ReplicaHost:
         self._changed = asyncio.Event()
         self._wake = asyncio.Event()
         self._show: Callable[[PartitionId, ReplicaStore | None], None] = _ignore
+        self._show_full: Callable[[Collection[PartitionId]], None] = _ignore
 
     # --- stores
 
@@ -205,9 +206,14 @@ class ReplicaHost:
             store.abandon(error)
             self.on_failure(store, error)
 
-    def publish_to(self, show: Callable[[PartitionId, ReplicaStore | None], None]) -> None:
-        """Tell who serves what, now and whenever it changes: at once, before anybody acts on the change."""
-        self._show = show
+    def publish_to(
+        self,
+        show: Callable[[PartitionId, ReplicaStore | None], None],
+        show_full: Callable[[Collection[PartitionId]], None],
+    ) -> None:
+        """Publish the serving stores and the full partitions, now and at each change, before anything acts on the change."""
+        self._show, self._show_full = show, show_full
+        show_full(self._stuck)
         for partition, store in self._serving.items():
             show(partition, store)
 
@@ -422,6 +428,7 @@ class ReplicaHost:
         stuck = with_majority_in(self._voters, full).union(filter(self._is_unled, self._unnamed))
         if stuck != self._stuck:
             _log.warning("replicas_full", drives=sorted(full), partitions=len(stuck))
+            self._show_full(stuck)
         self._stuck = stuck
         for store in self.stores:
             store.stuck = stuck
@@ -458,8 +465,8 @@ class ReplicaHost:
         return {s.replica for s in self.stores if s.is_usable and s not in stalled}
 
 
-def _ignore(_partition: PartitionId, _store: ReplicaStore | None) -> None:
-    """Stand in for somebody to show it to."""
+def _ignore(*_: object) -> None:
+    """The subscriber of a host without workers."""
 
 
 def _partition(item: tuple[PartitionId, object]) -> PartitionId:

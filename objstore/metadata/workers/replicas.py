@@ -26,6 +26,7 @@ from objstore.metadata.workers.serving_board import (
     SUSPECT,
     ServedFile,
     Suspicion,
+    is_full,
 )
 from objstore.metadata.workers.writer import RemoteWriter
 from objstore.model.errors import DriveUnavailable, ObjstoreError, StorageFull, Unavailable
@@ -86,9 +87,10 @@ class FollowedReplicas:
         """Tell whether `at` would answer."""
         return self._page[SERVING_WORD + partition] in self._open
 
-    def refusal(self, partition: PartitionId) -> StorageFull | None:  # noqa: ARG002 the port's
-        """See `Replicas`: the main process is asked, and tells."""
-        return None
+    def refusal(self, partition: PartitionId) -> StorageFull | None:
+        """See `Replicas`."""
+        is_stuck = is_full(self._page, partition)
+        return StorageFull("the catalog's drives are full") if is_stuck else None
 
     def scans(self) -> Iterable[tuple[CatalogReader, PartitionId]]:
         """See `Stores`: partitions that are served at the moment."""

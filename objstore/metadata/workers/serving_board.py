@@ -13,17 +13,19 @@ Why a process that looks at the word, and then reads that file, is right
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import Final, Protocol, TypeAlias
 
 import msgspec
 
+from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.metadata.replicas.store import ReplicaStore
 from objstore.metadata.sqlite.file import FileIdentity
 from objstore.model.errors import CorruptRecord, DriveUnavailable
 from objstore.model.names import PartitionId
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router
+from objstore.rpc.shared_page import Words
 
 __all__ = [
     "FILES",
@@ -33,12 +35,16 @@ __all__ = [
     "ServingBoard",
     "Suspicion",
     "WritableWords",
+    "is_full",
 ]
 
 Suspect: TypeAlias = Callable[[ReplicaStore, Sequence[PartitionId], Exception], Awaitable[bool]]
 
 SERVING_WORD: Final = 16
 """Word of the page that speaks of partition 0."""
+_FULL_WORD: Final = SERVING_WORD + PARTITIONS_COUNT
+"""The first of the words that have one bit for each partition whose drives are full."""
+_WORD_BITS: Final = 64
 
 
 class Suspicion(msgspec.Struct, frozen=True, array_like=True):
@@ -73,6 +79,12 @@ class WritableWords(Protocol):
         ...
 
 
+def is_full(page: Words, partition: PartitionId) -> bool:
+    """Return whether a partition rejects writes because its drives are full."""
+    word, bit = divmod(partition, _WORD_BITS)
+    return bool(page[_FULL_WORD + word] >> bit & 1)
+
+
 class ServingBoard:
     """Follows the local coordinator. Use from its event loop."""
 
@@ -89,6 +101,12 @@ class ServingBoard:
     def show(self, partition: PartitionId, store: ReplicaStore | None) -> None:
         """Say who serves a partition from now on."""
         self._page[SERVING_WORD + partition] = 0 if store is None else self._number(store)
+
+    def show_full(self, partitions: Collection[PartitionId]) -> None:
+        """Publish the partitions that reject writes because their drives are full."""
+        for word in range(PARTITIONS_COUNT // _WORD_BITS):
+            bits = (1 << each % _WORD_BITS for each in partitions if each // _WORD_BITS == word)
+            self._page[_FULL_WORD + word] = sum(bits)
 
     def _number(self, store: ReplicaStore) -> int:
         number = self._numbers.get(store)

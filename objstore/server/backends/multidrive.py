@@ -53,7 +53,7 @@ class MultidriveBackend(Backend):
 
     def share_with_workers(self, router: Router, page: SharedPage) -> None:
         board = ServingBoard(page, self.host.suspect)
-        self.host.publish_to(board.show)
+        self.host.publish_to(board.show, board.show_full)
         self.control.publish_to(partial(page.__setitem__, STATE_WORD))
         board.register(router)
         register_control_reads(router, self.control)

@@ -17,7 +17,7 @@ from objstore.metadata.replicas.store import ReplicaStore
 from objstore.metadata.replicas.transport import LocalTransport
 from objstore.model.names import PartitionId
 
-__all__ = ["ReplicaGroup", "open_group"]
+__all__ = ["ReplicaGroup", "open_group", "until"]
 
 _RETRY_TIMEOUT_S = 600.0
 """On a busy machine every store looks slow at times. Whoever is to be refused is refused without any patience."""
@@ -93,3 +93,10 @@ async def open_group(
             await asyncio.gather(jobs, return_exceptions=True)
             for store in group.keeper.stores:
                 await store.close()
+
+
+async def until(condition):
+    """Wait until a condition holds."""
+    async with asyncio.timeout(600):
+        while not condition():  # noqa: ASYNC110 - other threads change the conditions
+            await asyncio.sleep(0.01)

@@ -27,7 +27,7 @@ from objstore.metadata.state_machine.commands import OpenShard
 from objstore.model.errors import CorruptRecord, DriveUnavailable, StorageFull
 from objstore.model.names import PartitionId
 from tests.kit.catalogues.commands import CommandKit, bucket_record
-from tests.kit.catalogues.replica_group import open_group
+from tests.kit.catalogues.replica_group import open_group, until
 from tests.pauses import kept_waiting_s
 
 BUCKET = bucket_record()
@@ -122,13 +122,6 @@ def run(tmp_path, scenario, **options):
             await scenario(group, client)
 
     asyncio.run(inside())
-
-
-async def until(condition):
-    """Wait for something that the keeper is to bring about."""
-    async with asyncio.timeout(600):
-        while not condition():  # noqa: ASYNC110 - the conditions are of several threads
-            await asyncio.sleep(0.01)
 
 
 def test_memory_does_not_follow_what_was_written(tmp_path):

@@ -11,6 +11,7 @@ from types import SimpleNamespace
 import apsw
 import pytest
 
+from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.consensus import ReplicaId
 from objstore.metadata.partitioning import partitions_of
 from objstore.metadata.replicas.catalog import ReplicatedCatalog
@@ -19,10 +20,10 @@ from objstore.metadata.state_machine.commands import OpenShard
 from objstore.metadata.workers.replicas import FollowedReplicas
 from objstore.metadata.workers.serving_board import SERVING_WORD, ServingBoard
 from objstore.metadata.workers.writer import register_replica_writer
-from objstore.model.errors import CorruptRecord, DriveUnavailable
+from objstore.model.errors import CorruptRecord, DriveUnavailable, StorageFull
 from objstore.rpc.shared_page import PageReader, SharedPage
 from tests.kit.catalogues.commands import CommandKit, bucket_record
-from tests.kit.catalogues.replica_group import open_group
+from tests.kit.catalogues.replica_group import open_group, until
 from tests.kit.fakes.framed_pair import beside
 from tests.kit.fakes.router_client import router_with
 
@@ -37,7 +38,7 @@ async def opened(directory):
     reader = PageReader(os.dup(page.descriptor), owner_pid=os.getppid())
     async with open_group(directory) as group:
         board = ServingBoard(page, group.keeper.suspect)
-        group.keeper.publish_to(board.show)
+        group.keeper.publish_to(board.show, board.show_full)
         router = router_with(board.register)
         register_replica_writer(router, group.keeper)
         async with beside(directory, router) as owner:
@@ -87,6 +88,30 @@ def test_nothing_is_read_while_nobody_serves(tmp_path) -> None:
             assert not reading.done()
             side.page[SERVING_WORD + PARTITION] = served
             assert await reading == b"1"
+
+    asyncio.run(scenario())
+
+
+def test_a_write_does_not_wait_for_a_leader_that_full_drives_prevent(tmp_path, monkeypatch) -> None:
+    """The leader is lost, and the control store has no room to record another one."""
+
+    async def put(*_, **__):
+        raise StorageFull("full")
+
+    async def scenario():
+        async with opened(tmp_path) as side:
+            await write(side, b"1")
+            lost = side.group.keeper.at(PARTITION)
+            with monkeypatch.context() as patch:
+                patch.setattr(SqliteControlStore, "put", put)
+                side.group.keeper.remove(lost.replica)
+                lost.abandon(DriveUnavailable("gone"))
+                await until(lambda: side.group.keeper.refusal(PARTITION))
+                with pytest.raises(StorageFull):
+                    await write(side, b"2")
+            await until(lambda: side.followed.refusal(PARTITION) is None)
+            await write(side, b"3")
+            assert await found(side) == b"3"
 
     asyncio.run(scenario())
 
