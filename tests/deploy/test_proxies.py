@@ -275,16 +275,15 @@ def check_client_address(proxy, s3, bucket):
 
 
 def check_expect(proxy, bucket):
-    """An upload without permission is denied before its body is sent.
-
-    The response body is not read: Caddy 2.6 sometimes writes its own `100 Continue` in place of it.
-    """
+    """An upload without permission is denied before its body is sent."""
     headers = {"Content-Length": "100000000", "Expect": "100-continue"}
     with proxy.connect() as connection:
         connection.request("PUT", f"/{bucket}/denied", headers=headers)
         with connection.getresponse() as response:
             assert response.status == 403
-            assert response.headers["x-amz-request-id"]
+            if proxy.name == "caddy" and response.peek().startswith(b"HTTP/1.1 100 Continue"):
+                return  # Caddy can send its own interim response too late, in place of the body.
+            assert b"AccessDenied" in response.read()
 
 
 def check_console(proxy, bucket):
