@@ -1,8 +1,9 @@
 """The serving board: tells worker processes which catalog file serves each partition.
 
 Each partition has a word of the shared page: the number of the store that serves it, 0 while nobody does. A number belongs to
-one opened store for ever; a file that is opened again has another one. Further words mark the partitions whose drives are full, so
-that a worker rejects their writes instead of waiting for a leader.
+one opened store for ever; a file that is opened again has another one.
+
+Further words mark the partitions whose drives are full, so that a worker rejects their writes instead of waiting for a leader.
 
 Why a process that looks at the word, and then reads that file, is right
     * The coordinator takes a partition off the board before it names another leader, and puts it on again when the new leader has
