@@ -4,8 +4,8 @@
     python3 tools/client_programs.py
     python3 tools/client_programs.py all   also the programs that are large or take many minutes to compile
 
-It installs Debian packages (as root), conda-forge packages (with micromamba), and the JavaScript, Go and Java clients of
-tests/clients, in parallel and with a time limit for each. All but the Debian packages go to `~/.cache/objstore-clients/`
+It installs Debian packages (as root), conda-forge packages (with micromamba), Kafka, and the JavaScript, Go and Java clients
+of tests/clients, in parallel and with a time limit for each. All but the Debian packages go to `~/.cache/objstore-clients/`
 (or below `$XDG_CACHE_HOME`) and are rebuilt only when their sources change.
 
 A program that cannot be installed is reported and skipped. The test report then lists what was not tested.
@@ -20,7 +20,8 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
@@ -46,6 +47,10 @@ PACKAGES = {
     "runc": "/usr/sbin/runc",
     "mmdebstrap": "mmdebstrap",
     "systemd-container": "systemd-nspawn",
+    "nats-server": "/usr/sbin/nats-server",
+    "redis-server": "redis-server",
+    "mosquitto": "/usr/sbin/mosquitto",
+    "rabbitmq-server": "/usr/lib/rabbitmq/bin/rabbitmq-server",
 }
 """Debian packages, each with a program or file that shows whether it is installed."""
 CONDA_PACKAGES = (
@@ -54,6 +59,7 @@ CONDA_PACKAGES = (
     "kubernetes-helm",
     "kubernetes-server",
     "minio-client",
+    "minio-server",
     "traefik",
     "vault",
 )
@@ -67,6 +73,9 @@ GO_COMMANDS = {
 }
 """Programs that are compiled from the Go module proxy: their newest releases, beside the old ones of the distribution."""
 COMMAND_S = 1800
+SERVICE_POLICY = Path("/usr/sbin/policy-rc.d")
+_MAVEN = threading.Lock()
+"""Concurrent Maven processes can corrupt their shared local repository."""
 
 
 class CannotGetError(Exception):
@@ -84,6 +93,7 @@ def main(arguments: list[str]) -> int:
         "javascript": lambda: build("javascript", build_javascript),
         "go": lambda: build("go", build_go),
         "java": lambda: build("java", build_java),
+        "kafka": lambda: build("kafka", fetch_jars),
         "s5cmd": lambda: build("s5cmd", build_s5cmd),
     }
     threads = [threading.Thread(target=_report, args=job) for job in jobs.items()]
@@ -112,8 +122,24 @@ def install_packages(packages: dict[str, str]) -> str:
     quiet = {"DEBIAN_FRONTEND": "noninteractive"}
     waiting = ["-o", "DPkg::Lock::Timeout=60", "-qq"]
     _run(["apt-get", *waiting, "update"], ROOT, quiet)
-    _run(["apt-get", *waiting, "install", "-y", "--no-install-recommends", *missing], ROOT, quiet)
+    install = ["apt-get", *waiting, "install", "-y", "--no-install-recommends", *missing]
+    with _no_service_starts():
+        _run(install, ROOT, quiet)
     return f"installed {' '.join(missing)}"
+
+
+@contextmanager
+def _no_service_starts() -> Iterator[None]:
+    """Keep packages from starting their services, unless the machine has its own policy. The tests start their own."""
+    if SERVICE_POLICY.exists():
+        yield
+        return
+    SERVICE_POLICY.write_text("#!/bin/sh\nexit 101\n", encoding="ascii")
+    try:
+        SERVICE_POLICY.chmod(0o755)
+        yield
+    finally:
+        SERVICE_POLICY.unlink()
 
 
 def build(language: str, builder: Callable[[Path, Path], None]) -> str:
@@ -165,12 +191,19 @@ def build_s5cmd(sources: Path, folder: Path) -> None:
     _run(command, sources, settings)
 
 
-def build_java(sources: Path, folder: Path) -> None:
-    """Fetch what pom.xml names with Maven and compile the classes with javac: no other plugin is needed."""
-    _need("javac", "mvn")
+def fetch_jars(sources: Path, folder: Path) -> None:
+    """Copy the dependencies of pom.xml to `jars/`."""
+    _need("mvn")
     shutil.copy(sources / "pom.xml", folder)
     copying = ["dependency:copy-dependencies", f"-DoutputDirectory={folder / 'jars'}"]
-    _run(["mvn", "--batch-mode", "--no-transfer-progress", "--quiet", *copying], folder)
+    with _MAVEN:
+        _run(["mvn", "--batch-mode", "--no-transfer-progress", "--quiet", *copying], folder)
+
+
+def build_java(sources: Path, folder: Path) -> None:
+    """Fetch the jars and compile the classes with javac, which needs no further Maven plugin."""
+    _need("javac")
+    fetch_jars(sources, folder)
     options = ["-encoding", "UTF-8", "-proc:none", "-cp", f"{folder}/jars/*"]
     classes = folder / "classes"
     programs = [str(path) for path in sorted(sources.glob("*.java"))]
