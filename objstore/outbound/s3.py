@@ -1,0 +1,397 @@
+"""The streaming S3 client that import and bucket replication share.
+
+Keys are bytes and are never normalized. Bodies are never decompressed, and redirects are never followed. Each method makes one
+attempt and raises only `OutboundError`, or the exception of the caller's body iterator. Retrying is up to the caller.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections.abc import AsyncIterable, AsyncIterator, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
+from typing import TYPE_CHECKING, Any, Final, Self, TypeAlias
+from urllib.parse import quote, urlsplit
+
+import msgspec
+
+from objstore.model.errors import ObjstoreError
+from objstore.model.instant import Clock, Instant
+from objstore.outbound.errors import OutboundError
+from objstore.outbound.http import new_session, transport_error, transport_failures
+from objstore.s3 import xml
+from objstore.s3.signature.canonical import canonical_query, canonical_request, encode_component
+from objstore.s3.signature.client import ClientSigner
+
+if TYPE_CHECKING:
+    import aiohttp
+
+__all__ = ["Body", "Download", "Query", "Response", "S3Client", "S3Endpoint", "Stream"]
+
+Query: TypeAlias = Mapping[str, str | bytes]
+"""Parameters, not yet encoded. A subresource such as `tagging` has an empty value."""
+
+_DOCUMENT_BYTES_MAX: Final = 32 * 1024 * 1024
+_SLOWEST_BYTES_PER_S: Final = 64 * 1024
+_UNSIGNED: Final = "UNSIGNED-PAYLOAD"
+_RETRYABLE_CODES: Final = frozenset(
+    {"BadDigest", "IncompleteBody", "InternalError", "OperationAborted", "RequestTimeout", "SlowDown"}
+)  # fmt: skip
+_HINTS: Final = {
+    "InvalidAccessKeyId": "check the access key",
+    "SignatureDoesNotMatch": "check the secret key",
+    "RequestTimeTooSkewed": "check the clocks of both machines",
+}
+
+
+class S3Endpoint(msgspec.Struct, frozen=True):
+    """The address and credentials of an S3 server. Requests are path-style, and unsigned if there is no access key."""
+
+    url: str
+    access_key: str = ""
+    secret_key: str = ""
+    region: str = "us-east-1"
+    session_token: str = ""
+    ca_pem: str = ""
+
+    def __repr__(self) -> str:
+        return f"S3Endpoint({self.url!r})"
+
+
+class Stream(msgspec.Struct, frozen=True):
+    """A request body of known size. If `chunks` raises or has another length, the request is aborted."""
+
+    chunks: AsyncIterable[bytes]
+    size: int
+
+
+Body: TypeAlias = bytes | Stream
+
+
+class Response(msgspec.Struct, frozen=True):
+    """A complete successful response. Header names are in lower case."""
+
+    status: int
+    headers: dict[str, str]
+    body: bytes
+
+    def document(self, root: str) -> xml.Element:
+        """Parse the body. S3 can report an error in the body of a 200 response."""
+        found = _parse(self.body)
+        if found is not None and found.name == "Error":
+            raise _s3_error(self, "the server")
+        if found is None or found.name != root:
+            cause = f"the response is not a complete {root} document; check that the address is an S3 endpoint"
+            raise OutboundError(cause, retryable=True)
+        return found
+
+
+class Download:
+    """A successful response whose body has not been read. Header names are in lower case."""
+
+    def __init__(self, response: aiohttp.ClientResponse, host: str) -> None:
+        self.status = response.status
+        self.headers = {name.lower(): value for name, value in response.headers.items()}
+        self._content = response.content
+        self._host = host
+
+    async def chunks(self) -> AsyncIterator[bytes]:
+        """Yield the body. Raises `OutboundError` if it ends before its Content-Length."""
+        try:
+            while chunk := await self._content.readany():
+                yield chunk
+        except transport_failures() as error:
+            raise transport_error(error, self._host) from error
+
+    async def read(self, bytes_max: int = _DOCUMENT_BYTES_MAX) -> bytes:
+        pieces, size = [], 0
+        async for chunk in self.chunks():
+            pieces.append(chunk)
+            size += len(chunk)
+            if size > bytes_max:
+                cause = f"{self._host} sent a response of more than {bytes_max} bytes"
+                raise OutboundError(cause, retryable=False)
+        return b"".join(pieces)
+
+
+class S3Client:
+    """A connection pool for one endpoint. Use it with `async with`, or call `close`.
+
+    `timeout_s` limits the time without progress, so that bodies of any size can be transferred.
+    """
+
+    def __init__(
+        self, endpoint: S3Endpoint, clock: Clock, *, connections: int = 64, timeout_s: float = 60.0
+    ) -> None:
+        self.endpoint = endpoint
+        self._scheme, self.host = _split_address(endpoint.url)
+        self._clock = clock
+        self._connections = connections
+        self._timeout_s = timeout_s
+        self._session: aiohttp.ClientSession | None = None
+        self._signer: tuple[int, ClientSigner] | None = None
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        session, self._session = self._session, None
+        if session is not None:
+            await session.close()
+
+    async def request(
+        self,
+        method: str,
+        bucket: str = "",
+        key: bytes = b"",
+        *,
+        query: Query | None = None,
+        headers: Mapping[str, str] | None = None,
+        body: Body = b"",
+    ) -> Response:
+        """Send a request and read its whole response. Any status other than 2xx raises `OutboundError`."""
+        response = await self._send(method, _target(bucket, key, query), headers or {}, body)
+        try:
+            download = await self._checked(response)
+            return Response(download.status, download.headers, await download.read())
+        finally:
+            response.release()
+
+    @asynccontextmanager
+    async def download(
+        self,
+        bucket: str,
+        key: bytes,
+        *,
+        query: Query | None = None,
+        headers: Mapping[str, str] | None = None,
+    ) -> AsyncIterator[Download]:
+        """Send a GET request and stream its response."""
+        response = await self._send("GET", _target(bucket, key, query), headers or {}, b"")
+        try:
+            yield await self._checked(response)
+        finally:
+            response.release()
+
+    async def create_upload(self, bucket: str, key: bytes, headers: Mapping[str, str]) -> str:
+        """Start a multipart upload and return its ID."""
+        response = await self.request("POST", bucket, key, query={"uploads": ""}, headers=headers)
+        return response.document("InitiateMultipartUploadResult").text_of("UploadId") or ""
+
+    async def upload_part(
+        self,
+        bucket: str,
+        key: bytes,
+        upload_id: str,
+        number: int,
+        body: Body,
+        headers: Mapping[str, str] | None = None,
+    ) -> str:
+        """Upload one part and return its ETag, with quotes."""
+        query = {"partNumber": str(number), "uploadId": upload_id}
+        response = await self.request("PUT", bucket, key, query=query, headers=headers, body=body)
+        return response.headers.get("etag", "")
+
+    async def complete_upload(
+        self,
+        bucket: str,
+        key: bytes,
+        upload_id: str,
+        parts: Sequence[tuple[int, str]],
+        headers: Mapping[str, str] | None = None,
+    ) -> Response:
+        """Complete an upload from part numbers and ETags. The response gets the object's ETag as its `etag` header."""
+        listed = "".join(
+            f"<Part>{xml.tag('PartNumber', number)}{xml.tag('ETag', etag)}</Part>"
+            for number, etag in parts
+        )
+        body = xml.document("CompleteMultipartUpload", listed)
+        response = await self.request(
+            "POST", bucket, key, query={"uploadId": upload_id}, headers=headers, body=body
+        )
+        result = response.document("CompleteMultipartUploadResult")
+        response.headers["etag"] = result.text_of("ETag") or ""
+        return response
+
+    async def abort_upload(self, bucket: str, key: bytes, upload_id: str) -> None:
+        await self.request("DELETE", bucket, key, query={"uploadId": upload_id})
+
+    async def _checked(self, response: aiohttp.ClientResponse) -> Download:
+        download = Download(response, self.host)
+        if 200 <= download.status < 300:
+            return download
+        body = b""
+        with suppress(OutboundError):
+            body = await download.read(1024 * 1024)
+        raise _s3_error(Response(download.status, download.headers, body), self.host)
+
+    async def _send(
+        self, method: str, target: tuple[str, str], headers: Mapping[str, str], body: Body
+    ) -> aiohttp.ClientResponse:
+        from yarl import URL  # noqa: PLC0415 - part of aiohttp, which loads lazily
+
+        if self._session is None:
+            self._session = new_session(
+                ca_pem=self.endpoint.ca_pem,
+                connections=self._connections,
+                timeout_s=self._timeout_s,
+            )
+            # aiohttp would repeat a PUT on a new connection, with what is left of a streamed body.
+            self._session._retry_connection = False  # noqa: SLF001 - there is no public switch
+        path, query = target
+        url = URL.build(
+            scheme=self._scheme, authority=self.host, path=path, query_string=query, encoded=True
+        )
+        in_memory = len(body) if isinstance(body, bytes) else 0
+        deadline = asyncio.timeout(self._timeout_s + in_memory / _SLOWEST_BYTES_PER_S)
+        upload = _Upload(body, deadline, self._timeout_s) if isinstance(body, Stream) else None
+        data: Any = upload.chunks() if upload else body or None
+        try:
+            signed = self._signed(method, target, headers, body)
+            async with deadline:
+                return await self._session.request(
+                    method, url, headers=signed, data=data, allow_redirects=False
+                )
+        except transport_failures() as error:
+            if upload and upload.failure:
+                raise upload.failure from None
+            raise transport_error(error, self.host) from error
+        except ValueError as error:
+            cause = "a header value contains a control character or is not valid UTF-8"
+            raise OutboundError(cause, retryable=False) from error
+        finally:
+            if upload:
+                upload.deadline = None
+
+    def _signed(
+        self, method: str, target: tuple[str, str], given: Mapping[str, str], body: Body
+    ) -> dict[str, str]:
+        headers = {name.lower(): value for name, value in given.items()}
+        headers["host"] = self.host
+        if self.endpoint.access_key:
+            signer = self._current_signer()
+            is_hashed = isinstance(body, bytes) and "content-md5" not in headers
+            payload = hashlib.sha256(body).hexdigest() if is_hashed else _UNSIGNED  # type: ignore[arg-type] # is_hashed implies bytes
+            headers["x-amz-content-sha256"] = payload
+            headers["x-amz-date"] = signer.timestamp
+            if self.endpoint.session_token:
+                headers["x-amz-security-token"] = self.endpoint.session_token
+            names = sorted(headers)
+            lines = b"".join(
+                [b"%b:%b\n" % (n.encode(), b" ".join(headers[n].encode().split())) for n in names]
+            )
+            listed = ";".join(names)
+            path, query = target
+            request = canonical_request(
+                method, path.encode(), query.encode(), lines, listed.encode(), payload.encode()
+            )
+            headers["authorization"] = (
+                f"AWS4-HMAC-SHA256 Credential={signer.credential}, SignedHeaders={listed}, Signature={signer.sign(request)}"
+            )
+        # Without this header, some servers decompress objects that are stored with Content-Encoding: gzip.
+        headers.setdefault("accept-encoding", "identity")
+        if isinstance(body, Stream):
+            headers["content-length"] = str(body.size)
+        return headers
+
+    def _current_signer(self) -> ClientSigner:
+        second = self._clock.now() // 1000
+        if self._signer is None or self._signer[0] != second:
+            keys = self.endpoint
+            now = Instant(second * 1000)
+            signer = ClientSigner(
+                keys.access_key, keys.secret_key, region=keys.region, service="s3", now=now
+            )
+            self._signer = (second, signer)
+        return self._signer[1]
+
+
+class _Upload:
+    """Feeds a streamed body to aiohttp, and extends the request's deadline while the server accepts bytes."""
+
+    def __init__(self, body: Stream, deadline: asyncio.Timeout, timeout_s: float) -> None:
+        self.deadline: asyncio.Timeout | None = deadline
+        self.failure: Exception | None = None
+        self._body = body
+        self._timeout_s = timeout_s
+
+    async def chunks(self) -> AsyncIterator[bytes]:
+        """Yield the body, but hold back its last chunk until the iterator has ended without an error."""
+        size, held = 0, b""
+        try:
+            self._extend(None)
+            async for chunk in self._body.chunks:
+                size += len(chunk)
+                if size > self._body.size:
+                    break
+                if held and chunk:
+                    self._extend(self._timeout_s + len(held) / _SLOWEST_BYTES_PER_S)
+                    yield held
+                    self._extend(None)
+                held = chunk or held
+        except Exception as error:
+            self.failure = error
+            raise
+        if size != self._body.size:
+            cause = f"the body does not have the announced size of {self._body.size} bytes"
+            self.failure = OutboundError(cause, retryable=True)
+            raise self.failure
+        self._extend(self._timeout_s + len(held) / _SLOWEST_BYTES_PER_S)
+        yield held
+
+    def _extend(self, seconds: float | None) -> None:
+        if self.deadline is not None and not self.deadline.expired():
+            now = asyncio.get_running_loop().time()
+            self.deadline.reschedule(None if seconds is None else now + seconds)
+
+
+def _split_address(url: str) -> tuple[str, str]:
+    with suppress(ValueError):
+        parts = urlsplit(url)
+        is_plain = parts.path in ("", "/") and not parts.query and "@" not in parts.netloc
+        if parts.scheme in ("http", "https") and parts.hostname and is_plain and url.isascii():
+            default_port = 443 if parts.scheme == "https" else 80
+            is_default = parts.port == default_port
+            return parts.scheme, parts.netloc.rpartition(":")[0] if is_default else parts.netloc
+    cause = "an S3 endpoint must look like https://host or http://host:9000, without a path or credentials"
+    raise OutboundError(cause, retryable=False)
+
+
+def _target(bucket: str, key: bytes, query: Query | None) -> tuple[str, str]:
+    """Return the path and the query in their canonical encoding."""
+    path = f"/{quote(bucket, safe='')}/{quote(key)}" if key else f"/{quote(bucket, safe='')}"
+    pairs = [
+        (name.encode(), encode_component(value if isinstance(value, bytes) else value.encode()))
+        for name, value in (query or {}).items()
+    ]
+    return path, canonical_query(pairs).decode("ascii")
+
+
+def _parse(body: bytes) -> xml.Element | None:
+    try:
+        return xml.decode(body.lstrip(), bytes_max=_DOCUMENT_BYTES_MAX)
+    except ObjstoreError:
+        return None
+
+
+def _s3_error(response: Response, host: str) -> OutboundError:
+    document = _parse(response.body)
+    fields = {child.name: child.text for child in document.children} if document else {}
+    status, code = response.status, fields.get("Code", "")[:100]
+    cause = f"{host} responded with {status} {code}".rstrip()
+    if message := " ".join(fields.get("Message", "").split())[:300].rstrip("."):
+        cause += f": {message}"
+    region = fields.get("Region") or response.headers.get("x-amz-bucket-region")
+    if region and (status == 301 or code == "AuthorizationHeaderMalformed"):
+        cause += f"; use the region {region[:50]} and its endpoint"
+    elif 300 <= status < 400:
+        cause += "; redirects are not followed, so use the final address"
+    elif code in _HINTS:
+        cause += f"; {_HINTS[code]}"
+    retryable = (
+        (status >= 500 and status != 501) or status in (408, 429) or code in _RETRYABLE_CODES
+    )
+    return OutboundError(cause, retryable=retryable, status=status, code=code)
