@@ -33,7 +33,7 @@ __all__ = ["Merge", "Side", "merge"]
 
 Side = Literal["mirror", "etcd"]
 
-_DECIDED_BY_OPERATOR: Final = (BUCKETS, IAM, "keys/", "rings/")
+_DECIDED_BY_OPERATOR: Final = (BUCKETS, IAM, "keys/", "rings/", "targets/")
 _ASSIGNMENTS: Final[RecordCodec[tuple[LeaderAssignment, ...]]] = RecordCodec(
     tuple[LeaderAssignment, ...], version=1
 )

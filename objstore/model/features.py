@@ -22,6 +22,7 @@ __all__ = [
     "FEATURES",
     "LIFECYCLE",
     "OBJECT_LOCK",
+    "OUTBOUND_TARGETS",
     "SPREAD_BUCKETS",
     "SUPPORTED_LEVEL",
     "Feature",
@@ -81,7 +82,11 @@ ENCRYPTION: Final = Feature(
     ("ObjectVersion.encryption", "Upload.encryption", "Part.salt", "?encryption"),
 )
 
+OUTBOUND_TARGETS: Final = Feature("outbound targets", 2, ())
+"""The control-store items below `targets/`, which the backups of older releases omit."""
+
 FEATURES: Final = (
+    OUTBOUND_TARGETS,
     SPREAD_BUCKETS,
     OBJECT_LOCK,
     LIFECYCLE,

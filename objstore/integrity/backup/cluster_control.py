@@ -23,10 +23,11 @@ from objstore.placement import DATA_PARTITIONS, ONE_ZONE, Member, Ring, assign
 from objstore.replication.data_rings import DataRings
 from objstore.service.iam.records import PREFIX as IAM
 from objstore.service.registry import BUCKETS, configuration_prefix
+from objstore.service.targets import TARGETS
 
 __all__ = ["ControlExport", "write_control"]
 
-_SAVED_PREFIXES: Final = (IAM, MASTER_KEYS, "shares/", "console/ended/", "console/growth/")
+_SAVED_PREFIXES: Final = (IAM, MASTER_KEYS, TARGETS, "shares/", "console/ended/", "console/growth/")
 """Besides buckets and the feature level. All other items describe the cluster's nodes, drives and jobs."""
 _BUCKET: Final = RecordCodec(BucketRecord, version=1)
 

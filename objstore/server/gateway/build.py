@@ -55,6 +55,7 @@ from objstore.service.locking_catalog import lock_events, with_object_lock
 from objstore.service.ports import DataStore, Ids
 from objstore.service.registry import BucketRegistry
 from objstore.service.spread_writes import with_spread_writes
+from objstore.service.targets import TargetRegistry
 
 __all__ = ["Gateway", "GatewayParts", "open_gateway"]
 
@@ -101,6 +102,10 @@ class Gateway(Struct, frozen=True):
     keys: KeyService
     parts: GatewayParts
     instruments: Instruments
+
+    @property
+    def targets(self) -> TargetRegistry:
+        return self.services.targets
 
     def application(self, settings: Settings, pages: Asgi) -> NodeApp:
         """Return what the server runs, with the node's own pages."""
@@ -157,6 +162,7 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
         control=parts.control,
         keys=keys,
         metrics=parts.metrics,
+        targets=TargetRegistry(parts.control, sealer),
     )
     refused = DenialLog(directory, parts.clock)
     edge = _edge(parts, registry, identities, refused)

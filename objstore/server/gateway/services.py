@@ -39,6 +39,7 @@ from objstore.service.quota import QuotaService
 from objstore.service.reading import ObjectReader
 from objstore.service.registry import BucketRegistry
 from objstore.service.tagging import TaggingService
+from objstore.service.targets import TargetRegistry
 from objstore.service.unset import UnsetService
 
 __all__ = ["Services"]
@@ -62,7 +63,9 @@ class Services:
         control: ControlStore,
         keys: KeyService,
         metrics: Metrics,
+        targets: TargetRegistry,
     ) -> None:
+        self.targets = targets
         ingest = Ingest(
             data,
             inline_bytes_max=settings.storage.inline_bytes_max,
