@@ -14,7 +14,17 @@ from objstore.server.gateway.services import Services
 
 
 def services():
-    parts = ("registry", "catalog", "data", "ids", "hash_pool", "principals", "control", "keys", "targets")
+    parts = (
+        "registry",
+        "catalog",
+        "data",
+        "ids",
+        "hash_pool",
+        "principals",
+        "control",
+        "keys",
+        "targets",
+    )
     return Services(Settings(), metrics=Metrics(), **dict.fromkeys(parts))
 
 
