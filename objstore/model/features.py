@@ -96,6 +96,11 @@ FEATURES: Final = (
         2,
         ("ApplySettings", "BucketRecord.settings_revision", "BucketRecord.settings_applied"),
     ),
+    Feature(
+        "merged versions",
+        2,
+        ("MergeVersion", "ObjectVersion.origin", "CompleteUpload.provenance"),
+    ),
     Feature("key rotation", 2, ("RewrapKey",)),
     Feature("object attribute updates", 2, ("UpdateAttributes",)),
     Feature("separately stored bucket configurations", 2, ("BucketRecord.configurations",)),

@@ -40,7 +40,10 @@ BucketId = NewType("BucketId", bytes)
 ObjectKey = NewType("ObjectKey", bytes)
 """1 to 1,024 bytes of valid UTF-8, never normalised (s3 rules 1.2.4 to 1.2.8)."""
 VersionId = NewType("VersionId", str)
-"""32 hex digits, or `NULL_VERSION` for what was written while versioning was not enabled."""
+"""32 hex digits, or `NULL_VERSION` for what was written while versioning was not enabled.
+
+Imported versions keep the IDs of other stores: UUIDs (MinIO), or 31 to 32 URL-safe characters (AWS, Ceph).
+"""
 UploadId = NewType("UploadId", str)
 """Hex of a `DataId`: sorts by initiation, as ListMultipartUploads wants (s3 rule 5.5.1)."""
 DataId = NewType("DataId", bytes)
@@ -65,7 +68,9 @@ _RESERVED_PREFIXES = ("xn--", "sthree-", "amzn-s3-demo-")
 _RESERVED_SUFFIXES = ("-s3alias", "--ol-s3", ".mrap", "--x-s3", "--table-s3")
 
 _UPLOAD_ID = re.compile(r"[0-9a-f]{32}", re.ASCII)
-_VERSION_ID = re.compile(rf"{NULL_VERSION}|[0-9a-f]{{32}}", re.ASCII)
+_VERSION_ID = re.compile(
+    rf"{NULL_VERSION}|[\w.-]{{31,32}}|[0-9a-f]{{8}}(?:-[0-9a-f]{{4}}){{3}}-[0-9a-f]{{12}}", re.ASCII
+)
 
 _STAMP_BYTES = 6
 

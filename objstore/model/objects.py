@@ -22,6 +22,7 @@ import msgspec
 from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
 from objstore.model.encryption import Encryption
 from objstore.model.instant import Instant
+from objstore.model.merge import Origin, Provenance
 from objstore.model.names import (
     AccountId,
     BucketId,
@@ -60,6 +61,7 @@ __all__ = [
     "Versioning",
     "new_upload",
     "new_version",
+    "with_provenance",
 ]
 
 UserMetadata: TypeAlias = tuple[tuple[str, str], ...]
@@ -218,11 +220,12 @@ class ObjectVersion(msgspec.Struct, frozen=True, array_like=True):
     tags: Tags = ()
     storage_class: str = "STANDARD"
     sequence: int = 0
-    """Position in the order of commits of its partition; larger is newer. Given by the catalogue."""
+    """Position in the history of its key; larger is newer. The catalog assigns it, and a merge may lower it."""
     acl: str = ""
     """Name of its access control list (`objstore.s3.acl`); empty = the owner alone."""
     lock: ObjectLock | None = None
     encryption: Encryption | None = None
+    origin: Origin | None = None
 
 
 class Part(msgspec.Struct, frozen=True, array_like=True):
@@ -294,6 +297,17 @@ def new_version(  # noqa: PLR0913 - the fields of the record
         acl=attributes.acl,
         lock=attributes.lock,
         encryption=attributes.encryption,
+    )
+
+
+def with_provenance(version: ObjectVersion, provenance: Provenance) -> ObjectVersion:
+    """Return a new version with the identity that it had in another store."""
+    return msgspec.structs.replace(
+        version,
+        version_id=provenance.version_id,
+        last_modified=provenance.last_modified,
+        etag="" if version.is_delete_marker else provenance.etag or version.etag,
+        origin=Origin(provenance.is_replica),
     )
 
 

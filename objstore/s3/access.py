@@ -41,6 +41,7 @@ __all__ = [
 ]
 
 _PUBLIC: Final = Access.PUBLIC
+_BATCHES: Final = ("DeleteObjects", "MergeVersions")
 _ACCOUNT_ID: Final = re.compile(r"[0-9]{12}", re.ASCII)
 
 
@@ -63,7 +64,7 @@ def authorise(asked: AuthorizationContext) -> None:
         _require_administrator(asked.caller)
     if is_unrestricted(asked.caller, asked.bucket):
         return
-    is_judged_by_key = asked.operation.name == "DeleteObjects" and asked.key is None
+    is_judged_by_key = asked.operation.name in _BATCHES and asked.key is None
     if is_judged_by_key and (asked.caller.has_limits or _may_let_in(asked.bucket)):
         return  # later (s3 rule 7.4.7), unless nothing could let the caller in anyway
     for action in actions_of(asked):

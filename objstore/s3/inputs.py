@@ -12,6 +12,7 @@ import msgspec
 
 from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
 from objstore.model.encryption import CustomerKey, EncryptionRequest
+from objstore.model.merge import Provenance
 from objstore.model.names import BucketName, ObjectKey, UploadId, VersionId
 from objstore.model.object_lock import ObjectLock
 from objstore.model.objects import (
@@ -164,6 +165,7 @@ class PutObjectInput(msgspec.Struct, frozen=True, gc=False):
     key: ObjectKey
     new: NewObject
     conditions: Conditions = _NO_CONDITIONS
+    provenance: Provenance | None = None
 
 
 class PostObjectInput(msgspec.Struct, frozen=True, gc=False):
@@ -226,6 +228,7 @@ class DeleteObjectInput(msgspec.Struct, frozen=True, gc=False):
     conditions: Conditions = _NO_CONDITIONS
     bypass_governance: bool | None = None
     """None without the header."""
+    provenance: Provenance | None = None
 
 
 class DeleteEntry(msgspec.Struct, frozen=True, gc=False):
@@ -289,6 +292,8 @@ class CreateMultipartUploadInput(msgspec.Struct, frozen=True, gc=False):
     checksum_algorithm: ChecksumAlgorithm | None = None
     checksum_type: ChecksumType | None = None
     conditions: Conditions = _NO_CONDITIONS
+    provenance: Provenance | None = None
+    """Only permits a retention period that has ended. The completion names the identity again."""
 
 
 class UploadPartInput(msgspec.Struct, frozen=True, gc=False):
@@ -333,6 +338,7 @@ class CompleteMultipartUploadInput(msgspec.Struct, frozen=True, gc=False):
     checksum_type: ChecksumType | None = None
     object_size: int | None = None
     sse: EncryptionRequest | None = None
+    provenance: Provenance | None = None
 
 
 class AbortMultipartUploadInput(msgspec.Struct, frozen=True, gc=False):

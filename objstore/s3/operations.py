@@ -13,6 +13,7 @@ from typing import Final
 import msgspec
 
 from objstore.model.errors import NotImplementedByStore, check
+from objstore.s3 import merge_batch
 from objstore.s3.configurations import KINDS
 from objstore.s3.control import CONTROL_OPERATIONS
 from objstore.s3.decode import DECODERS
@@ -86,6 +87,15 @@ OPERATIONS_BESIDE_THE_MODEL: Final[tuple[Operation, ...]] = (
         Access.OWNER,
         body=BodyKind.XML,
         handler="put_bucket_quota",
+    ),
+    row(
+        "MergeVersions",
+        f"POST /B?{merge_batch.SUBRESOURCE}",
+        "s3:ReplicateObject",
+        Access.WRITE,
+        body=BodyKind.TEXT,
+        body_bytes_max=merge_batch.BATCH_BYTES_MAX,
+        handler="merge_versions",
     ),
     # For `/B/K` as well; whatever the query says belongs to the request that will follow.
     row(

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from objstore.model.limits import COMPLETE_XML_BYTES_MAX
+from objstore.s3.merge import MERGE_HEADERS
 from objstore.s3.operation import Access, BodyKind, Further, Operation, row
 
 __all__ = ["BYPASS", "GRANTS", "OBJECT_OPERATIONS", "WITH_NEW_OBJECT"]
@@ -36,6 +37,7 @@ WITH_NEW_OBJECT: Final = (
 """What may come with the object (s3 rule 6.3.10)."""
 _IF_MATCH: Final = Further("s3:GetObject", ("if-match",))
 """The result of such a write reveals whether the object exists and has that ETag."""
+_MERGE: Final = Further("s3:ReplicateObject", MERGE_HEADERS)
 _READ: Final = Further("s3:GetObject", version_action="s3:GetObjectVersion")
 
 _PARAMETERS_OF_READS = (
@@ -58,7 +60,7 @@ OBJECT_OPERATIONS: Final[tuple[Operation, ...]] = (
         "s3:DeleteObject",
         WRITE,
         version_action="s3:DeleteObjectVersion",
-        further=(BYPASS,),
+        further=(BYPASS, Further("s3:ReplicateDelete", MERGE_HEADERS)),
         parameters="versionId",
         success_status=204,
         handler="delete_object",
@@ -97,7 +99,7 @@ OBJECT_OPERATIONS: Final[tuple[Operation, ...]] = (
         body=XML,
         body_bytes_max=COMPLETE_XML_BYTES_MAX,
         late_errors=True,
-        further=(_IF_MATCH,),
+        further=(_IF_MATCH, _MERGE),
         handler="complete_multipart_upload",
     ),
     row(
@@ -118,7 +120,7 @@ OBJECT_OPERATIONS: Final[tuple[Operation, ...]] = (
         WRITE,
         body=STREAM,
         handler="put_object",
-        further=(*WITH_NEW_OBJECT, _IF_MATCH),
+        further=(*WITH_NEW_OBJECT, _IF_MATCH, _MERGE),
     ),
     row(
         "UploadPart",
@@ -298,7 +300,7 @@ OBJECT_OPERATIONS: Final[tuple[Operation, ...]] = (
         "POST /B/K?uploads",
         "s3:PutObject",
         WRITE,
-        further=WITH_NEW_OBJECT,
+        further=(*WITH_NEW_OBJECT, _MERGE),
         handler="create_multipart_upload",
     ),
 )

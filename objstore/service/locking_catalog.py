@@ -15,6 +15,7 @@ from objstore.metadata.state_machine.commands import (
     CommandResult,
     CompleteUpload,
     DeleteVersion,
+    MergeVersion,
     PutVersion,
     SetRetention,
 )
@@ -84,7 +85,8 @@ class _LockingCatalog:
     async def _write(
         self, bucket: BucketRecord, key: ObjectKey, command: PutVersion | CompleteUpload
     ) -> CommandResult:
-        start = (await self._trusted_time()).latest
+        now = await self._trusted_time()
+        start = now.earliest if type(command) is MergeVersion else now.latest
         return await self._catalog.submit(bucket, key, replace(command, trusted_at=start))
 
     async def _release(

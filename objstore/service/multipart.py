@@ -154,6 +154,7 @@ class MultipartService:
             checksum_type=request.checksum_type,
             object_size=request.object_size,
             quota=call.bucket.quota,
+            provenance=request.provenance,
         )
         done, encryption = await self._completer.complete(call.bucket, upload, command, request.sse)
         return CompleteMultipartUploadOutput(

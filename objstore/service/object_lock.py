@@ -122,7 +122,9 @@ class ObjectLockService:
         checks: dict[str, _Handler] = {
             "post_object": lambda call, request: _check_new(call, request.put.new),
             "copy_object": lambda call, request: _check_new(call, request.destination.new),
-            "create_multipart_upload": lambda call, request: _check_new(call, request.new),
+            "create_multipart_upload": lambda call, request: _check_new(
+                call, request.new, is_merge=request.provenance is not None
+            ),
             "upload_part": self._check_part,
             "set_bucket_configuration": self._check_versioning,
         }
@@ -145,7 +147,7 @@ class ObjectLockService:
 
     async def _check_put(self, call: Call, request: PutObjectInput) -> None:
         if request.new.lock is not None:
-            await _check_new(call, request.new)
+            await _check_new(call, request.new, is_merge=request.provenance is not None)
         if self._requires_checksums and _lacks_checksum(call):
             await self._reject_if_locked(call, request.new.lock, "Put Object")
 
@@ -191,12 +193,13 @@ def _checked(check: _Handler, handler: _Handler) -> _Handler:
     return checked
 
 
-async def _check_new(call: Call, new: NewObject) -> None:
+async def _check_new(call: Call, new: NewObject, *, is_merge: bool = False) -> None:
     if new.lock is None:
         return
     if not has_object_lock(call.bucket):
         raise BadRequestError("Bucket is missing ObjectLockConfiguration")
-    _require_future(call, new.lock.retention, UNTIL_HEADER)
+    if not is_merge:
+        _require_future(call, new.lock.retention, UNTIL_HEADER)
 
 
 def _require_future(call: Call, retention: Retention | None, name: str) -> None:

@@ -6,7 +6,7 @@ rules are evaluated again once that is available.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from typing import Any, Final, cast
 
@@ -99,6 +99,23 @@ class Permits:
         """See `Permission`."""
         asked = replace(self._asked, key=key, version_id=version_id, entry_etag=etag)
         await self._ask(authorise, asked)
+
+    async def to_run(
+        self, operation: str, key: ObjectKey, version_id: str | None, headers: Mapping[str, str]
+    ) -> Permits:
+        """See `Permission`."""
+        request = self._asked.request
+        shared = {n: v for n, v in request.headers.items() if not n.startswith("x-amz-")}
+        asked = replace(
+            self._asked,
+            operation=OPERATIONS_BY_NAME[operation],
+            key=key,
+            version_id=version_id,
+            request=replace(request, key=key, headers={**headers, **shared}),
+        )
+        permits = Permits(asked, self._find_version)
+        await permits._ask(judge, asked)
+        return permits
 
     async def to_copy(
         self, bucket: BucketRecord, key: ObjectKey, version_id: VersionId | None

@@ -199,6 +199,16 @@ class Permission(Protocol):
         """Judge the operation on one of many keys that a document names (s3 rule 7.4.7)."""
         ...
 
+    async def to_perform(self, action: str) -> None:
+        """Authorize one lower-case action on the request's target."""
+        ...
+
+    async def to_run(
+        self, operation: str, key: ObjectKey, version_id: str | None, headers: Mapping[str, str]
+    ) -> Permission:
+        """Authorize an entry of a batch like the single request with these headers, and return that request's checks."""
+        ...
+
     async def to_copy(
         self, bucket: BucketRecord, key: ObjectKey, version_id: VersionId | None
     ) -> None:

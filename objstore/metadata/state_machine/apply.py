@@ -40,6 +40,7 @@ from objstore.metadata.state_machine.commands import (
     DropShard,
     FenceShard,
     ForgetGarbage,
+    MergeVersion,
     MoveShards,
     OpenShard,
     PostponeDue,
@@ -72,6 +73,7 @@ from objstore.metadata.state_machine.maintenance import (
     raise_fence,
     replace_extent,
 )
+from objstore.metadata.state_machine.merge import merge_version
 from objstore.metadata.state_machine.objects import (
     delete_key,
     delete_version,
@@ -118,6 +120,7 @@ _ON_SHARD: Final[
     FenceShard: fence_shard,
     UnfenceShard: unfence_shard,
     PutVersion: put_version,
+    MergeVersion: merge_version,
     DeleteKey: delete_key,
     DeleteVersion: delete_version,
     SetTags: set_tags,
@@ -160,4 +163,4 @@ def apply(
 def _adds_content(shard: BucketPartition, command: Command) -> bool:
     if type(command) is DeleteKey:
         return shard.versioning is not Versioning.UNSET
-    return type(command) in {PutVersion, CreateUpload, CompleteUpload}
+    return type(command) in {PutVersion, MergeVersion, CreateUpload, CompleteUpload}

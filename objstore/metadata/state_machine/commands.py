@@ -18,6 +18,7 @@ from objstore.model.bucket_settings import BucketSettings
 from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
 from objstore.model.encryption import Encryption, WrappedKey
 from objstore.model.instant import Instant
+from objstore.model.merge import Provenance
 from objstore.model.names import BucketId, DataId, ObjectKey, OpId, UploadId, VersionId
 from objstore.model.object_lock import Retention
 from objstore.model.objects import (
@@ -59,6 +60,7 @@ __all__ = [
     "ForgetGarbage",
     "Garbage",
     "LifecycleApplied",
+    "MergeVersion",
     "MoveShards",
     "OpenShard",
     "PostponeDue",
@@ -167,6 +169,17 @@ class PutVersion(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     quota: Quota | None = None
     trusted_at: Instant | None = None
     """The latest trusted time, at which a default retention period starts. Only set for a bucket with object lock."""
+
+
+class MergeVersion(PutVersion, frozen=True, array_like=True, tag=True, kw_only=True):
+    """Store a version or delete marker of another store with its own ID and date. Repeating it changes nothing. -> `Written`.
+
+    It has no conditions, and `trusted_at` is the earliest trusted time, as in `DeleteVersion`.
+    """
+
+    is_update: bool = False
+    """Whether it carries only tags and lock. An unknown version is then rejected with `NoSuchVersion`."""
+    bypass_governance: bool = False
 
 
 class DeleteKey(Command, frozen=True, array_like=True, tag=True, kw_only=True):
@@ -290,6 +303,8 @@ class CompleteUpload(Command, frozen=True, array_like=True, tag=True, kw_only=Tr
     quota: Quota | None = None
     trusted_at: Instant | None = None
     """As in `PutVersion`."""
+    provenance: Provenance | None = None
+    """Makes the completion a merge, as `MergeVersion` does for a single write."""
 
 
 class AbortUpload(Command, frozen=True, array_like=True, tag=True, kw_only=True):
@@ -493,9 +508,10 @@ AnyCommand: TypeAlias = (
     | AdvanceVersioning
     | ApplySettings
     | RewrapKey
+    | MergeVersion
 )
 """Every command there is: what a proposal may hold."""
-GROWING: Final = (PutVersion, PutPart, CreateUpload, SetTags, UpdateAttributes)
+GROWING: Final = (PutVersion, MergeVersion, PutPart, CreateUpload, SetTags, UpdateAttributes)
 """Commands that are refused while there still is room for those that make some."""
 COMMAND_BYTES: Final = 512
 """What a command weighs in a queue without its inline bytes."""
@@ -503,7 +519,7 @@ COMMAND_BYTES: Final = 512
 
 def weight_of(command: Command) -> int:
     """Return what a command weighs in a queue, in bytes."""
-    if type(command) is PutVersion:
+    if isinstance(command, PutVersion):
         body = command.version.body
     elif type(command) is PutPart:
         body = command.part.body

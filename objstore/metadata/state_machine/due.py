@@ -81,7 +81,7 @@ def update_due_index(
     elif kind is AbortUpload or kind is CompleteUpload:
         state.remove_due(shard, command.key, UPLOAD, command.upload_id)
     if isinstance(result, Written | Deleted | CompletedUpload):
-        key = command.version.key if kind is PutVersion else command.key
+        key = command.version.key if isinstance(command, PutVersion) else command.key
         schedule = KeySchedule(state, shard, key)
         if schedule.rules is not None:
             schedule.schedule_changed(result.version_id or NULL_VERSION)

@@ -20,10 +20,12 @@ from objstore.metadata.state_machine.commands import (
     CompleteUpload,
     CreateUpload,
     Done,
+    MergeVersion,
     PutPart,
 )
 from objstore.metadata.state_machine.completion import judge_completion
 from objstore.metadata.state_machine.encryption import check_encryption
+from objstore.metadata.state_machine.merge import merge_version
 from objstore.metadata.state_machine.object_lock import check_lockable
 from objstore.metadata.state_machine.objects import (
     check_fence,
@@ -39,7 +41,14 @@ from objstore.metadata.state_machine.state import BucketPartition, CatalogState
 from objstore.model.errors import ConditionalRequestConflict, NoSuchUpload, QuotaExceeded
 from objstore.model.instant import Instant
 from objstore.model.limits import DONE_UPLOAD_KEPT_MS
-from objstore.model.objects import Conditions, ExtentBody, InlineBody, Upload, new_version
+from objstore.model.objects import (
+    Conditions,
+    ExtentBody,
+    InlineBody,
+    Upload,
+    new_version,
+    with_provenance,
+)
 
 __all__ = ["abort_upload", "complete_upload", "create_upload", "put_part"]
 
@@ -128,10 +137,6 @@ def complete_upload(
     judge(command.conditions, current, command.key)
     _judge_race(command, is_touched=row.is_touched)
     judge_quota_of_upload(state, shard, command, current)
-    # Writes begin here.
-    if completion.unlisted:
-        state.remove_parts(shard, command.upload_id, numbers=completion.unlisted, since=command.at)
-    _close(state, shard, row.upload, sum(head.size for head in heads))
     version = new_version(
         command.key,
         command.version_id,
@@ -142,11 +147,23 @@ def complete_upload(
         body=completion.body,
         checksum=completion.checksum,
     )
-    written = install(
+    # Writes begin here, except that a merge can still be rejected.
+    written = None
+    if command.provenance is not None:
+        version = with_provenance(version, command.provenance)
+        merge = MergeVersion(
+            op_id=command.op_id, at=command.at, bucket_id=command.bucket_id, version=version
+        )
+        written = merge_version(state, shard, merge)
+        state.save_shard(shard)
+    if completion.unlisted:
+        state.remove_parts(shard, command.upload_id, numbers=completion.unlisted, since=command.at)
+    _close(state, shard, row.upload, sum(head.size for head in heads))
+    written = written or install(
         state, shard, version, current=current, at=command.at, trusted_at=command.trusted_at
     )
     result = CompletedUpload(
-        etag=completion.etag,
+        etag=version.etag,
         size=completion.size,
         checksum=completion.checksum if row.upload.encryption is None else None,
         version_id=written.version_id,

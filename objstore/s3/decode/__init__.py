@@ -24,6 +24,7 @@ from objstore.s3.decode import (
     settings,
     tags,
 )
+from objstore.s3.merge_batch import MergeBatch, decode_batch
 from objstore.s3.request import S3Request
 
 __all__ = ["DECODERS", "Decoder", "OperationInput"]
@@ -60,6 +61,7 @@ OperationInput: TypeAlias = (
     | inputs.UpdateObjectEncryptionInput
     | inputs.UploadPartCopyInput
     | inputs.UploadPartInput
+    | MergeBatch
 )
 
 Decoder: TypeAlias = Callable[[S3Request, Any], OperationInput]
@@ -98,6 +100,7 @@ DECODERS: Final[Mapping[str, Decoder]] = {
     "ListObjectsV2": listing.list_objects,
     "ListParts": multipart.list_parts,
     "ListTagsForResource": buckets.bucket_input,
+    "MergeVersions": decode_batch,
     "PostObject": objects.post_object,
     "PreflightRequest": cors.preflight,
     "PutBucketAcl": settings.put_acl,

@@ -33,6 +33,7 @@ from objstore.s3.inputs import (
     UploadPartCopyInput,
     UploadPartInput,
 )
+from objstore.s3.merge import provenance_of
 from objstore.s3.request import Headers, S3Request
 from objstore.s3.xml import Element
 
@@ -66,6 +67,7 @@ def create_multipart_upload(
         checksum_algorithm=algorithm,
         checksum_type=checksum_type,
         conditions=write_conditions(headers),
+        provenance=provenance_of(headers),
     )
 
 
@@ -135,6 +137,7 @@ def complete_multipart_upload(
         checksum_type=checksum_type_of(headers),
         object_size=_object_size(headers),
         sse=encryption_request(headers),
+        provenance=provenance_of(headers),
     )
 
 

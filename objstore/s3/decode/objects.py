@@ -48,6 +48,7 @@ from objstore.s3.inputs import (
     PostObjectInput,
     PutObjectInput,
 )
+from objstore.s3.merge import MERGE_HEADERS, provenance_of
 from objstore.s3.metadata import system_metadata, user_metadata
 from objstore.s3.object_lock import bypass_of
 from objstore.s3.ranges import parse
@@ -108,8 +109,9 @@ def put_object(request: S3Request, _document: Element | None) -> PutObjectInput:
         new = NewObject(system_metadata(headers), user_metadata(headers))
         return PutObjectInput(bucket_of(request), key_of(request), new)
     refusals.refuse(headers, refusals.WRITE_HEADERS)
+    new, conditions = new_object(headers), write_conditions(headers)
     return PutObjectInput(
-        bucket_of(request), key_of(request), new_object(headers), write_conditions(headers)
+        bucket_of(request), key_of(request), new, conditions, provenance_of(headers)
     )
 
 
@@ -224,6 +226,8 @@ def copy_object(request: S3Request, _document: Element | None) -> CopyObjectInpu
     """Read CopyObject (s3 rule 4.9)."""
     headers = request.headers
     refusals.refuse(headers, refusals.WRITE_HEADERS)
+    if provenance_of(headers) is not None:
+        raise refusals.not_implemented(MERGE_HEADERS[0])
     replaces_metadata = _replaces(headers, "metadata")
     replaces_tags = _replaces(headers, "tagging")
     new = new_object(headers, takes_metadata=replaces_metadata, takes_tags=replaces_tags)
@@ -265,6 +269,7 @@ def delete_object(request: S3Request, _document: Element | None) -> DeleteObject
         version_id,
         delete_conditions(headers, version_id),
         bypass_of(headers),
+        provenance_of(headers),
     )
 
 

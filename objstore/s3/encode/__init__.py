@@ -21,6 +21,7 @@ from objstore.s3.encode import (
     quota,
     settings,
 )
+from objstore.s3.merge_batch import encode_outcomes
 from objstore.s3.reply import Reply
 from objstore.s3.request import S3Request
 from objstore.s3.unset import DELETES_OF_NOTHING, UNSET_SETTINGS
@@ -64,6 +65,7 @@ ENCODERS: Final[Mapping[str, Encoder]] = {
     "ListObjectsV2": listing.list_objects,
     "ListParts": multipart.list_parts,
     "ListTagsForResource": objects.resource_tags,
+    "MergeVersions": encode_outcomes,
     "PostObject": objects.post_object,
     "PreflightRequest": cors.preflight,
     "PutBucketAcl": objects.done,

@@ -30,6 +30,7 @@ from objstore.service.iam.principals import PrincipalIds
 from objstore.service.ingest import Ingest
 from objstore.service.lifecycle import LifecycleService
 from objstore.service.listing import ListingService
+from objstore.service.merge import MergeService
 from objstore.service.multipart import MultipartService
 from objstore.service.object_encryption import ObjectEncryptionService
 from objstore.service.object_lock import ObjectLockService
@@ -100,7 +101,9 @@ class Services:
             transition_bytes_min=settings.s3.lifecycle_min_transition_bytes,
         )
         self.uploads = MultipartService(catalog, ingest, sources, ids, data_keys)
+        self._merges = MergeService(catalog, ingest, ids, data_keys, hash_pool)
         self._all: tuple[object, ...] = (
+            self._merges,
             self.buckets,
             BucketAccessService(registry, principals),
             ObjectService(catalog, ingest, reader, ids, data_keys),
@@ -129,4 +132,4 @@ class Services:
                 f"{row.name} names handler {row.handler}, which {len(methods)} services have",
             )
             found[row.handler] = methods[0]
-        return self._locks.with_checks(found)
+        return self._locks.with_checks(self._merges.with_merges(found))

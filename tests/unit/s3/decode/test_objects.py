@@ -219,9 +219,9 @@ def test_part_number_and_range_exclude_each_other(decode):
         ("", "Version id cannot be the empty string"),
         ("latest", "Invalid version id specified"),
         ("Null", "Invalid version id specified"),
-        ("0" * 31, "Invalid version id specified"),
+        ("0" * 30, "Invalid version id specified"),
         ("0" * 33, "Invalid version id specified"),
-        ("0" * 31 + "G", "Invalid version id specified"),
+        ("0" * 31 + "!", "Invalid version id specified"),
         ("0" * 32 + "\n", "Invalid version id specified"),
     ],
 )

@@ -1,0 +1,274 @@
+"""The merge of a version from another store into the history of its key. Import and bucket replication use it. Pure.
+
+A history is ordered by (last-modified time, version ID). Local writes fit that order, because each is dated after the newest
+version of its key. Rows are stored by sequence number, so a version that belongs in the middle needs a free number there.
+
+Making room only ever lowers sequence numbers. The sweep reads a key from its highest number down, and would miss a row that
+moved up past its position.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from objstore.metadata.state_machine.commands import MergeVersion, Written
+from objstore.metadata.state_machine.due import KeySchedule
+from objstore.metadata.state_machine.encryption import check_encryption
+from objstore.metadata.state_machine.object_lock import check_lockable, with_default_retention
+from objstore.metadata.state_machine.objects import (
+    _finish,
+    _forget,
+    _released_body,
+    check_fence,
+    has_lost_shards,
+    is_same_write,
+    judge_quota,
+    key_text,
+)
+from objstore.metadata.state_machine.records import (
+    EMPTY_INLINE,
+    RepairItem,
+    VersionRow,
+    version_of,
+    version_row,
+)
+from objstore.metadata.state_machine.state import BucketPartition, CatalogState
+from objstore.model.errors import BadRequestError, NoSuchVersion, ObjectLocked
+from objstore.model.instant import MS_PER_DAY, Instant
+from objstore.model.merge import NO_ORIGIN, Stamps, retention_rank
+from objstore.model.names import NULL_VERSION, ObjectKey, VersionId
+from objstore.model.object_lock import ObjectLock, may_replace
+from objstore.model.objects import ExtentBody, InlineBody, ObjectVersion, PartsBody, Versioning
+
+__all__ = ["find_row", "merge_version", "store_row"]
+
+_SPACING: Final = 2**24
+"""The distance between the sequence numbers of a key after room was made."""
+_STEP: Final = 2**10
+_NO_LOCK: Final = ObjectLock()
+
+
+def merge_version(state: CatalogState, shard: BucketPartition, command: MergeVersion) -> Written:
+    """Insert a version or delete marker. If its ID is known, merge only its tags and lock, and release the command's data."""
+    version = command.version
+    is_null = version.version_id == NULL_VERSION
+    if shard.versioning is Versioning.UNSET and (version.is_delete_marker or not is_null):
+        raise BadRequestError("Enable versioning on the bucket to store versions with their IDs.")
+    if version.last_modified > command.at + MS_PER_DAY:
+        raise BadRequestError("The version is dated more than a day ahead. Check the clocks.")
+    row = find_row(state, shard, version.key, version.version_id)
+    # Every store has its own null version of a key. The later one replaces the earlier one.
+    theirs = version.last_modified, version.etag
+    if row is None or (is_null and theirs > (row.last_modified, row.etag)):
+        if command.is_update:
+            raise NoSuchVersion(key=key_text(version.key), version_id=version.version_id)
+        return _written(shard, _insert(state, shard, command, row))
+    if not is_null or theirs == (row.last_modified, row.etag):
+        _merge_attributes(state, shard, command, row)
+    body = version.body
+    if type(body) is PartsBody:
+        state.remove_parts(shard, body.upload_id, numbers=None, since=command.at)
+    elif type(body) is ExtentBody and not is_same_write(row.record, body):
+        state.add_garbage(body.extent, command.at)
+    return _written(shard, row)
+
+
+def find_row(
+    state: CatalogState, shard: BucketPartition, key: ObjectKey, version_id: VersionId
+) -> VersionRow | None:
+    """Return a version or delete marker by its ID."""
+    current = state.current(shard, key)
+    if current is not None and current.version_id == version_id:
+        return current
+    return state.noncurrent(shard, key, version_id) if _has_noncurrents(shard) else None
+
+
+def store_row(state: CatalogState, shard: BucketPartition, row: VersionRow) -> None:
+    """Replace the row of an existing version."""
+    current = state.current(shard, ObjectKey(row.key))
+    if current is not None and current.version_id == row.version_id:
+        state.put_current(shard, row)
+    else:
+        state.put_noncurrent(shard, row)
+
+
+def _has_noncurrents(shard: BucketPartition) -> bool:
+    return bool(shard.usage.delete_markers) or shard.usage.versions != shard.usage.objects
+
+
+def _written(shard: BucketPartition, row: VersionRow) -> Written:
+    last_modified = Instant(row.last_modified)
+    return Written(VersionId(row.version_id), last_modified, shard.versioning, row.sequence)
+
+
+def _merge_attributes(
+    state: CatalogState, shard: BucketPartition, command: MergeVersion, row: VersionRow
+) -> None:
+    """Take each attribute that the other site changed later. Equal stamps are decided by value."""
+    other = command.version
+    theirs = (other.origin or NO_ORIGIN).stamps
+    if row.is_delete_marker or theirs == NO_ORIGIN.stamps:
+        return
+    stored = version_of(row)
+    origin = stored.origin or NO_ORIGIN
+    ours, lock, other_lock = origin.stamps, stored.lock or _NO_LOCK, other.lock or _NO_LOCK
+    tags_at, tags = ours.tags, stored.tags
+    if theirs.tags and (theirs.tags, other.tags) > (tags_at, tags):
+        tags_at, tags = theirs.tags, other.tags
+    hold_at, hold = ours.legal_hold, lock.legal_hold
+    if theirs.legal_hold and (theirs.legal_hold, bool(other_lock.legal_hold)) > (
+        hold_at,
+        bool(hold),
+    ):
+        hold_at, hold = theirs.legal_hold, other_lock.legal_hold
+    retention_at, retention = ours.retention, lock.retention
+    rank = retention_rank(other_lock.retention, theirs.retention)
+    if theirs.retention and rank > retention_rank(retention, retention_at):
+        retention_at, retention = theirs.retention, other_lock.retention
+    now, bypasses = command.trusted_at or Instant(0), command.bypass_governance
+    if not may_replace(lock.retention, retention, now, bypass_governance=bypasses):
+        raise ObjectLocked
+    new_lock = None if retention is None and hold is None else ObjectLock(retention, hold)
+    if new_lock is not None:
+        check_lockable(shard)
+    origin = replace(origin, stamps=Stamps(tags_at, retention_at, hold_at))
+    merged = replace(stored, tags=tags, lock=new_lock, origin=origin)
+    if merged != stored:
+        store_row(state, shard, version_row(merged, row.inline_id))
+
+
+def _insert(
+    state: CatalogState, shard: BucketPartition, command: MergeVersion, replaced: VersionRow | None
+) -> VersionRow:
+    version = _admitted(state, shard, command, replaced)
+    key, body = version.key, version.body
+    lost = None if replaced is None else _released_body(shard, replaced, command.trusted_at)
+    newer, older = _neighbors(state, shard, version)
+    # A damaged record fails the command here, before its first write.
+    moves = _respaced(state, shard, key) if _is_tight(newer, older) else []
+    # Writes begin here.
+    current = state.current(shard, key)
+    if current is not None and newer is None:
+        state.remove_current(shard, key)
+        shard.usage.objects -= 1
+        state.put_noncurrent(shard, current)
+    for before, after in moves:
+        state.remove_noncurrent(shard, before)
+        state.put_noncurrent(shard, after)
+        newer, older, replaced = (
+            after if row == before else row for row in (newer, older, replaced)
+        )
+    if replaced is not None:
+        state.remove_noncurrent(shard, replaced)
+        _forget(state, shard, replaced, lost, command.at)
+    inline = body.data if type(body) is InlineBody else b""
+    final = replace(
+        version, sequence=_sequence(state, newer, older), body=EMPTY_INLINE if inline else body
+    )
+    row = version_row(final, state.add_inline(inline) if inline else None)
+    _add(state, shard, row, is_latest=newer is None)
+    _finish(state, shard, key)
+    if type(body) is ExtentBody and has_lost_shards(body.extent):
+        item = RepairItem(command.at, shard.bucket_id, key, version.version_id, None, body.extent)
+        state.put_repair(shard, item)
+    _reschedule(state, shard, version, moves, older)
+    return row
+
+
+def _admitted(
+    state: CatalogState, shard: BucketPartition, command: MergeVersion, replaced: VersionRow | None
+) -> ObjectVersion:
+    """Apply the checks of a new object, and return it with the bucket's default retention."""
+    version = command.version
+    if version.is_delete_marker:
+        return version
+    if type(version.body) is ExtentBody:
+        check_fence(state, version.body.extent)
+    is_upload = type(version.body) is PartsBody  # Checked when it was opened, and counted by parts.
+    if not is_upload:
+        check_encryption(shard.settings, version.encryption)
+    if command.quota is not None:
+        judge_quota(command.quota, shard, 0 if is_upload else version.size, replaced)
+    defaulted = with_default_retention(shard, version, version.last_modified)
+    return version if (version.origin or NO_ORIGIN).stamps.retention else defaulted
+
+
+def _add(state: CatalogState, shard: BucketPartition, row: VersionRow, *, is_latest: bool) -> None:
+    usage = shard.usage
+    if row.is_delete_marker:
+        usage.delete_markers += 1
+    else:
+        usage.versions += 1
+        usage.size_bytes += row.size
+    if is_latest and not row.is_delete_marker:
+        usage.objects += 1
+        state.put_current(shard, row)
+    else:
+        state.put_noncurrent(shard, row)
+
+
+def _neighbors(
+    state: CatalogState, shard: BucketPartition, version: ObjectVersion
+) -> tuple[VersionRow | None, VersionRow | None]:
+    """Return the rows directly after and before the version's place in the history."""
+    place = version.last_modified, version.version_id
+    current = state.current(shard, version.key)
+    if current is not None and (current.last_modified, current.version_id) <= place:
+        return None, current
+    newer, limit = current, 4
+    while _has_noncurrents(shard):
+        rows = state.newest_noncurrents(shard, version.key, limit)
+        for row in rows:
+            if (row.last_modified, row.version_id) <= place:
+                return newer, row
+            newer = row if newer is None or row.sequence < newer.sequence else newer
+        if len(rows) < limit:
+            break
+        limit *= 8
+    return newer, None
+
+
+def _is_tight(newer: VersionRow | None, older: VersionRow | None) -> bool:
+    return newer is not None and older is not None and newer.sequence - older.sequence == 1
+
+
+def _sequence(state: CatalogState, newer: VersionRow | None, older: VersionRow | None) -> int:
+    if newer is None:
+        return state.next_sequence()
+    if older is None:
+        return newer.sequence - _SPACING
+    # Versions mostly arrive oldest first, so most of the gap is left above the new one.
+    return older.sequence + min(_STEP, (newer.sequence - older.sequence) // 2)
+
+
+def _respaced(
+    state: CatalogState, shard: BucketPartition, key: ObjectKey
+) -> list[tuple[VersionRow, VersionRow]]:
+    """Return the rows that must move down to leave a gap below every version, each with its replacement, oldest first."""
+    current = state.current(shard, key)
+    above = None if current is None else current.sequence
+    moves = []
+    for row in state.newest_noncurrents(shard, key, 2**62):
+        above = row.sequence if above is None else min(row.sequence, above - _SPACING)
+        if above != row.sequence:
+            moved = replace(version_of(row), sequence=above)
+            moves.append((row, version_row(moved, row.inline_id)))
+    return moves[::-1]
+
+
+def _reschedule(
+    state: CatalogState,
+    shard: BucketPartition,
+    version: ObjectVersion,
+    moves: Sequence[tuple[VersionRow, VersionRow]],
+    older: VersionRow | None,
+) -> None:
+    """Update the lifecycle entries that `update_due_index` does not: moved rows, and the one that has a new successor."""
+    schedule = KeySchedule(state, shard, version.key)
+    if schedule.rules is not None:
+        for row in (*(after for _, after in moves), older):
+            if row is not None and row.version_id != version.version_id:
+                schedule.schedule_version(row)
