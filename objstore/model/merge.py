@@ -1,7 +1,7 @@
 """Versions that were first written in another store, and the rules by which two copies of a version converge. Pure.
 
 The tags, the retention and the legal hold of a version each carry the time of their last change. Merging keeps the greater
-value of each under a total order, so the result does not depend on the order of arrival (`docs/adr/0020-merge-by-origin-stamps.md`).
+value of each under a total order, so the result does not depend on the order of arrival.
 """
 
 from __future__ import annotations

@@ -35,6 +35,7 @@ from objstore.metadata.state_machine.object_lock import (
     check_removable,
     with_default_retention,
 )
+from objstore.metadata.state_machine.origin import with_stamps
 from objstore.metadata.state_machine.records import (
     EMPTY_INLINE,
     RepairItem,
@@ -314,7 +315,8 @@ def _update(
 ) -> Written:
     """Change fields of a version. Its ETag and modification time stay the same (s3 rule 3.6.3)."""
     row, is_current = _find(state, shard, command.key, command.version_id)
-    version = replace(version_of(row), **changes)
+    stored = version_of(row)
+    version = with_stamps(shard, stored, replace(stored, **changes), command.at)
     changed = version_row(version, row.inline_id)
     if is_current:
         state.put_current(shard, changed)

@@ -57,6 +57,7 @@ CONFIGURATIONS = [
 BUILT = [
     *("DeleteBucketPolicy", "GetBucketPolicy", "GetBucketPolicyStatus", "PutBucketPolicy"),
     *("GetBucketQuota", "PutBucketQuota"),
+    "MergeVersions",
     *("GetObjectLegalHold", "GetObjectRetention", "PutObjectLegalHold", "PutObjectRetention"),
     *("ListTagsForResource", "TagResource", "UntagResource"),
     "AbortMultipartUpload",
@@ -106,12 +107,12 @@ def test_the_table_is_sound() -> None:
     require_sound_table()
 
 
-def test_all_operations_of_the_model_and_seven_more_have_a_row() -> None:
-    """116 in the model, plus browser upload and preflight (s3 rule 1.5), tags by ARN, and quotas, which S3 does not have."""
+def test_all_operations_of_the_model_and_eight_more_have_a_row() -> None:
+    """116 in the model, plus browser upload and preflight (s3 rule 1.5), tags by ARN, quotas and merges, which S3 does not have."""
     scopes = [operation.scope for operation in OPERATIONS]
-    assert len(OPERATIONS) == len(OPERATIONS_BY_NAME) == 123
+    assert len(OPERATIONS) == len(OPERATIONS_BY_NAME) == 124
     assert scopes.count(Scope.SERVICE) == 3
-    assert scopes.count(Scope.BUCKET) == 83 + 7
+    assert scopes.count(Scope.BUCKET) == 83 + 8
     assert scopes.count(Scope.OBJECT) == 30
 
 
@@ -265,7 +266,7 @@ def test_an_operation_without_permission_cannot_be_built() -> None:
         ("DeleteObjects", "DeleteObject BypassGovernanceRetention DeleteObjectVersion"),
         (
             "PutObject",
-            "PutObject PutObjectAcl PutObjectTagging PutObjectRetention PutObjectLegalHold GetObject",
+            "PutObject PutObjectAcl PutObjectTagging PutObjectRetention PutObjectLegalHold GetObject ReplicateObject",
         ),
         ("UploadPartCopy", "PutObject GetObject GetObjectVersion"),
         ("UploadPart", "PutObject"),

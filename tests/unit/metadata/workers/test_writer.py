@@ -8,7 +8,13 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from objstore.metadata.state_machine.commands import AnyCommand, Command, Done, OpenShard
+from objstore.metadata.state_machine.commands import (
+    AnyCommand,
+    Command,
+    Done,
+    OpenShard,
+    PutVersion,
+)
 from objstore.metadata.workers.writer import RemoteWriter, register_writer
 from objstore.model.errors import PreconditionFailed, SlowDown, Unavailable
 from objstore.model.names import BucketId
@@ -47,7 +53,10 @@ PUT = CommandKit(BucketId(bytes(16))).put(b"k")
 
 def test_every_command_may_travel() -> None:
     """A command that is missing here works in one process and fails in another."""
-    assert set(typing.get_args(AnyCommand)) == set(Command.__subclasses__())
+    assert set(typing.get_args(AnyCommand)) == {
+        *Command.__subclasses__(),
+        *PutVersion.__subclasses__(),
+    }
 
 
 def test_commands_and_results_arrive_as_they_were(tmp_path) -> None:

@@ -1,0 +1,34 @@
+"""The replication state that local commands leave in a version. Pure."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from objstore.metadata.state_machine.state import BucketPartition
+from objstore.model.instant import Instant
+from objstore.model.merge import NO_ORIGIN, retention_rank
+from objstore.model.object_lock import ObjectLock, RetentionMode
+from objstore.model.objects import ObjectVersion
+
+__all__ = ["with_stamps"]
+
+
+def with_stamps(
+    shard: BucketPartition, old: ObjectVersion, new: ObjectVersion, at: Instant
+) -> ObjectVersion:
+    """Stamp the tags and lock that changed, later than any change that this site has seen, whatever its clock says."""
+    # Either one proves that every node of a cluster knows the field.
+    if old.origin is None and shard.settings is None:
+        return new
+    origin = old.origin or NO_ORIGIN
+    stamps, before, after = origin.stamps, old.lock or ObjectLock(), new.lock or ObjectLock()
+    if new.tags != old.tags:
+        stamps = replace(stamps, tags=max(at, stamps.tags + 1))
+    if after.legal_hold != before.legal_hold:
+        stamps = replace(stamps, legal_hold=max(at, stamps.legal_hold + 1))
+    if after.retention != before.retention:
+        last = stamps.retention
+        if after.retention is None or after.retention.mode is not RetentionMode.COMPLIANCE:
+            last = retention_rank(before.retention, last)[0]
+        stamps = replace(stamps, retention=max(at, last + 1))
+    return new if stamps == origin.stamps else replace(new, origin=replace(origin, stamps=stamps))
