@@ -108,7 +108,7 @@ def test_the_table_is_sound() -> None:
 
 
 def test_all_operations_of_the_model_and_eight_more_have_a_row() -> None:
-    """116 in the model, plus browser upload and preflight (s3 rule 1.5), tags by ARN, quotas and merges, which S3 does not have."""
+    """116 in the model, plus browser upload and preflight (s3 rule 1.5), tags by ARN, and our own quotas and merges."""
     scopes = [operation.scope for operation in OPERATIONS]
     assert len(OPERATIONS) == len(OPERATIONS_BY_NAME) == 124
     assert scopes.count(Scope.SERVICE) == 3
