@@ -48,6 +48,8 @@ class NodeApp:
         self._minio = minio or s3
         self._endpoints = endpoints
         self._names = names
+        self.websites: tuple[Callable[[MutableMapping[str, Any]], str | None], Asgi] | None = None
+        """With website domains: a function that returns the bucket of a website host, and the application for such hosts."""
 
     def __call__(
         self, scope: MutableMapping[str, Any], receive: Receive, send: Send
@@ -55,6 +57,8 @@ class NodeApp:
         # Not a coroutine, so that it adds no frame to the request.
         if scope["type"] != "http":
             raise RuntimeError(f"unexpected scope {scope['type']}")
+        if self.websites is not None and self.websites[0](scope) is not None:
+            return self.websites[1](scope, receive, send)
         raw_path: bytes = scope["raw_path"]
         if (raw_path != b"/" and not raw_path.startswith(_RESERVED)) or self._has_bucket(scope):
             return self.s3(scope, receive, send)

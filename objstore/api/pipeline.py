@@ -82,7 +82,7 @@ from objstore.service.objects import ObjectStream
 from objstore.service.permits import FindUpload, FindVersion, Permits
 from objstore.service.ports import Call
 
-__all__ = ["CALLER", "RECORD", "Handler", "Pipeline"]
+__all__ = ["CALLER", "RECORD", "Exchange", "Handler", "Pipeline"]
 
 Handler = Callable[[Call, Any], Awaitable[Any]]
 ExtraHeaders = Callable[[str, Call, Any, Any], Awaitable[HeaderPairs]]
@@ -152,9 +152,15 @@ class Pipeline:
         self.extra_headers: ExtraHeaders = _no_headers
         """Returns response headers that depend on the bucket's configurations."""
 
-    async def __call__(self, scope: MutableMapping[str, Any], receive: Receive, send: Send) -> None:
+    async def __call__(
+        self,
+        scope: MutableMapping[str, Any],
+        receive: Receive,
+        send: Send,
+        new_exchange: Callable[..., Exchange] | None = None,
+    ) -> None:
         started_s = self._clock.monotonic_s()
-        exchange = _Exchange(self, scope, receive, send)
+        exchange = (new_exchange or Exchange)(self, scope, receive, send)
         try:
             await exchange.serve()
         except StreamAborted as error:
@@ -196,7 +202,7 @@ class Pipeline:
         ]
 
 
-class _Exchange:
+class Exchange:
     """The state of one request in the pipeline."""
 
     __slots__ = (

@@ -209,6 +209,15 @@ class ListenSettings:
         default=(),
         flag="--domain",
     )
+    website_domains: tuple[str, ...] = _setting(
+        Kind.TEXTS,
+        "Domains for static websites on the S3 port: with `web.example.com`, the host `docs.web.example.com` serves the bucket "
+        "`docs`, and the host `web.example.com` serves the bucket of that name. With `*`, every host that is not a name of the "
+        "S3 API serves the bucket of its name.",
+        default=(),
+        flag="--website-domain",
+        danger="With `*`, S3 clients can use only IP addresses, names without dots, and the names in `domains` and `public_url`.",
+    )
     public_url: str = _setting(
         Kind.TEXT,
         "URL at which clients reach the server, if a proxy or NAT makes it differ from `address`. It is used in responses "

@@ -19,6 +19,7 @@ from objstore.config.addresses import parse_address, parse_network
 from objstore.config.kms import kms_problems
 from objstore.config.nodes import cluster_problems
 from objstore.config.settings import Secret, Settings, setting_rows
+from objstore.config.website import website_problems
 from objstore.model.limits import INLINE_BYTES_MAX, KIB, MIB
 from objstore.model.names import is_bucket_name
 from objstore.s3.public_policies import ACCESS_LEVELS
@@ -297,6 +298,7 @@ _RULES = (
     _proxies,
     _tls,
     _names,
+    website_problems,
     _buckets,
     _lifecycle,
     _limits,

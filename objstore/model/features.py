@@ -104,6 +104,8 @@ FEATURES: Final = (
     Feature("key rotation", 2, ("RewrapKey",)),
     Feature("object attribute updates", 2, ("UpdateAttributes",)),
     Feature("separately stored bucket configurations", 2, ("BucketRecord.configurations",)),
+    Feature("static websites", 2, ("?website",)),
+    Feature("request payment and acceleration", 2, ("?requestPayment", "?accelerate")),
     Feature("service accounts", 2, ("ServiceAccount",)),
     Feature("disabled groups", 2, ("Entity.is_disabled",)),
 )

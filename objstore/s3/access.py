@@ -25,6 +25,7 @@ from objstore.policy.statement import Policy, Question, Statement
 from objstore.s3.acl import WITH_LISTS, lists_of, owner_of, takes_acls
 from objstore.s3.auth_context import AuthorizationContext, Fact, FactAway, actions_of, resource_of
 from objstore.s3.operation import Access
+from objstore.s3.request_payment import require_payer
 
 __all__ = [
     "Refusal",
@@ -91,6 +92,8 @@ def _require(asked: AuthorizationContext, action: str) -> None:
     decision = decision_on(asked, action)
     if not decision.is_allowed:
         raise AccessDenied from Refusal(asked, action, decision)
+    if asked.bucket is not None and asked.bucket.configurations:
+        require_payer(asked.bucket, asked.caller.principal, asked.request)
 
 
 def about(

@@ -14,10 +14,8 @@ from typing import Final
 from msgspec import Struct
 
 from objstore.model.errors import (
-    MalformedXml,
     NoSuchConfiguration,
     NoSuchReplicationConfiguration,
-    NoSuchWebsiteConfiguration,
     NotFound,
 )
 from objstore.s3.xml import Element
@@ -53,15 +51,7 @@ def _list(get: str, root: str) -> UnsetSetting:
     return UnsetSetting(get, root=root, inner="<IsTruncated>false</IsTruncated>")
 
 
-def _is_owner_the_payer(document: Element) -> bool:
-    payer = document.text_of("Payer")
-    if payer not in {"BucketOwner", "Requester"}:
-        raise MalformedXml
-    return payer == "BucketOwner"
-
-
 UNSET_SETTINGS: Final[tuple[UnsetSetting, ...]] = (
-    UnsetSetting("GetBucketAccelerateConfiguration", root="AccelerateConfiguration"),
     _by_id("GetBucketAnalyticsConfiguration", "DeleteBucketAnalyticsConfiguration"),
     _list("ListBucketAnalyticsConfigurations", "ListBucketAnalyticsConfigurationResult"),
     _by_id(
@@ -84,14 +74,6 @@ UNSET_SETTINGS: Final[tuple[UnsetSetting, ...]] = (
     UnsetSetting(
         "GetBucketReplication", "DeleteBucketReplication", missing=NoSuchReplicationConfiguration
     ),
-    UnsetSetting(
-        "GetBucketRequestPayment",
-        root="RequestPaymentConfiguration",
-        inner="<Payer>BucketOwner</Payer>",
-        put="PutBucketRequestPayment",
-        is_in_force=_is_owner_the_payer,
-    ),
-    UnsetSetting("GetBucketWebsite", "DeleteBucketWebsite", missing=NoSuchWebsiteConfiguration),
 )
 
 EMPTY_DOCUMENTS: Final[Mapping[str, tuple[str, str]]] = {

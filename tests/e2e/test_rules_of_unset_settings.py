@@ -91,7 +91,6 @@ def test_rule_22_a_removal_has_nothing_to_remove(place, name):
 
 
 WRITES = {
-    "accelerate": b"<AccelerateConfiguration><Status>Enabled</Status></AccelerateConfiguration>",
     "analytics&id=x": b"<AnalyticsConfiguration><Id>x</Id></AnalyticsConfiguration>",
     "intelligent-tiering&id=x": b"<IntelligentTieringConfiguration/>",
     "inventory&id=x": b"<InventoryConfiguration/>",
@@ -99,8 +98,6 @@ WRITES = {
     "metrics&id=x": b"<MetricsConfiguration/>",
     "notification": b"<NotificationConfiguration><QueueConfiguration/></NotificationConfiguration>",
     "replication": b"<ReplicationConfiguration/>",
-    "requestPayment": b"<RequestPaymentConfiguration><Payer>Requester</Payer></RequestPaymentConfiguration>",
-    "website": b"<WebsiteConfiguration/>",
 }
 
 
@@ -119,7 +116,6 @@ def test_rule_22_a_write_of_what_is_not_built_stores_nothing(place, name):
 IN_FORCE = {
     "logging": b"<BucketLoggingStatus/>",
     "notification": b"<NotificationConfiguration/>",
-    "requestPayment": b"<RequestPaymentConfiguration><Payer>BucketOwner</Payer></RequestPaymentConfiguration>",
 }
 
 

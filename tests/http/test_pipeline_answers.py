@@ -150,7 +150,7 @@ def test_nothing_is_read_before_every_check_that_needs_no_body(run):
                 await web.ask("PUT", "/box/there", (), (("if-none-match", "*"),), BIG),
                 "PreconditionFailed",
             ),
-            (await web.ask("PUT", "/box", (("website", ""),), body=BIG), "NotImplemented"),
+            (await web.ask("PUT", "/box", (("abac", ""),), body=BIG), "NotImplemented"),
             (
                 await web.ask(
                     "PUT", "/box/k", (("tagging", ""),), (("content-md5", "x"),), b"<x/>"

@@ -13,10 +13,12 @@ from objstore.s3.operations import OPERATIONS, OPERATIONS_BESIDE_THE_MODEL, OPER
 __all__ = ["operations_page"]
 
 SUPPORTED: Final = "Supported"
+STORED_ONLY: Final = "Stored only"
 DEFAULT_ONLY: Final = "Default only"
 NOT_IMPLEMENTED: Final = "Not implemented"
 _MEANINGS: Final = {
     SUPPORTED: "The operation takes effect.",
+    STORED_ONLY: "The setting is validated, stored and read back as on S3, but changes nothing else.",
     DEFAULT_ONLY: "objstore lacks the feature and responds as S3 does where it is not configured. A request to enable it "
     "fails. Tools such as Terraform need these responses.",
     NOT_IMPLEMENTED: "The server responds with `501 NotImplemented` and the name of the operation.",
@@ -58,6 +60,8 @@ def _status(operation: Operation) -> str:
         return _status(OPERATIONS_BY_NAME[operation.superseded_by])
     if operation.handler is None:
         return NOT_IMPLEMENTED
+    if "accelerate" in operation.flags:
+        return STORED_ONLY
     has_no_effect = (
         operation.handler.endswith("_unset_setting") or operation.handler in _WITHOUT_EFFECT
     )

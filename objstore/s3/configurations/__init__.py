@@ -12,11 +12,23 @@ from objstore.s3.configurations.lifecycle import LIFECYCLE
 from objstore.s3.configurations.object_lock import OBJECT_LOCK
 from objstore.s3.configurations.ownership import OWNERSHIP_CONTROLS
 from objstore.s3.configurations.public_access_block import PUBLIC_ACCESS_BLOCK
+from objstore.s3.configurations.transfer_settings import ACCELERATE, REQUEST_PAYMENT
+from objstore.s3.configurations.website import WEBSITE
 
 __all__ = ["KINDS"]
 
 KINDS: Final[Mapping[str, ConfigurationKind[Any]]] = {
     kind.subresource: kind
-    for kind in (CORS, ENCRYPTION, LIFECYCLE, OBJECT_LOCK, OWNERSHIP_CONTROLS, PUBLIC_ACCESS_BLOCK)
+    for kind in (
+        CORS,
+        ENCRYPTION,
+        LIFECYCLE,
+        OBJECT_LOCK,
+        OWNERSHIP_CONTROLS,
+        PUBLIC_ACCESS_BLOCK,
+        ACCELERATE,
+        REQUEST_PAYMENT,
+        WEBSITE,
+    )
 }
 """By subresource."""

@@ -213,6 +213,7 @@ def _about(settings: Settings, scope: Scope, *, is_cluster: bool) -> dict[str, A
         "version": __version__,
         "region": settings.s3.region,
         "s3_url": _s3_address(settings, scope),
+        "website_domains": settings.listen.website_domains,
         "is_tls": settings.listen.tls_cert is not None,
         "is_dev": settings.dev,
         "operations": _BUILT,

@@ -22,6 +22,7 @@ from objstore.api.edge import Edge
 from objstore.api.minio_router import MinioRouter
 from objstore.api.pipeline import Pipeline
 from objstore.api.query_api import QueryApi
+from objstore.api.website import Websites
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.feature_level import FeatureGate
 from objstore.config.addresses import ANY_HOST, host_names, parse_address
@@ -33,6 +34,7 @@ from objstore.metadata.catalog import Catalog
 from objstore.model.instant import Clock
 from objstore.model.trusted_time import ReadTrustedTime
 from objstore.observability.metrics import Metrics
+from objstore.s3.configurations.website import WEBSITE
 from objstore.s3.cors import default_configuration
 from objstore.s3.hosts import HostNames
 from objstore.s3.signature import Authenticator, RegionPolicy, SigningKeyCache
@@ -114,7 +116,12 @@ class Gateway(Struct, frozen=True):
         minio = MinioRouter(
             s3, self.registry, partial(self._minio_admin, pages, self.parts.clock.monotonic_s())
         )
-        return NodeApp(s3, pages, self.names, wrap(self.queries, "iam"), minio)
+        app = NodeApp(s3, pages, self.names, wrap(self.queries, "iam"), minio)
+        if domains := settings.listen.website_domains:
+            read = partial(self.services.configurations.read, kind=WEBSITE)
+            websites = Websites(self.pipeline, self.edge, read, domains)
+            app.websites = websites.bucket_of, wrap(websites, "website")
+        return app
 
     def _minio_admin(self, pages: Asgi, started_s: float) -> Asgi:
         from objstore.api.minio.app import MinioAdminApi  # noqa: PLC0415 - loaded on first use

@@ -24,14 +24,12 @@ UNSET = [
     "DeleteBucketAnalyticsConfiguration",
     *("DeleteBucketIntelligentTieringConfiguration", "DeleteBucketInventoryConfiguration"),
     "DeleteBucketMetricsConfiguration",
-    *("DeleteBucketReplication", "DeleteBucketWebsite"),
-    "GetBucketAccelerateConfiguration",
+    "DeleteBucketReplication",
     "GetBucketAnalyticsConfiguration",
     *("GetBucketIntelligentTieringConfiguration", "GetBucketInventoryConfiguration"),
     *("GetBucketLogging", "GetBucketMetricsConfiguration"),
     "GetBucketNotificationConfiguration",
-    *("GetBucketReplication", "GetBucketRequestPayment"),
-    "GetBucketWebsite",
+    "GetBucketReplication",
     *("ListBucketAnalyticsConfigurations", "ListBucketIntelligentTieringConfigurations"),
     *("ListBucketInventoryConfigurations", "ListBucketMetricsConfigurations"),
 ]
@@ -39,9 +37,11 @@ UNSET = [
 SHARED = {
     "PutBucketLogging": "put_unset_setting",
     "PutBucketNotificationConfiguration": "put_unset_setting",
-    "PutBucketRequestPayment": "put_unset_setting",
 }
 CONFIGURATIONS = [
+    *("DeleteBucketWebsite", "GetBucketWebsite", "PutBucketWebsite"),
+    *("GetBucketRequestPayment", "PutBucketRequestPayment"),
+    *("GetBucketAccelerateConfiguration", "PutBucketAccelerateConfiguration"),
     *("DeleteBucketCors", "GetBucketCors", "PutBucketCors"),
     *("DeleteBucketEncryption", "GetBucketEncryption", "PutBucketEncryption"),
     *("GetObjectLockConfiguration", "PutObjectLockConfiguration"),
@@ -158,8 +158,8 @@ def test_handler_names_are_the_operation_names_in_snake_case() -> None:
 def test_what_is_not_built_says_so_by_name() -> None:
     """A client must learn which operation is missing (s3 rule 1.4.5)."""
     with pytest.raises(NotImplementedByStore) as caught:
-        handler_of(OPERATIONS_BY_NAME["PutBucketWebsite"])
-    assert caught.value.detail == {"operation": "PutBucketWebsite"}
+        handler_of(OPERATIONS_BY_NAME["PutBucketMetricsConfiguration"])
+    assert caught.value.detail == {"operation": "PutBucketMetricsConfiguration"}
     assert handler_of(OPERATIONS_BY_NAME["PutObject"]) == "put_object"
 
 

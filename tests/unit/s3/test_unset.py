@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from objstore.model.errors import InvariantError, NoSuchConfiguration, NoSuchWebsiteConfiguration
+from objstore.model.errors import InvariantError, NoSuchConfiguration
 from objstore.s3.errors import ERROR_CODES
 from objstore.s3.operation import Access, row
 from objstore.s3.operations import OPERATIONS_BY_NAME, _wired
@@ -37,6 +37,7 @@ def test_every_removal_of_a_setting_of_the_model_is_there() -> None:
         "DeleteBucketPolicy",
         "DeletePublicAccessBlock",
         "DeleteBucketTagging",
+        "DeleteBucketWebsite",
         "DeleteBucketMetadataConfiguration",
         "DeleteBucketMetadataTableConfiguration",
         "UntagResource",
@@ -49,19 +50,17 @@ def test_a_read_answers_a_document_or_a_refusal() -> None:
         assert (setting.get in EMPTY_DOCUMENTS) != (setting.get in MISSING)
         assert bool(setting.root) == (setting.missing is None)
     assert {ERROR_CODES[kind].status for kind in MISSING.values()} == {404}
-    assert MISSING["GetBucketWebsite"] is NoSuchWebsiteConfiguration
-    assert "DeleteBucketWebsite" not in MISSING
     assert MISSING["DeleteBucketMetricsConfiguration"] is NoSuchConfiguration
 
 
 def test_what_is_built_cannot_be_unset() -> None:
-    """Who builds websites must take it from the table, or the rules would be stored and never shown."""
+    """An implemented setting must leave the table, or it would be stored and never shown."""
     built = row(
-        "GetBucketWebsite",
-        "GET /B?website",
-        "s3:GetBucketWebsite",
+        "GetBucketMetricsConfiguration",
+        "GET /B?metrics",
+        "s3:GetMetricsConfiguration",
         Access.OWNER,
-        handler="get_website",
+        handler="get_metrics",
     )
-    with pytest.raises(InvariantError, match="GetBucketWebsite"):
+    with pytest.raises(InvariantError, match="GetBucketMetricsConfiguration"):
         _wired(built)

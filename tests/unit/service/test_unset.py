@@ -6,14 +6,13 @@ import pytest
 
 from objstore.model.errors import (
     NoSuchConfiguration,
-    NoSuchWebsiteConfiguration,
 )
 from objstore.s3.inputs import UnsetSettingInput
 from objstore.service.unset import UnsetService
 
 
 def test_reads_and_removals_of_nothing(run):
-    """A removal of what never was is done; what has an id is missed (s3 rules 6.1, 6.1.1)."""
+    """A configuration with an ID is reported as missing (s3 rules 6.1, 6.1.1)."""
 
     async def story(world):
         bucket = await world.bucket()
@@ -22,12 +21,11 @@ def test_reads_and_removals_of_nothing(run):
         def asked(operation):
             return UnsetSettingInput(bucket.name, operation)
 
-        with pytest.raises(NoSuchWebsiteConfiguration) as caught:
-            await service.get_unset_setting(call, asked("GetBucketWebsite"))
+        with pytest.raises(NoSuchConfiguration) as caught:
+            await service.get_unset_setting(call, asked("GetBucketMetricsConfiguration"))
         assert caught.value.detail == {"bucket_name": bucket.name}
-        assert await service.delete_unset_setting(call, asked("DeleteBucketWebsite"))
-        output = await service.get_unset_setting(call, asked("GetBucketLogging"))
-        assert output.operation == "GetBucketLogging"
+        output = await service.get_unset_setting(call, asked("ListBucketMetricsConfigurations"))
+        assert output.operation == "ListBucketMetricsConfigurations"
         with pytest.raises(NoSuchConfiguration):
             await service.delete_unset_setting(call, asked("DeleteBucketMetricsConfiguration"))
 

@@ -22,7 +22,7 @@ ACL = (
 
 def test_an_unset_setting_is_known_by_its_operation(decode):
     """One handler serves them all."""
-    for name in ("GetBucketWebsite", "DeleteBucketWebsite"):
+    for name in ("GetBucketMetricsConfiguration", "DeleteBucketMetricsConfiguration"):
         assert decode(name, key=None) == UnsetSettingInput("bucket", name)
 
 
@@ -31,10 +31,6 @@ IN_FORCE = {
     "PutBucketNotificationConfiguration": (
         "<NotificationConfiguration/>",
         "<NotificationConfiguration><EventBridgeConfiguration/></NotificationConfiguration>",
-    ),
-    "PutBucketRequestPayment": (
-        "<RequestPaymentConfiguration><Payer>BucketOwner</Payer></RequestPaymentConfiguration>",
-        "<RequestPaymentConfiguration><Payer>Requester</Payer></RequestPaymentConfiguration>",
     ),
 }  # fmt: skip
 

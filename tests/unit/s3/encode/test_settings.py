@@ -7,7 +7,6 @@ from objstore.s3.outputs import AclOutput, UnsetSettingOutput
 from objstore.s3.unset import EMPTY_DOCUMENTS
 
 SEEN = {
-    "GetBucketRequestPayment": {"Payer": "BucketOwner"},
     "ListBucketAnalyticsConfigurations": {"IsTruncated": False},
     "ListBucketIntelligentTieringConfigurations": {"IsTruncated": False},
     "ListBucketInventoryConfigurations": {"IsTruncated": False},
