@@ -26,6 +26,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.kit.clients.processes import scatter
+from tests.kit.clients.website import DOMAIN, check_website
 from tests.kit.machines.corruptions import catalog_rows, damage_file, damage_row, flip, shard_files
 from tests.kit.machines.mixed_cluster import CURRENT, ROOT_KEYS, MixedCluster, http_get, wait_until
 from tests.kit.machines.plaintext import files_with
@@ -150,6 +151,7 @@ def test_backend(backend, workers, code):
     nodes, drives = BACKENDS[backend]
     options = ["--workers", str(workers), "--sweep-every-s", "1", "--trash-retention-s", "2"]
     options += ["--lifecycle-day-s", "5"]  # The jobs then poll twice a second.
+    options += ["--website-domain", DOMAIN]
     with (
         tempfile.TemporaryDirectory(dir=TMPFS) as folder,
         MixedCluster(Path(folder), nodes=nodes, drives=drives) as store,
@@ -167,6 +169,7 @@ def test_backend(backend, workers, code):
         check_object_lock(store, code / "jump")
         check_encryption(store, Path(folder))
         check_key_rotation(store)
+        check_website(store)
         check_scrub(store, code, options, replaces_file=backend == "cluster" and workers == 1)
         if backend != "single":
             check_offline_drive(store)

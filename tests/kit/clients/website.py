@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import json
 from contextlib import closing
+from functools import partial
 from http.client import HTTPConnection, HTTPMessage
 from typing import NamedTuple
+
+from tests.kit.machines.mixed_cluster import MixedCluster, wait_until
 
 DOMAIN = "web.example.test"
 
@@ -40,16 +43,19 @@ def public_policy(bucket: str, *more: dict[str, object], is_listable: bool = Tru
     return json.dumps({"Version": "2012-10-17", "Statement": [allow, *more]})
 
 
-def check_website(store) -> None:
+def check_website(store: MixedCluster) -> None:
     """Every node of a deployment serves a site, and follows a change of its configuration."""
     s3 = store.client(0, attempts=5)
     s3.create_bucket(Bucket="site")
     s3.put_bucket_policy(Bucket="site", Policy=public_policy("site"))
     ports = [int(store.url(node).rpartition(":")[2]) for node in store.nodes]
+
+    def is_served(body: bytes) -> bool:
+        return all(visit(port, f"site.{DOMAIN}").body == body for port in ports * 4)
+
     for name in ("first.html", "second.html"):
         s3.put_object(Bucket="site", Key=name, Body=name.encode())
-        s3.put_bucket_website(Bucket="site", WebsiteConfiguration={"IndexDocument": {"Suffix": name}})
-        wait_until(
-            lambda name=name: all(visit(port, f"site.{DOMAIN}").body == name.encode() for port in ports * 4),
-            "the index document",
+        s3.put_bucket_website(
+            Bucket="site", WebsiteConfiguration={"IndexDocument": {"Suffix": name}}
         )
+        wait_until(partial(is_served, name.encode()), "the index document")
