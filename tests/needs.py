@@ -46,6 +46,7 @@ PLAYWRIGHT = BROWSER_ENVIRONMENT.joinpath(
 """The site-packages directory from which the console tests import Playwright."""
 TMPFS = Path("/dev/shm")
 RUBY_SDK = Path("/usr/lib/ruby/vendor_ruby/aws-sdk-s3.rb")
+RABBITMQ = "/usr/lib/rabbitmq/bin/rabbitmq-server"
 MOUNTING = ("unshare", "--mount", *(() if os.geteuid() == 0 else ("--map-root-user",)))
 """The prefix that runs a command in a private mount namespace."""
 
@@ -268,6 +269,11 @@ NEEDS = {
         "run `make clients-all` (needs micromamba)",
     ),
     "mc": Need("the MinIO client", _why_no_mc, GET_CONDA),
+    "nats": Need("notifications to NATS", programs("nats-server"), f"{GET} as root"),
+    "redis": Need("notifications to Redis", programs("redis-server"), f"{GET} as root"),
+    "mqtt": Need("notifications over MQTT", programs("mosquitto"), f"{GET} as root"),
+    "amqp": Need("notifications over AMQP", programs(RABBITMQ, "epmd"), f"{GET} as root"),
+    "kafka": Need("notifications to Kafka", built("kafka", "java"), f"{GET} (needs Maven)"),
     "vault": Need("master keys in Vault", programs("vault"), GET_CONDA),
     "helm": Need("the Helm chart", programs("helm"), GET_CONDA),
     "kube-apiserver": Need(

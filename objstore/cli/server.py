@@ -15,11 +15,13 @@ import click
 from objstore.cli.main import prepare_start, run_node
 from objstore.config.addresses import Address, parse_address
 from objstore.config.minio.certificates import tls_settings
+from objstore.config.minio.notify import notify_targets
 from objstore.config.minio.variables import MinioVariables
 from objstore.config.minio.volumes import Volumes, parse_volumes, peer_addresses
 from objstore.config.settings import Settings
 from objstore.config.sources import load_settings
 from objstore.model.startup import StartupError
+from objstore.model.targets import Target
 
 if TYPE_CHECKING:
     from objstore.model.instant import Clock
@@ -54,6 +56,7 @@ class Translation(NamedTuple):
     """The `MINIO_*` variables that have no effect."""
     derived_secret_file: Path | None
     """Where to store the cluster secret, if it has to be derived from the root keys."""
+    targets: Sequence[Target] = ()
 
 
 class _Command(click.Command):
@@ -130,7 +133,8 @@ def translate(
             "MINIO_VOLUMES='http://minio{1...4}/bitnami/minio/data'",
         )
     derived = None if given.cluster.cluster_secret_file else cluster.get("cluster_secret_file")
-    return Translation(settings, variables.ignored(), derived)
+    targets = notify_targets(variables)
+    return Translation(settings, variables.ignored(), derived, targets)
 
 
 def _flags(options: Mapping[str, Any]) -> dict[str, str]:
@@ -172,13 +176,17 @@ async def open_translated(
     """Open the node as `serve` does, with the derived cluster secret and additional banner lines."""
     from msgspec import structs  # noqa: PLC0415 - keeps `--help` fast
 
+    from objstore.server.environment_targets import register_environment_targets  # noqa: PLC0415
     from objstore.server.node import open_node  # noqa: PLC0415
 
     async with AsyncExitStack() as stack:
         file = translation.derived_secret_file
         with nullcontext() if file is None else _derived_secret(file, settings):
             node = await stack.enter_async_context(open_node(settings, readiness, clock=clock))
-        lines = _banner_lines(settings, translation.ignored, node.offline_count)
+        lines = await register_environment_targets(
+            node.targets, translation.targets, is_standalone=not settings.cluster.join
+        )
+        lines += _banner_lines(settings, translation.ignored, node.offline_count)
         yield structs.replace(node, notices=(*node.notices, *lines))
 
 

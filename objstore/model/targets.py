@@ -45,7 +45,7 @@ class TargetKind(NamedTuple):
 
 
 _COMMON: Final = (
-    Option("ca", "PEM certificates to trust instead of the system's."),
+    Option("ca", "PEM certificates to trust besides those of the system."),
     Option("buckets", "Comma-separated patterns of the buckets that may use the target.", "*"),
 )
 _EVENTS: Final = (
@@ -61,7 +61,12 @@ KINDS: Final = {
         ("http", "https"),
         (
             Option("auth_token", "Bearer token, or a whole Authorization value.", is_secret=True),
-            Option("connections", "Concurrent requests for each bucket.", "16", maximum=256),
+            Option(
+                "connections",
+                "Maximum number of concurrent requests from each node.",
+                "16",
+                maximum=256,
+            ),
             Option("batch", "Maximum number of records in one request.", "1", maximum=1000),
             *_EVENTS,
         ),

@@ -12,6 +12,7 @@ from objstore.console.admin.history import history_operation
 from objstore.console.admin.master_keys import MasterKeysApi
 from objstore.console.admin.operation import Operation
 from objstore.console.admin.store import StoreView
+from objstore.console.admin.targets import TargetsApi
 from objstore.jobs.activity import JobActivity
 from objstore.jobs.clock_guard import ClockGuard
 from objstore.jobs.metrics_history import History
@@ -54,6 +55,9 @@ def store_operations(
         gives=Explanation,
         action="objstore:ExplainObject",
     )
+    yield from TargetsApi(
+        path.gateway.targets, path.gateway.registry, path.parts.clock
+    ).operations()
     yield activity_operation(activity)
     yield from clock_operations(guard)
     yield history_operation(history, "" if backend.peers is None else backend.peers.address)

@@ -41,6 +41,7 @@ from objstore.server.initial_buckets import BucketDirectories, create_configured
 from objstore.server.jobs import node_jobs
 from objstore.server.request_path import Process, RequestPath, new_ids, open_request_path
 from objstore.server.scrub import open_scrub
+from objstore.service.targets import TargetRegistry
 
 if TYPE_CHECKING:
     from objstore.server.workers.group import WorkerGroup
@@ -67,6 +68,7 @@ class Node(Struct, frozen=True):
     """Directories that were offline at the start."""
     jobs: tuple[Job, ...]
     replica_statistics: Callable[[], ReplicaStatistics]
+    targets: TargetRegistry
 
 
 @asynccontextmanager
@@ -138,6 +140,7 @@ async def open_node(
             len(backend.directories.away),
             runner.jobs,
             backend.replica_statistics,
+            path.gateway.targets,
         )
 
 

@@ -34,6 +34,7 @@ from objstore.testing.aws_environment import aws_environment, only_variables
 from objstore.testing.aws_sessions import new_session, read_ahead
 from objstore.testing.buckets import lasting_bucket, remove_all_buckets
 from objstore.testing.endpoint import TlsFiles
+from objstore.testing.events import DEFAULT_EVENTS, EventReceiver, receiving_events
 from objstore.testing.forks import ServerProcess, forked
 from objstore.testing.own_client import OwnClient
 from objstore.testing.ports import free_port, give_back
@@ -150,6 +151,16 @@ class S3Server(Arrangements):
     def bucket(self, name: str = "") -> AbstractContextManager[str]:
         """Return a context manager that creates a bucket, by default with a unique name, and deletes it and its contents."""
         return lasting_bucket(self, name)
+
+    def events(
+        self, bucket: str = "", types: Sequence[str] = DEFAULT_EVENTS, *, name: str = ""
+    ) -> AbstractContextManager[EventReceiver]:
+        """Return a context manager that collects S3 event records.
+
+        With a bucket, it replaces that bucket's notification rules for the length of the block. Without one, the test writes
+        its own rules, with the receiver's `arn` or any SQS, SNS or Lambda ARN that ends in `name`.
+        """
+        return receiving_events(self, bucket, types, name)
 
     @property
     def has_ended(self) -> bool:

@@ -19,6 +19,7 @@ from objstore.service.iam.parameters import Parameters
 from objstore.service.iam.permission import require
 from objstore.service.iam.records import Entity, Kind
 from objstore.service.registry import BucketRegistry
+from objstore.service.targets import TargetRegistry
 
 __all__ = ["AdminError", "AdminRequest", "Backend", "Route", "is_enabled", "not_found"]
 
@@ -54,6 +55,7 @@ class Backend(NamedTuple):
     """Returns the response of a GET operation of the native admin API, without authorization."""
     uptime_s: Callable[[], int]
     keys: KeyService
+    targets: TargetRegistry
 
 
 @dataclass(frozen=True)

@@ -143,8 +143,10 @@ async def _info(request: AdminRequest) -> dict[str, Any]:
         total, problem = _total(await _usage(request, buckets)), {}
     except Unavailable:  # the state of drives and nodes matters most when the catalog is down
         total, problem = Usage(), {"error": "the catalog is unavailable"}
+    targets = [target for target in await request.backend.targets.list() if target.takes_events]
     return {
         "mode": "online",
+        "sqsARN": [target.arn(request.call.origin.region) for target in targets],
         "region": request.call.origin.region,
         "deploymentID": cluster["cluster_id"],
         "buckets": {"count": len(buckets)},

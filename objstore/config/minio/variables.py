@@ -85,6 +85,9 @@ class MinioVariables:
     def __bool__(self) -> bool:
         return bool(self._given)
 
+    def names(self) -> list[str]:
+        return sorted(self._given)
+
     def text(self, *names: str) -> str:
         """Return the value of the first of these variables that is set, without surrounding quotes."""
         return unquoted(next(filter(None, [self._value(name) for name in names]), ""))
@@ -112,7 +115,7 @@ class MinioVariables:
 
     def wants_cluster(self) -> bool:
         """Return whether the variable of Bitnami's image asks for distributed mode."""
-        return self._is_on("MINIO_DISTRIBUTED_MODE_ENABLED", default="off")
+        return self.is_on("MINIO_DISTRIBUTED_MODE_ENABLED", default="off")
 
     def settings(self) -> dict[str, Any]:
         """Return the settings that the variables and MinIO's defaults stand for, by name."""
@@ -126,7 +129,7 @@ class MinioVariables:
         }
         return {
             "address": self.address(),
-            "console_address": console if self._is_on("MINIO_BROWSER") else "",
+            "console_address": console if self.is_on("MINIO_BROWSER") else "",
             "default_cors_origins": _items(self.text("MINIO_API_CORS_ALLOW_ORIGIN") or "*"),
             "signature_v2": True,
             "ignore_canned_acls": True,
@@ -155,7 +158,7 @@ class MinioVariables:
             prefix = next(filter(name.startswith, _PROTECTIONS), None)
             if prefix and unquoted(value).lower() not in _OFF and not self._is_disabled(name):
                 yield f"{name} is not supported: {_PROTECTIONS[prefix]}"
-        if not self._is_on("MINIO_API_ROOT_ACCESS"):
+        if not self.is_on("MINIO_API_ROOT_ACCESS"):
             yield "MINIO_API_ROOT_ACCESS=off is not supported: the root keys cannot be disabled"
         if self.text("MINIO_PROMETHEUS_AUTH_TYPE").lower() not in {"", "public"}:
             yield "MINIO_PROMETHEUS_AUTH_TYPE must be `public`: /_/metrics needs no authentication"
@@ -186,7 +189,7 @@ class MinioVariables:
     def _kms(self) -> dict[str, Any]:
         """MinIO's static key `NAME:KEY` encrypts the key ring, and its name becomes that of the default key."""
         settings: dict[str, Any] = {}
-        if self._is_on("MINIO_KMS_AUTO_ENCRYPTION", default="off"):
+        if self.is_on("MINIO_KMS_AUTO_ENCRYPTION", default="off"):
             settings["auto_encryption"] = True
         if value := self.text("MINIO_KMS_SECRET_KEY"):
             name = value.rpartition(":")[0]
@@ -201,7 +204,7 @@ class MinioVariables:
             settings |= {"kms_secret_key": Secret(value), "kms_default_key": name}
         return settings
 
-    def _is_on(self, name: str, default: str = "on") -> bool:
+    def is_on(self, name: str, default: str = "on") -> bool:
         word = self.text(name).lower() or default
         if word not in _ON | _OFF:
             raise StartupError(f"{name}: {word!r} is neither `on` nor `off`")

@@ -138,6 +138,7 @@ class Gateway(Struct, frozen=True):
             status,
             lambda: int(parts.clock.monotonic_s() - started_s),
             self.keys,
+            self.targets,
         )
         app = MinioAdminApi(self.edge, self.pipeline, backend, public_host=public_host)
         return self.instruments.wrap(app, "minio-admin")

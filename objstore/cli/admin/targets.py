@@ -1,0 +1,130 @@
+"""The command group `target`: the addresses to which buckets can send events and replicas."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+from urllib.parse import quote
+
+import click
+
+from objstore.cli.admin.commands import admin_command
+from objstore.cli.output import echo, echo_json
+
+if TYPE_CHECKING:
+    from objstore.cli.admin.client import AdminClient
+
+__all__ = ["target"]
+
+_FILE_BYTES_MAX: Final = 256 * 1024
+
+
+@click.group(short_help="Manage the targets of notifications and replication.")
+def target() -> None:
+    """Manage the targets of notifications and replication. Bucket owners refer to a target by its ARN.
+
+    \b
+    Examples:
+      objstore-node target add thumbnails webhook https://hooks.example.com/events
+      objstore-node target list
+    """  # noqa: D301 - what click reads
+
+
+@admin_command(
+    target,
+    "add",
+    "Add a target and print its ARN.\n\nKIND is webhook, nats, redis, amqp, mqtt, kafka or s3.",
+    "  objstore-node target add jobs nats nats://nats:4222 -o subject=uploads\n"
+    "  objstore-node target add site-b s3 https://b.example.com -o access_key=KEY --option-file secret_key=secret.txt",
+)
+@click.argument("name")
+@click.argument("kind")
+@click.argument("address", metavar="URL")
+@click.option(
+    "-o", "--option", "values", multiple=True, metavar="NAME=VALUE", help="Option (repeatable)."
+)
+@click.option(
+    "--option-file",
+    "files",
+    multiple=True,
+    metavar="NAME=FILE",
+    help="Option whose value is in a file, such as a secret or `ca` (repeatable).",
+)
+@click.option("--replace", is_flag=True, help="Replace a target of the same name.")
+async def add(
+    client: AdminClient,
+    /,
+    *,
+    address: str,
+    values: tuple[str, ...],
+    files: tuple[str, ...],
+    **new: Any,
+) -> None:
+    options = dict(map(_pair, values)) | {name: _read(file) for name, file in map(_pair, files)}
+    added = await client.api("POST", "targets", new | {"url": address, "options": options})
+    echo(added["arn"])
+    if added["error"]:
+        echo(f"The target was added, but it is offline: {added['error']}", err=True)
+
+
+@admin_command(
+    target,
+    "list",
+    "List the targets, and check that each accepts a connection.",
+    "  objstore-node target list",
+)
+@click.option("--json", "is_json", is_flag=True, help="Output JSON.")
+async def list_targets(client: AdminClient, *, is_json: bool) -> None:
+    targets = (await client.api("GET", "targets"))["targets"]
+    if is_json:
+        echo_json(json.dumps({"targets": targets}, indent=2, ensure_ascii=False))
+        return
+    for one in targets:
+        status = f"OFFLINE: {one['error']}" if one["error"] else one["status"]
+        echo(f"{one['name']}  {one['kind']}  {one['arn']}  {one['url']}  {status}")
+
+
+@admin_command(
+    target,
+    "test",
+    "Send a test event to a target, or check the keys of an S3 target.\n\nExit code: 0 accepted; 1 failed.",
+    "  objstore-node target test thumbnails",
+)
+@click.argument("name")
+async def test(client: AdminClient, name: str) -> int:
+    result = await client.api("POST", f"targets/{quote(name, safe='')}/test", {})
+    echo(f"{name}: {result['error'] or 'OK'}", err=not result["is_ok"])
+    return int(not result["is_ok"])
+
+
+@admin_command(
+    target,
+    "remove",
+    "Remove a target.\n\nBuckets that still name it keep their undelivered changes until it is added again.",
+    "  objstore-node target remove thumbnails",
+)
+@click.argument("name")
+async def remove(client: AdminClient, name: str) -> None:
+    await client.api("DELETE", f"targets/{quote(name, safe='')}")
+
+
+def _pair(text: str) -> tuple[str, str]:
+    from objstore.cli.admin.client import RequestError  # noqa: PLC0415 - `--help` does not need it
+
+    name, has_value, value = text.partition("=")
+    if not has_value:
+        raise RequestError("InvalidArgument", "Give each option as NAME=VALUE.")
+    return name, value
+
+
+def _read(name: str) -> str:
+    from objstore.cli.admin.client import RequestError  # noqa: PLC0415 - see above
+    from objstore.config.text import decode, plain  # noqa: PLC0415
+
+    try:
+        with Path(name).open("rb") as file:
+            return plain(decode(file.read(_FILE_BYTES_MAX))).replace("\r\n", "\n")
+    except (OSError, ValueError) as error:
+        cause = error.strerror if isinstance(error, OSError) else error
+        raise RequestError("InvalidArgument", f"Cannot read {name}: {cause}") from error

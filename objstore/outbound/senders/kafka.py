@@ -1,0 +1,63 @@
+"""The Kafka sender. All in-sync replicas acknowledge, and `BUCKET/KEY` selects the topic's partition."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Sequence
+from contextlib import AsyncExitStack
+from typing import Final
+
+from aiokafka import AIOKafkaProducer
+
+from objstore.model.targets import Target
+from objstore.outbound.senders.sender import Message, Sender
+
+__all__ = ["SENDER"]
+
+logging.getLogger("aiokafka").setLevel(logging.CRITICAL)  # It logs each of its rapid retries.
+
+
+class KafkaSender(Sender):
+    """Publishes through one producer."""
+
+    def __init__(self, target: Target) -> None:
+        super().__init__(target)
+        self._stack = AsyncExitStack()
+
+    async def connect(self) -> None:
+        username, password = self.login()
+        tls = self.tls("kafkas")
+        self._producer = AIOKafkaProducer(
+            bootstrap_servers=self.target.hosts.split(","),
+            client_id="objstore",
+            acks="all",
+            request_timeout_ms=1000 * self.timeout_s,
+            security_protocol=("SASL_" if username else "") + ("SSL" if tls else "PLAINTEXT"),
+            ssl_context=tls,
+            sasl_mechanism=self.target.option("sasl_mechanism"),
+            sasl_plain_username=username,
+            sasl_plain_password=password,
+        )
+        self._stack.push_async_callback(self._stop)
+        await self._producer.start()
+
+    async def send(self, messages: Sequence[Message]) -> None:
+        topic = self.target.option("topic")
+        pending = [
+            await self._producer.send(topic, message.body, message.key.encode() or None)
+            for message in messages
+        ]
+        await asyncio.gather(*pending)
+
+    async def close(self) -> None:
+        await self._stack.aclose()
+
+    async def _stop(self) -> None:
+        try:
+            await self._producer.stop()
+        finally:  # `stop` waits for unsent messages, and is cancelled if the broker is down.
+            await self._producer.client.close()
+
+
+SENDER: Final = KafkaSender

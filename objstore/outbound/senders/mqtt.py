@@ -1,0 +1,50 @@
+"""The MQTT sender, with QoS 1 or 2."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from collections.abc import Sequence
+from contextlib import AsyncExitStack
+from typing import Final
+
+import aiomqtt
+
+from objstore.model.targets import Target
+from objstore.outbound.senders.sender import Message, Sender
+
+__all__ = ["SENDER"]
+
+
+class MqttSender(Sender):
+    """Publishes in a clean session: the change log, not the session, remembers what is unacknowledged."""
+
+    def __init__(self, target: Target) -> None:
+        super().__init__(target)
+        self._stack = AsyncExitStack()
+
+    async def connect(self) -> None:
+        username, password = self.login()
+        tls = self.tls("mqtts")
+        self._client = aiomqtt.Client(
+            self.url.hostname or "",
+            self.url.port or (1883 if tls is None else 8883),
+            username=username,
+            password=password,
+            tls_context=tls,
+            timeout=self.timeout_s,
+        )
+        self._client.pending_calls_threshold = sys.maxsize
+        await self._stack.enter_async_context(self._client)
+
+    async def send(self, messages: Sequence[Message]) -> None:
+        topic, qos = self.target.option("topic"), int(self.target.option("qos"))
+        async with asyncio.TaskGroup() as tasks:
+            for message in messages:
+                tasks.create_task(self._client.publish(topic, message.body, qos))
+
+    async def close(self) -> None:
+        await self._stack.aclose()
+
+
+SENDER: Final = MqttSender

@@ -1,0 +1,69 @@
+"""The Redis sender: a stream, or MinIO's `namespace` hash or `access` list."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import AsyncExitStack
+from typing import Final
+
+from redis.asyncio import Redis
+from redis.asyncio.retry import Retry
+from redis.backoff import NoBackoff
+
+from objstore.model.targets import Target
+from objstore.outbound.senders.sender import Message, Sender
+
+__all__ = ["SENDER"]
+
+
+class RedisSender(Sender):
+    """Writes the messages of a call in one transaction."""
+
+    is_ordered = True
+
+    def __init__(self, target: Target) -> None:
+        super().__init__(target)
+        self._stack = AsyncExitStack()
+
+    async def connect(self) -> None:
+        username, password = self.login()
+        self._client = Redis(
+            host=self.url.hostname or "",
+            port=self.url.port or 6379,
+            db=int(self.url.path.strip("/") or 0),
+            username=username,
+            password=password,
+            ssl=self.url.scheme == "rediss",
+            ssl_ca_data=self.target.option("ca") or None,
+            ssl_check_hostname=True,
+            socket_timeout=self.timeout_s,
+            max_connections=2**31,
+            retry=Retry(NoBackoff(), 0),
+            protocol=2,
+        )
+        self._stack.push_async_callback(self._client.aclose)
+        await self._client.ping()
+
+    async def send(self, messages: Sequence[Message]) -> None:
+        key, layout = self.target.option("key"), self.target.option("layout")
+        length = int(self.target.option("max_length") or 0) or None
+        commands = self._client.pipeline(transaction=True)
+        for message in messages:
+            if layout == "stream":
+                commands.xadd(key, {"key": message.key, "event": message.body}, maxlen=length)
+            elif not message.key:
+                commands.ping()  # MinIO's layouts have no place for a test event.
+            elif layout == "access":
+                time = message.time.encode()
+                commands.rpush(key, b'[{"Event":[%b],"EventTime":"%b"}]' % (message.record, time))
+            elif message.is_removal:
+                commands.hdel(key, message.key)
+            else:
+                commands.hset(key, mapping={message.key: b'{"Records":[%b]}' % message.record})
+        await commands.execute()
+
+    async def close(self) -> None:
+        await self._stack.aclose()
+
+
+SENDER: Final = RedisSender

@@ -1,0 +1,188 @@
+"""The webhook sender: HTTP POST over persistent connections. Only a 2xx status acknowledges; redirects are not followed.
+
+It writes requests directly to the transport, because a general HTTP client needs nearly as much CPU time for a request as the
+server needs for the PUT that caused it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from base64 import b64encode
+from collections.abc import Iterator, Sequence
+from typing import Final, cast
+from urllib.parse import unquote
+
+import httptools
+
+from objstore import __version__
+from objstore.model.targets import Target
+from objstore.outbound.errors import OutboundError
+from objstore.outbound.senders.sender import Message, Sender
+
+__all__ = ["SENDER"]
+
+_RESPONSE_BYTES_MAX: Final = 1024 * 1024
+
+
+class _Connection(asyncio.Protocol):
+    """One HTTP/1.1 connection, with one request at a time."""
+
+    def __init__(self) -> None:
+        self._parser = httptools.HttpResponseParser(self)
+        self._response: asyncio.Future[int] | None = None
+        self._status = self._received = 0
+        self.is_open = True
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast("asyncio.Transport", transport)
+
+    async def post(self, request: bytes, timeout_s: float) -> int:
+        """Return the response status, or 0 if the connection ended without one."""
+        loop = asyncio.get_running_loop()
+        response = self._response = loop.create_future()
+        self._status = self._received = 0
+        self._transport.write(request)
+        timer = loop.call_later(timeout_s, self.close, TimeoutError())
+        try:
+            return await response
+        except BaseException:
+            self.close()
+            raise
+        finally:
+            timer.cancel()
+
+    def data_received(self, data: bytes) -> None:
+        self._received += len(data)
+        if self._response is None or self._received > _RESPONSE_BYTES_MAX:
+            self.close()
+            return
+        try:
+            self._parser.feed_data(data)
+        except (httptools.HttpParserError, httptools.HttpParserUpgrade):
+            self.close(ValueError("the response is not HTTP"))
+
+    def on_headers_complete(self) -> None:
+        status = self._parser.get_status_code()
+        self._status = status if status >= 200 else 0
+
+    def on_message_complete(self) -> None:
+        if self._status:
+            self._finish()
+            if not self._parser.should_keep_alive():
+                self.close()
+
+    def connection_lost(self, _error: Exception | None) -> None:
+        self.close()
+
+    def close(self, error: Exception | None = None) -> None:
+        if self.is_open:
+            self.is_open = False
+            self._transport.abort()
+        self._finish(error)
+
+    def _finish(self, error: Exception | None = None) -> None:
+        response, self._response = self._response, None
+        if response is None or response.done():
+            return
+        if error is None or self._status:
+            response.set_result(self._status)
+        else:
+            response.set_exception(error)
+
+
+class WebhookSender(Sender):
+    """Posts the messages of different keys concurrently."""
+
+    def __init__(self, target: Target) -> None:
+        super().__init__(target)
+        self._limit = int(target.option("connections"))
+        self._batch = int(target.option("batch"))
+        self._slots = asyncio.Semaphore(self._limit)
+        self._idle: list[_Connection] = []
+        self._is_closed = False
+        path = (self.url.path or "/") + (f"?{self.url.query}" if self.url.query else "")
+        authorization = self._authorization()
+        self._head = (
+            f"POST {path} HTTP/1.1\r\nHost: {target.hosts}\r\nUser-Agent: objstore/{__version__}\r\n"
+            + (f"Authorization: {authorization}\r\n" if authorization else "")
+            + "Content-Type: application/json\r\nContent-Length: "
+        ).encode()
+
+    def _authorization(self) -> str:
+        if token := self.target.option("auth_token"):
+            return token if " " in token else f"Bearer {token}"
+        if self.url.username:
+            login = unquote(f"{self.url.username}:{self.url.password or ''}")
+            return f"Basic {b64encode(login.encode()).decode()}"
+        return ""
+
+    async def connect(self) -> None:
+        self._tls = self.tls("https")
+        self._idle.append(await self._open())
+
+    def deadline_s(self) -> None:
+        """Each request has its own."""
+
+    async def send(self, messages: Sequence[Message]) -> None:
+        starts = range(0, len(messages), self._batch)
+        groups = (messages[start : start + self._batch] for start in starts)
+        lanes = min(self._limit, len(starts))
+        if lanes == 1:
+            await self._post_all(groups)
+            return
+        async with asyncio.TaskGroup() as tasks:
+            for _ in range(lanes):
+                tasks.create_task(self._post_all(groups))
+
+    async def close(self) -> None:
+        self._is_closed = True
+        while self._idle:
+            self._idle.pop().close()
+
+    async def _post_all(self, groups: Iterator[Sequence[Message]]) -> None:
+        for group in groups:
+            body = group[0].body
+            if len(group) > 1:
+                body = b'{"Records":[%b]}' % b",".join([message.record for message in group])
+            async with self._slots:
+                status = await self._post(b"%b%d\r\n\r\n%b" % (self._head, len(body), body))
+            if not 200 <= status < 300:
+                raise self._rejection(status)
+            for message in group:
+                message.is_sent = True
+
+    async def _post(self, request: bytes) -> int:
+        while self._idle:
+            connection = self._idle.pop()
+            if connection.is_open:
+                if status := await self._post_on(connection, request):
+                    return status
+                break  # The server may have closed the idle connection at the same moment.
+        return await self._post_on(await self._open(), request)
+
+    async def _post_on(self, connection: _Connection, request: bytes) -> int:
+        status = await connection.post(request, self.timeout_s)
+        if self._is_closed:
+            connection.close()
+        elif connection.is_open:
+            self._idle.append(connection)
+        return status
+
+    async def _open(self) -> _Connection:
+        port = self.url.port or (80 if self._tls is None else 443)
+        async with asyncio.timeout(self.timeout_s):
+            _, connection = await asyncio.get_running_loop().create_connection(
+                _Connection, self.url.hostname or "", port, ssl=self._tls
+            )
+        return connection
+
+    def _rejection(self, status: int) -> OutboundError:
+        cause = f"responded with HTTP {status}" if status else "closed without a response"
+        if 300 <= status < 400:
+            cause += "; redirects are not followed, so give the target the final URL"
+        elif status in {401, 403}:
+            cause += "; check the option auth_token"
+        return OutboundError(f"{self.target.hosts} {cause}", retryable=True, status=status)
+
+
+SENDER: Final = WebhookSender

@@ -1,0 +1,43 @@
+"""Checks of a target on an administrator's request."""
+
+from __future__ import annotations
+
+import asyncio
+
+from objstore.model.instant import Clock
+from objstore.model.targets import Target
+from objstore.outbound.errors import OutboundError
+from objstore.outbound.senders.pool import send_once
+from objstore.outbound.senders.sender import Message
+from objstore.s3.events import encode_test_event
+
+__all__ = ["target_problem"]
+
+
+async def target_problem(target: Target, clock: Clock, *, sends: bool, timeout_s: float) -> str:
+    """Connect and log in, and with `sends` deliver a test event. Return the cause of a failure, or an empty string."""
+    try:
+        async with asyncio.timeout(timeout_s):
+            if target.takes_events:
+                test = Message("", encode_test_event("", clock.now(), ""))
+                await send_once(target, [test] if sends else [])
+            else:
+                await _list_buckets(target, clock)
+    except TimeoutError:
+        return f"{target.hosts} did not respond within {timeout_s:g} seconds"
+    except OutboundError as error:
+        return str(error)
+    return ""
+
+
+async def _list_buckets(target: Target, clock: Clock) -> None:
+    from objstore.outbound.s3 import S3Client, S3Endpoint  # noqa: PLC0415 - slow to import
+
+    keys = target.option("access_key"), target.option("secret_key")
+    endpoint = S3Endpoint(target.url, *keys, target.option("region"), ca_pem=target.option("ca"))
+    async with S3Client(endpoint, clock) as client:
+        try:
+            await client.request("GET", query={"max-buckets": "1"})
+        except OutboundError as error:
+            if error.code != "AccessDenied":  # Valid keys may be limited to one bucket.
+                raise

@@ -1,0 +1,237 @@
+"""Real message brokers as child processes on loopback ports, each with a way to read what it has stored."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import os
+import signal
+import socket
+import subprocess
+import time
+import uuid
+from abc import ABC, abstractmethod
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, ClassVar, Self
+
+import aio_pika
+import aiokafka
+import aiomqtt
+import nats
+import redis
+
+from objstore.testing.ports import free_port
+from tests import needs
+
+PASSWORD = "broker-secret"
+_START_S = 180
+
+
+class Broker(ABC):
+    """A broker that keeps the messages of `events` on disk. `prepare` must run before the first is published."""
+
+    kind: ClassVar[str]
+    options: ClassVar[dict[str, str]]
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder / self.kind
+        self.folder.mkdir()
+        self.port = free_port()
+        self.url = f"{self.kind}://127.0.0.1:{self.port}"
+        self.environment: dict[str, str] = {}
+        self._process: subprocess.Popen[bytes] | None = None
+
+    @abstractmethod
+    def command(self) -> list[str]: ...
+
+    async def prepare(self) -> None:  # noqa: B027 - optional
+        """Create the stream, queue or subscription."""
+
+    @abstractmethod
+    async def read(self) -> list[bytes]:
+        """Return all messages so far, in order."""
+
+    def start(self) -> None:
+        with (self.folder / "log").open("ab") as log:
+            self._process = subprocess.Popen(
+                self.command(),
+                cwd=self.folder,
+                env=os.environ | self.environment,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+            )
+
+    def wait_ready(self) -> None:
+        deadline = time.monotonic() + _START_S
+        while self._process and self._process.poll() is None and time.monotonic() < deadline:
+            with suppress(OSError), socket.create_connection(("127.0.0.1", self.port), 1):
+                return
+            time.sleep(0.02)
+        raise AssertionError((self.folder / "log").read_text(errors="replace")[-3000:])
+
+    def kill(self) -> None:
+        if self._process is not None:
+            with suppress(ProcessLookupError):
+                os.killpg(self._process.pid, signal.SIGKILL)
+            self._process.wait()
+            self._process = None
+
+    def __enter__(self) -> Self:
+        self.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.kill()
+
+
+class Nats(Broker):
+    kind = "nats"
+    options: ClassVar = {"subject": "events", "token": PASSWORD}
+
+    def command(self) -> list[str]:
+        listen = ["-a", "127.0.0.1", "-p", str(self.port), "--auth", PASSWORD]
+        return [needs.program("nats-server"), *listen, "-js", "-sd", str(self.folder)]
+
+    async def prepare(self) -> None:
+        async with await nats.connect(self.url, token=PASSWORD) as client:
+            await client.jetstream().add_stream(name="events", subjects=["events"])
+
+    async def read(self) -> list[bytes]:
+        async with await nats.connect(self.url, token=PASSWORD) as client:
+            stream = client.jetstream()
+            count = (await stream.stream_info("events")).state.messages
+            subscription = await stream.subscribe("events", ordered_consumer=True)
+            return [(await subscription.next_msg(60)).data for _ in range(count)]
+
+
+class Redis(Broker):
+    kind = "redis"
+    options: ClassVar = {"key": "events", "password": PASSWORD}
+
+    def command(self) -> list[str]:
+        listen = ["--bind", "127.0.0.1", "--port", str(self.port), "--requirepass", PASSWORD]
+        return [needs.program("redis-server"), *listen, "--appendonly", "yes", "--save", ""]
+
+    def client(self) -> Any:
+        return redis.Redis("127.0.0.1", self.port, password=PASSWORD, protocol=2)
+
+    async def read(self) -> list[bytes]:
+        with self.client() as client:
+            return [fields[b"event"] for _, fields in client.xrange("events")]
+
+
+class _DrainedBroker(Broker):
+    """A broker that forgets each message once it is read."""
+
+    def __init__(self, folder: Path) -> None:
+        super().__init__(folder)
+        self.received: list[bytes] = []
+
+
+class Mosquitto(_DrainedBroker):
+    kind = "mqtt"
+    options: ClassVar = {"topic": "events"}
+
+    def command(self) -> list[str]:
+        lines = [f"listener {self.port} 127.0.0.1", "allow_anonymous true", "max_queued_messages 0"]
+        (self.folder / "conf").write_text("\n".join(lines) + "\n")
+        return [needs.program("mosquitto"), "-c", "conf"]
+
+    def _client(self) -> aiomqtt.Client:
+        return aiomqtt.Client("127.0.0.1", self.port, identifier="reader", clean_session=False)
+
+    async def prepare(self) -> None:
+        async with self._client() as client:
+            await client.subscribe("events", 1)
+
+    async def read(self) -> list[bytes]:
+        async with self._client() as client:
+            with suppress(TimeoutError):
+                while True:
+                    message = await asyncio.wait_for(anext(client.messages), 0.3)
+                    self.received.append(message.payload)
+        return self.received
+
+
+class RabbitMq(_DrainedBroker):
+    kind = "amqp"
+    options: ClassVar = {"routing_key": "events"}
+
+    def command(self) -> list[str]:
+        (self.folder / "plugins").write_text("[].")
+        (self.folder / "rabbitmq.conf").write_text(f"listeners.tcp.1 = 127.0.0.1:{self.port}\n")
+        self.environment = self.environment or {
+            "HOME": str(self.folder),
+            "ERL_EPMD_PORT": str(free_port()),
+            "ERL_EPMD_ADDRESS": "127.0.0.1",
+            "RABBITMQ_NODENAME": "test@localhost",
+            "RABBITMQ_DIST_PORT": str(free_port()),
+            "RABBITMQ_CONFIG_FILE": str(self.folder / "rabbitmq.conf"),
+            "RABBITMQ_ENABLED_PLUGINS_FILE": str(self.folder / "plugins"),
+            "RABBITMQ_MNESIA_BASE": str(self.folder / "data"),
+            "RABBITMQ_LOG_BASE": str(self.folder),
+            "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": "+S 1 +sbwt none +sbwtdcpu none +sbwtdio none "
+            "-start_epmd false -kernel inet_dist_use_interface {127,0,0,1}",
+        }
+        # Erlang would start its port mapper as a daemon, which outlives the process group.
+        return ["sh", "-c", f"epmd & exec {needs.RABBITMQ}"]
+
+    async def prepare(self) -> None:
+        await self.read()
+
+    async def read(self) -> list[bytes]:
+        async with await aio_pika.connect(self.url) as connection:
+            queue = await (await connection.channel()).declare_queue("events", durable=True)
+            while message := await queue.get(no_ack=True, fail=False):
+                self.received.append(message.body)
+        return self.received
+
+
+class Kafka(Broker):
+    kind = "kafka"
+    options: ClassVar = {"topic": "events"}
+
+    def command(self) -> list[str]:
+        jars = f"{needs.CLIENTS_CACHE}/kafka/jars/*"
+        java = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", jars]
+        settings = self.folder / "server.properties"
+        if not settings.exists():
+            controller = f"127.0.0.1:{free_port()}"
+            settings.write_text(
+                "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=CONTROLLER\n"
+                f"listeners=PLAINTEXT://127.0.0.1:{self.port},CONTROLLER://{controller}\n"
+                f"controller.quorum.voters=1@{controller}\nlog.dirs={self.folder}/data\n"
+                "log.cleaner.dedupe.buffer.size=2097152\nbroker.session.timeout.ms=3000\n"
+                "broker.heartbeat.interval.ms=500\n"
+            )
+            cluster = base64.b64encode(uuid.uuid4().bytes, b"AB").decode().rstrip("=")
+            tool = [*java, "kafka.tools.StorageTool", "format", "-t", cluster, "-c", str(settings)]
+            subprocess.run(tool, check=True, capture_output=True)
+        return [*java, "kafka.Kafka", str(settings)]
+
+    async def prepare(self) -> None:
+        async with aiokafka.AIOKafkaProducer(bootstrap_servers=f"127.0.0.1:{self.port}") as client:
+            await client.partitions_for("events")
+
+    async def read(self) -> list[bytes]:
+        partition, bodies = aiokafka.TopicPartition("events", 0), []
+        async with aiokafka.AIOKafkaConsumer(
+            bootstrap_servers=f"127.0.0.1:{self.port}", auto_offset_reset="earliest"
+        ) as client:
+            client.assign([partition])
+            for _ in range((await client.end_offsets([partition]))[partition]):
+                bodies.append((await client.getone()).value)  # noqa: PERF401 - awaits
+        return bodies
+
+
+BROKERS: dict[str, type[Broker]] = {
+    "nats": Nats,
+    "redis": Redis,
+    "mqtt": Mosquitto,
+    "amqp": RabbitMq,
+    "kafka": Kafka,
+}
+"""By the kind of target, which is also the name of the prerequisite."""
