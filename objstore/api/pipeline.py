@@ -286,6 +286,9 @@ class Exchange:
             bucket_url=_bucket_url(request, app._public_url) if request.method == "POST" else "",
             has_content_md5="content-md5" in request.headers,
             is_from_console=known is not None,
+            operation=operation.name,
+            source_ip=(self._scope.get("client") or ("",))[0],
+            clock=app._clock,
         )
         try:
             output = await handler(call, typed)

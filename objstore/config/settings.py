@@ -406,6 +406,16 @@ class StorageSettings:
         default=float(_DAY_S),
         danger="0 frees space immediately, which rules out recovering the files after an operator error.",
     )
+    change_log_age_s: float = _setting(
+        Kind.SECONDS,
+        "How long a change waits in a bucket's change log for a notification or replication target.",
+        default=7.0 * _DAY_S,
+    )
+    change_log_bytes: int = _setting(
+        Kind.BYTES,
+        "The size limit of each bucket's change log. Beyond it the oldest changes are dropped, and their readers are told.",
+        default=1024 * MIB,
+    )
     abort_idle_uploads_s: float = _setting(
         Kind.SECONDS,
         "Abort a multipart upload in any bucket when it has received no part for this long. With 0, only a client or a "

@@ -145,7 +145,13 @@ def _limits(settings: Settings) -> Iterator[str]:
         "scrub_interval_s": storage.scrub_interval_s,
     }
     yield from (f"{name}: must not be negative" for name, value in delays.items() if value < 0)
-    for name in ("sweep_age_s", "sweep_every_s", "scrub_rate_bytes"):
+    for name in (
+        "sweep_age_s",
+        "sweep_every_s",
+        "scrub_rate_bytes",
+        "change_log_age_s",
+        "change_log_bytes",
+    ):
         if getattr(storage, name) <= 0:
             yield f"{_documented(name)}: must be greater than 0"
     if listen.connections_max < 1:

@@ -20,6 +20,7 @@ from msgspec import Struct
 from objstore.metadata.sqlite.reference_walk import ReferencePosition
 from objstore.metadata.state_machine.commands import Command, CommandResult, Garbage
 from objstore.metadata.state_machine.records import DueEntry, RepairItem, RepairPosition
+from objstore.model.changes import LogPage
 from objstore.model.instant import Instant
 from objstore.model.names import BucketId, ObjectKey, PartitionId, UploadId, VersionId
 from objstore.model.objects import (
@@ -190,6 +191,22 @@ class Catalog(Protocol):
         self, *, limit: int, after: Mapping[PartitionId, RepairPosition] = ...
     ) -> Sequence[tuple[PartitionId, RepairItem]]:
         """Return (partition, entry) of the repair queue, oldest first; `after` as for `garbage`."""
+        ...
+
+    async def changes(
+        self, bucket: BucketRecord, after: Mapping[PartitionId, int], limit: int
+    ) -> Sequence[LogPage]:
+        """Return a page of the change log of each partition in `after`, with up to `limit` changes after its position."""
+        ...
+
+    async def local_changes(
+        self, bucket_id: BucketId, partition: PartitionId, after: int, limit: int
+    ) -> LogPage:
+        """Return a page of a change log that this node leads. It may lack the newest changes if the leader has just changed."""
+        ...
+
+    async def change_logs(self) -> Sequence[LogPage]:
+        """Return an empty page of each change log that this node leads, unless it is disabled and empty."""
         ...
 
     async def due(self, *, lane: int, until: Instant, limit: int) -> Sequence[DueItem]:

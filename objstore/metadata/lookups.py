@@ -41,6 +41,7 @@ from objstore.metadata.sqlite.statements import SHARDS_AT_ONCE
 from objstore.metadata.state_machine.commands import Command, CommandResult, Garbage
 from objstore.metadata.state_machine.records import UPLOAD_CODEC, RepairItem, RepairPosition
 from objstore.metadata.unreplicated.writer import CatalogWriter
+from objstore.model.changes import LogPage
 from objstore.model.errors import (
     BucketNotEmpty,
     DriveUnavailable,
@@ -411,6 +412,36 @@ class SqlCatalog:
         ]
         return oldest(queues, limit)
 
+    async def changes(
+        self, bucket: BucketRecord, after: Mapping[PartitionId, int], limit: int
+    ) -> Sequence[LogPage]:
+        """See `Catalog`."""
+        try:
+            return [
+                await self.local_changes(bucket.bucket_id, partition, after[partition], limit)
+                for partition in self._among or after
+            ]
+        except NoSuchBucket as error:
+            raise _no_bucket(bucket) from error
+
+    async def local_changes(
+        self, bucket_id: BucketId, partition: PartitionId, after: int, limit: int
+    ) -> LogPage:
+        """See `Catalog`."""
+        return self._stores.at(partition).reader.changes(bucket_id, partition, after, limit)
+
+    async def change_logs(self) -> Sequence[LogPage]:
+        """See `Catalog`."""
+        by_file: dict[CatalogReader, dict[PartitionId, list[LogPage]]] = {}
+        found: list[LogPage] = []
+        for reader, partition in self._stores.scans():
+            if reader not in by_file:
+                by_file[reader] = {}
+                for page in reader.change_logs():
+                    by_file[reader].setdefault(page.partition, []).append(page)
+            found += by_file[reader].get(partition, ())
+        return found
+
     async def due(self, *, lane: int, until: Instant, limit: int) -> Sequence[DueItem]:
         """See `Catalog`."""
         by_file: dict[CatalogReader, Mapping[PartitionId, Sequence[tuple[int, BucketId]]]] = {}
@@ -543,5 +574,5 @@ def _no_bucket(bucket: BucketRecord) -> ObjstoreError:
 def _named(error: BaseException, bucket: BucketRecord) -> BaseException:
     """Add the bucket's name, which a shard does not know."""
     if isinstance(error, NoSuchBucket | BucketNotEmpty):
-        return type(error)(bucket_name=bucket.name)
+        return type(error)(**{**error.detail, "bucket_name": bucket.name})
     return error

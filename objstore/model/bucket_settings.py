@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
+from objstore.model.changes import FeedSettings
 from objstore.model.encryption import DefaultEncryption
 from objstore.model.lifecycle import Lifecycle
 from objstore.model.object_lock import LockConfiguration
@@ -18,3 +19,6 @@ class BucketSettings(msgspec.Struct, frozen=True, array_like=True):
     lock: LockConfiguration | None = None
     encryption: DefaultEncryption | None = None
     lifecycle: Lifecycle | None = None
+    consumers: tuple[str, ...] = ()
+    """The names of the change log's cursors, sorted."""
+    feed: FeedSettings | None = None

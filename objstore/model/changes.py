@@ -8,13 +8,18 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from enum import StrEnum
+from typing import Final
 
 from msgspec import Struct
 
 from objstore.model.instant import Instant
 from objstore.model.names import BucketId, ObjectKey, PartitionId, VersionId
+from objstore.model.objects import UserMetadata
 
-__all__ = ["Actor", "Cause", "Change", "Cursor", "FeedSettings", "LogPage", "LogState"]
+__all__ = ["FROM_END", "Actor", "Cause", "Change", "Cursor", "FeedSettings", "LogPage", "LogState"]
+
+FROM_END: Final = -1
+"""The position that stands for the end of a log at the time of the read."""
 
 
 class Cause(StrEnum):
@@ -76,6 +81,9 @@ class Change(Struct, frozen=True, array_like=True, gc=False):
     request_id: str = ""
     origin: str = ""
     """The site that a replica comes from; empty for a local write."""
+    content_type: str = ""
+    user: UserMetadata = ()
+    """Like `content_type`, set only when an object is written."""
 
 
 class FeedSettings(Struct, frozen=True, array_like=True):
@@ -90,10 +98,14 @@ class Cursor(Struct, frozen=True, array_like=True):
     """The durable progress of one consumer in one bucket partition."""
 
     position: int
+    revision: int
+    """The settings revision that added the consumer. A consumer that is removed and added again has a new cursor."""
     lost: int = 0
     """Changes that were trimmed before the consumer handled them, in total."""
     error: str = ""
     """Why the last delivery failed; empty after a success."""
+    state: bytes = b""
+    """The consumer's own data."""
 
 
 class LogState(Struct, array_like=True):
@@ -122,6 +134,8 @@ class LogPage(Struct, frozen=True, array_like=True):
     end: int
     """The number of the newest change."""
     size_bytes: int
+    oldest: Instant
+    """The time of the oldest change in the log; 0 if it is empty."""
     changes: Sequence[Change] = ()
     marks: Sequence[int] = ()
     """Fingerprints of the history: at the requested position, then at each change. Empty if that position is not in the log."""

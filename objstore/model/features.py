@@ -101,6 +101,14 @@ FEATURES: Final = (
         2,
         ("MergeVersion", "ObjectVersion.origin", "CompleteUpload.provenance"),
     ),
+    Feature(
+        "the change log",
+        2,
+        (
+            *("?change-feed", "BucketSettings.consumers", "BucketSettings.feed", "AdvanceLog"),
+            *("PutVersion.actor", "CompleteUpload.actor", "DeleteKey.actor", "DeleteVersion.actor"),
+        ),
+    ),
     Feature("key rotation", 2, ("RewrapKey",)),
     Feature("object attribute updates", 2, ("UpdateAttributes",)),
     Feature("separately stored bucket configurations", 2, ("BucketRecord.configurations",)),

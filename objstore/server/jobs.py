@@ -6,6 +6,8 @@ from collections.abc import Callable, Iterator
 
 from objstore.drives.capacity import CapacityJob
 from objstore.jobs.bucket_recovery import BucketRecovery
+from objstore.jobs.change_consumer import ChangeConsumer
+from objstore.jobs.change_log import ChangeLogJob, ChangeLogParts
 from objstore.jobs.data_ring import DataRingJob
 from objstore.jobs.drive_gauges import DriveGauges
 from objstore.jobs.gc import GarbageCollector, TrashPurger
@@ -84,6 +86,7 @@ def node_jobs(
         GarbageCollector(catalog, data, ids, clock),
         TrashPurger(local.drives.values(), clock, retention_s=storage.trash_retention_s),
         *_lifecycle_jobs(backend, path, LifecycleContext(ids, clock, trusted_now)),
+        _change_log_job(backend, path, trusted_now),
         RewrapJob(control, registry, path.gateway.catalog, path.gateway.keys, ids, clock),
         BucketRecovery(control, registry, clock),
         UsageSampler(control, registry, catalog, clock),
@@ -94,6 +97,25 @@ def node_jobs(
         DataRingJob(control),
         *backend.jobs,
     ]
+
+
+def _change_consumers(_path: RequestPath) -> list[ChangeConsumer]:
+    return []
+
+
+def _change_log_job(backend: Backend, path: RequestPath, trusted_now: Callable[[], Instant]) -> Job:
+    storage = backend.settings.storage
+    parts = ChangeLogParts(
+        backend.job_catalog,
+        path.gateway.registry,
+        path.parts.ids,
+        path.parts.clock,
+        trusted_now,
+        path.gateway.feed.end_if_over,
+        age_s=int(storage.change_log_age_s),
+        bytes_max=storage.change_log_bytes,
+    )
+    return ChangeLogJob(parts, _change_consumers(path))
 
 
 def _lifecycle_jobs(

@@ -43,6 +43,7 @@ class AttributeUpdater:
             version_id=version_id,
             tags=tags,
             acl=acl,
+            actor=call.actor(),
         )
         command: Command = update
         if not await self._gate.is_enabled(update):

@@ -22,7 +22,7 @@ from objstore.model.bucket_settings import BucketSettings
 from objstore.model.errors import OperationAborted, Unavailable
 from objstore.model.instant import Instant
 from objstore.model.objects import BucketRecord
-from objstore.s3.configurations import KINDS
+from objstore.s3.configurations import ADMIN_KINDS, KINDS
 from objstore.service.configuration_items import ConfigurationItems
 from objstore.service.registry import BucketRegistry
 
@@ -59,12 +59,12 @@ class SettingsPropagation:
 
     async def _settings(self, bucket: BucketRecord) -> BucketSettings:
         """Return the settings of exactly one revision: that of the record, or a later one if its items are gone."""
-        kinds = [kind for kind in KINDS.values() if kind.setting]
+        kinds = [kind for kind in (*KINDS.values(), *ADMIN_KINDS) if kind.reaches_catalog]
         record, values = await self._items.read(bucket, kinds)
-        fields: dict[str, Any] = {
-            kind.setting: value for kind, value in zip(kinds, values, strict=True)
-        }
-        return BucketSettings(record.settings_revision, **fields)
+        found = [pair for pair in zip(kinds, values, strict=True) if pair[1] is not None]
+        fields: dict[str, Any] = {kind.setting: value for kind, value in found if kind.setting}
+        names = {name for kind, value in found if kind.consumers for name in kind.consumers(value)}
+        return BucketSettings(record.settings_revision, consumers=tuple(sorted(names)), **fields)
 
     async def _record_success(self, bucket: BucketRecord, revision: int) -> None:
         def applied(present: BucketRecord) -> BucketRecord:

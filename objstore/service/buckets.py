@@ -26,6 +26,7 @@ from objstore.model.names import is_bucket_name
 from objstore.model.object_lock import LockConfiguration
 from objstore.model.objects import BucketRecord, Tags, Versioning
 from objstore.s3.acl import WITH_LISTS, for_others
+from objstore.s3.configurations import LOGGED
 from objstore.s3.configurations.object_lock import OBJECT_LOCK, has_object_lock
 from objstore.s3.inputs import (
     BucketInput,
@@ -45,6 +46,7 @@ from objstore.s3.outputs import (
     TaggingOutput,
 )
 from objstore.s3.signature.outcome import RegionPolicy
+from objstore.service.change_log import wait_for_consumers
 from objstore.service.configurations import ConfigurationService
 from objstore.service.ports import Call, Ids
 from objstore.service.registry import BUCKETS_AT_ONCE, BucketRegistry
@@ -183,11 +185,18 @@ class BucketService:
 
         Where versions are kept the refusal says so: what is in the way may be in no plain listing.
         """
+        if any(name in LOGGED for name, _ in call.bucket.configurations):
+            await wait_for_consumers(self._catalog, call.bucket)
         try:
             await self._registry.remove(call.bucket, call.now)
         except BucketNotEmpty as error:
             text = "The bucket you tried to delete is not empty"
-            if await self._catalog.versioning(call.bucket) is not Versioning.UNSET:
+            if consumer := error.detail.get("consumer"):
+                text = (
+                    f"The bucket has changes that were not delivered to {consumer}. Try again later, "
+                    "or remove its notification or replication configuration to discard them."
+                )
+            elif await self._catalog.versioning(call.bucket) is not Versioning.UNSET:
                 text += ". You must delete all versions in the bucket."
             raise BucketNotEmpty(text, bucket_name=call.bucket.name) from error
         return EmptyOutput()

@@ -56,12 +56,16 @@ class ConfigurationService:
     async def get_bucket_configuration(self, call: Call, request: Configuration) -> object:
         """Return the value, or None if it is not set. A setting is reported only once every partition enforces it."""
         bucket, kind = call.bucket, request.kind
-        if not kind.setting:
+        if not kind.reaches_catalog:
             return await self.read(bucket, kind)
         bucket, (value,) = await self._items.read(bucket, (kind,))
-        if bucket.has_pending_settings:
-            await self._settings.propagate(bucket, call.now)
+        await self.settle(bucket, call.now)
         return value
+
+    async def settle(self, bucket: BucketRecord, now: Instant) -> None:
+        """Return when every partition has the settings of the record."""
+        if bucket.has_pending_settings:
+            await self._settings.propagate(bucket, now)
 
     async def set_bucket_configuration(self, call: Call, request: Configuration) -> None:
         """Serve Put and Delete."""
@@ -100,7 +104,7 @@ class ConfigurationService:
         """
         if not kind.field:
             changed = await self._write_item(bucket, kind, value)
-            if kind.setting and changed.has_pending_settings:
+            if kind.reaches_catalog and changed.has_pending_settings:
                 await self._settings.propagate(changed, now)
             return
         stored: object = _FIELD_DEFAULTS[kind.field]
@@ -124,7 +128,7 @@ class ConfigurationService:
             references = dict(present.configurations)
             if previous := references.pop(kind.subresource, None):
                 item_ids.add(previous)
-            is_new_revision = bool(kind.setting and (previous or added))
+            is_new_revision = bool(kind.reaches_catalog and (previous or added))
             return replace(
                 present,
                 configurations=tuple(sorted([*references.items(), *added])),

@@ -155,6 +155,7 @@ class MultipartService:
             object_size=request.object_size,
             quota=call.bucket.quota,
             provenance=request.provenance,
+            actor=call.actor(),
         )
         done, encryption = await self._completer.complete(call.bucket, upload, command, request.sse)
         return CompleteMultipartUploadOutput(

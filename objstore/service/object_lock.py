@@ -84,6 +84,7 @@ class ObjectLockService:
             version_id=version.version_id,
             retention=request.lock.retention,
             bypass_governance=request.bypass_governance,
+            actor=call.actor(),
         )
         return await self._submit(call, version, command)
 
@@ -96,6 +97,7 @@ class ObjectLockService:
             key=version.key,
             version_id=version.version_id,
             is_on=bool(request.lock.legal_hold),
+            actor=call.actor(),
         )
         return await self._submit(call, version, command)
 

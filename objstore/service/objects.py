@@ -140,6 +140,7 @@ class ObjectWriter:
                 version=stored_version(version, data_key),
                 conditions=conditions,
                 quota=bucket.quota,
+                actor=call.actor(),
             )
             result = await self._catalog.submit(bucket, key, command)
         if not isinstance(result, Written):
@@ -352,6 +353,7 @@ class ObjectService:
             key=key,
             marker=marker,
             conditions=conditions,
+            actor=call.actor(),
         )
         return _deleted(await self._catalog.submit(call.bucket, key, command))
 
@@ -366,6 +368,7 @@ class ObjectService:
             version_id=version_id,
             etag=etag,
             bypass_governance=bypasses,
+            actor=call.actor(),
         )
         return _deleted(await self._catalog.submit(call.bucket, key, command))
 

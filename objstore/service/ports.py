@@ -10,8 +10,9 @@ from typing import Final, Protocol
 
 import msgspec
 
+from objstore.model.changes import Actor, Cause
 from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
-from objstore.model.instant import Instant
+from objstore.model.instant import Clock, Instant
 from objstore.model.names import (
     BucketId,
     DataId,
@@ -23,6 +24,7 @@ from objstore.model.names import (
     make_stamped_id,
 )
 from objstore.model.objects import BucketRecord, Extent, Identity, ObjectVersion
+from objstore.s3.configurations import LOGGED
 
 __all__ = [
     "BodyDigests",
@@ -38,6 +40,7 @@ __all__ = [
 Buffer = bytes | bytearray | memoryview
 
 _POOL_BYTES: Final = 4096
+_CAUSES: Final = {"CopyObject": Cause.COPY, "PostObject": Cause.POST}
 _NO_FLOOR: Final = Instant(0)
 
 
@@ -249,3 +252,15 @@ class Call(msgspec.Struct, frozen=True):
     """Address of the bucket as the client reaches it, for `Location`."""
     has_content_md5: bool = False
     is_from_console: bool = False
+    operation: str = ""
+    source_ip: str = ""
+    clock: Clock | None = None
+
+    def actor(self) -> Actor | None:
+        """Return the author of a command that is about to be submitted, or None if the bucket does not record it."""
+        configurations = self.bucket.configurations
+        if not configurations or not any(name in LOGGED for name, _ in configurations):
+            return None
+        at = self.now if self.clock is None else self.clock.now()
+        cause = _CAUSES.get(self.operation)
+        return Actor(self.identity.access_key, self.source_ip, self.request_id, at, cause)

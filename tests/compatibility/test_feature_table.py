@@ -10,9 +10,10 @@ import msgspec
 
 from objstore.metadata.state_machine.commands import AnyCommand, Command, LifecycleApplied
 from objstore.metadata.state_machine.records import Outcome
+from objstore.model.bucket_settings import BucketSettings
 from objstore.model.features import FEATURES, feature_of, gated_fields
 from objstore.model.objects import BucketRecord, ObjectVersion, Part, Upload
-from objstore.s3.configurations import KINDS
+from objstore.s3.configurations import ADMIN_KINDS, KINDS
 from objstore.service.iam.directory import Record as IamRecord
 from tests.compatibility import discovery
 from tests.compatibility.test_formats import FORMATS, RECORDS, short, successors
@@ -32,7 +33,9 @@ SAFE_TO_DROP = {
 }
 """Stored fields that are written at any level, although an older node drops them."""
 
-ITEM_KINDS = {f"?{name}": kind for name, kind in KINDS.items() if not kind.field}
+ITEM_KINDS = {
+    f"?{kind.subresource}": kind for kind in (*KINDS.values(), *ADMIN_KINDS) if not kind.field
+}
 GATED_RECORDS = {ObjectVersion, Upload, Part, BucketRecord, *get_args(IamRecord)} | {
     kind.codec._decoder.type for kind in ITEM_KINDS.values()
 }
@@ -95,7 +98,7 @@ def test_gate_sees_every_format_in_the_table():
     commands = set(get_args(AnyCommand))
     whole = commands | set(get_args(IamRecord))
     seen = {kind.__name__ for kind in whole if feature_of(kind.__name__)} | ITEM_KINDS.keys()
-    for kind in commands | GATED_RECORDS:
+    for kind in commands | GATED_RECORDS | {BucketSettings}:
         seen |= {f"{kind.__name__}.{field.name}" for field in gated_fields(kind)}
     assert sorted(name for feature in FEATURES for name in feature.formats) == sorted(seen)
 

@@ -54,9 +54,10 @@ from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.sqlite.reference_walk import Reference, ReferencePosition
 from objstore.metadata.state_machine.commands import Command, CommandResult, Garbage
 from objstore.metadata.state_machine.records import RepairItem, RepairPosition
+from objstore.model.changes import LogPage
 from objstore.model.errors import NotLeader, SlowDown, StorageFull, Unavailable
 from objstore.model.instant import Instant
-from objstore.model.names import ObjectKey, PartitionId, UploadId, VersionId
+from objstore.model.names import BucketId, ObjectKey, PartitionId, UploadId, VersionId
 from objstore.model.objects import BucketRecord, Extent, Part, Upload, Usage, Versioning
 from objstore.rpc.client import RemoteNode
 
@@ -80,6 +81,7 @@ _PARTS: Final = Decoder(list[Part])
 _VERSIONING: Final = Decoder(Versioning)
 _USAGE: Final = Decoder(Usage)
 _PARTITION_STATES: Final = Decoder(list[PartitionState])
+_LOG_PAGES: Final = Decoder(list[LogPage])
 _EXTENTS: Final = Decoder(tuple[list[Extent], bytes])
 _REFERENCES: Final = Decoder(tuple[list[Reference], bytes])
 
@@ -217,6 +219,32 @@ class ClusterCatalog:
         shape = {"limit": limit, "after": after or {}}
         found: Sequence[tuple[PartitionId, RepairItem]] = await self._led.read("repairs", (), shape)
         return found
+
+    async def changes(
+        self, bucket: BucketRecord, after: Mapping[PartitionId, int], limit: int
+    ) -> Sequence[LogPage]:
+        """See `Catalog`."""
+        partitions, arguments = list(after), {"bucket": bucket, "after": after, "limit": limit}
+        if len(partitions) == 1:
+            return await self._of_partition("changes", _LOG_PAGES, partitions[0], arguments)
+
+        async def look() -> Sequence[list[LogPage]]:
+            read, weights = self._bucket_read("changes", _LOG_PAGES, partitions)
+            return await read.call(dict.fromkeys(range(len(weights)), arguments))
+
+        return [page for of_node in await self._retrying(partitions, look) for page in of_node]
+
+    async def local_changes(
+        self, bucket_id: BucketId, partition: PartitionId, after: int, limit: int
+    ) -> LogPage:
+        """See `Catalog`."""
+        if not self._map.is_local(partition):
+            raise NotLeader("another node leads the partition", partition=partition)
+        return await self._led.catalog.local_changes(bucket_id, partition, after, limit)
+
+    async def change_logs(self) -> Sequence[LogPage]:
+        """See `Catalog`."""
+        return await self._led.catalog.change_logs()
 
     async def due(self, *, lane: int, until: Instant, limit: int) -> Sequence[DueItem]:
         """See `Catalog`."""
@@ -370,7 +398,7 @@ class ClusterCatalog:
         request = GatherRequest(
             PartitionRequest(name, tuple(partitions), encode(arguments)), claims
         )
-        is_large = arguments.get("limit", 0) > FRAMED_ROWS_MAX
+        is_large = arguments.get("limit", 0) > (0 if name == "changes" else FRAMED_ROWS_MAX)
         call = GATHER.call(node, request, framed_bytes_max=0 if is_large else RPC_BYTES_MAX)
         response = await self._unless_moved(partitions, call)
         return decoder.decode(response.result), response.votes

@@ -91,7 +91,7 @@ class LocalPartitions:
 
     def __init__(self, host: NodeHost, catalog: ReplicatedCatalog) -> None:
         self._host = host
-        self._catalog = catalog
+        self.catalog = catalog
         catalog.retry_timeout_s = 0.0  # the caller retries
 
     def register(self, router: Router) -> None:
@@ -105,7 +105,7 @@ class LocalPartitions:
         """Return what a method of the port finds in some partitions."""
         await self._host.prove(partitions)
         if name == "find":
-            return await self._catalog.find(**arguments)
+            return await self.catalog.find(**arguments)
         return await self._look_through(name, partitions, arguments)
 
     async def gather(
@@ -133,13 +133,13 @@ class LocalPartitions:
     async def _look_through(
         self, name: str, partitions: Sequence[PartitionId], arguments: Mapping[str, Any]
     ) -> Any:
-        return await self._catalog.look_through(
+        return await self.catalog.look_through(
             partitions, lambda catalog: getattr(catalog, name)(**arguments)
         )
 
     async def submit(self, partition: PartitionId, command: Command) -> CommandResult:
         """Have a command carried out."""
-        return await self._catalog.submit_to(partition, command)
+        return await self.catalog.submit_to(partition, command)
 
     async def _read(self, request: PartitionRequest) -> bytes:
         if request.name in WALKS:

@@ -19,7 +19,7 @@ from objstore.model.names import PartitionId
 __all__ = ["LARGE", "Walk", "arguments_decoder", "position_bytes", "position_of"]
 
 LARGE: Final = frozenset(
-    {"find_parts", "list_current", "list_parts", "list_uploads", "list_versions"}
+    {"changes", "find_parts", "list_current", "list_parts", "list_uploads", "list_versions"}
 )
 """Reads whose response can exceed a frame."""
 

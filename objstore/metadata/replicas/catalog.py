@@ -32,6 +32,7 @@ from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.sqlite.reference_walk import Reference, ReferencePosition
 from objstore.metadata.state_machine.commands import Command, CommandResult, Garbage
 from objstore.metadata.state_machine.records import RepairItem, RepairPosition
+from objstore.model.changes import LogPage
 from objstore.model.errors import (
     Corrupt,
     CorruptRecord,
@@ -42,7 +43,7 @@ from objstore.model.errors import (
     Unavailable,
 )
 from objstore.model.instant import Instant
-from objstore.model.names import ObjectKey, PartitionId, UploadId, VersionId
+from objstore.model.names import BucketId, ObjectKey, PartitionId, UploadId, VersionId
 from objstore.model.objects import BucketRecord, Extent, Part, Upload, Usage, Versioning
 
 __all__ = ["Replicas", "ReplicatedCatalog", "given_up", "turned_away"]
@@ -258,6 +259,29 @@ class ReplicatedCatalog:
     ) -> Sequence[tuple[PartitionId, RepairItem]]:
         """See `Catalog`; of the partitions that are served at the moment."""
         return await self._read((), lambda: self._reads.repairs(limit=limit, after=after))
+
+    async def changes(
+        self, bucket: BucketRecord, after: Mapping[PartitionId, int], limit: int
+    ) -> Sequence[LogPage]:
+        """See `Catalog`."""
+        return await self._read(list(after), lambda: self._reads.changes(bucket, after, limit))
+
+    async def local_changes(
+        self, bucket_id: BucketId, partition: PartitionId, after: int, limit: int
+    ) -> LogPage:
+        """See `Catalog`."""
+        call = partial(self._reads.local_changes, bucket_id, partition, after, limit)
+        return await self._read((partition,), call)
+
+    async def change_logs(self) -> Sequence[LogPage]:
+        """See `Catalog`. Most stores have none, so each file is checked once before all partitions are visited."""
+
+        async def read() -> Sequence[LogPage]:
+            if not any(reader.has_change_logs() for reader in self._seen.files()):
+                return ()
+            return await self._reads.change_logs()
+
+        return await self._read((), read)
 
     async def due(self, *, lane: int, until: Instant, limit: int) -> Sequence[DueItem]:
         """See `Catalog`. Most polls find nothing, so each file is checked once before all partitions are visited."""

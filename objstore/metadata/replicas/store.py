@@ -30,6 +30,7 @@ import apsw
 
 from objstore.consensus import Epoch, Membership, Message, PartitionLog, ReplicaId, Snapshot
 from objstore.metadata.batching import CommitBatching
+from objstore.metadata.commit_signals import signal_commit
 from objstore.metadata.replicas.copying import SnapshotCopies
 from objstore.metadata.replicas.events import (
     Event,
@@ -227,6 +228,7 @@ class ReplicaStore:
             self.stats.slow_downs += 1
             raise SlowDown
         future: _Future = self._loop.create_future()
+        signal_commit(partition, command, future)
         self._waiting[future] = (weight, monotonic())
         self._queued_bytes += weight
         self.stats.queue_depth = len(self._waiting)

@@ -16,6 +16,7 @@ from objstore.sqlite.format import FileFormat, bring_up
 __all__ = [
     "BASE_FORMAT",
     "CATALOG_FILE_NAME",
+    "CHANGES_FORMAT",
     "FORMAT",
     "FORMAT_VERSION",
     "SETTINGS_FORMAT",
@@ -35,7 +36,9 @@ BASE_FORMAT: Final = 1
 """The format of a new file, in `user_version`."""
 SETTINGS_FORMAT: Final = 2
 """Adds the tables `settings` and `due`. A file gets it with the first row of either."""
-FORMAT_VERSION: Final = SETTINGS_FORMAT
+CHANGES_FORMAT: Final = 3
+"""Adds the tables of the change log and the restore window. A file gets it with the first row of any."""
+FORMAT_VERSION: Final = CHANGES_FORMAT
 """The newest format. A file of a later one is refused."""
 
 
@@ -48,7 +51,7 @@ FORMAT: Final = FileFormat(
     "the catalog",
     BASE_FORMAT,
     create=partial(_schema, BASE_FORMAT),
-    extensions={SETTINGS_FORMAT: partial(_schema, SETTINGS_FORMAT)},
+    extensions={number: partial(_schema, number) for number in (SETTINGS_FORMAT, CHANGES_FORMAT)},
 )
 WRITER_CACHE_KIB: Final = 4 * 1024
 """Small, because SQLite scans the whole cache in every commit, and most written pages are never read again."""

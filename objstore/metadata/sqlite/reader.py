@@ -17,7 +17,8 @@ import xxhash
 
 from objstore.metadata.listing import Position, Row
 from objstore.metadata.sqlite import statements as sql
-from objstore.metadata.sqlite.file import SETTINGS_FORMAT, open_catalog_reader
+from objstore.metadata.sqlite.change_log import active_logs, read_page
+from objstore.metadata.sqlite.file import CHANGES_FORMAT, SETTINGS_FORMAT, open_catalog_reader
 from objstore.metadata.sqlite.reference_walk import (
     Reference,
     ReferencePosition,
@@ -35,6 +36,7 @@ from objstore.metadata.state_machine.records import (
     RepairItem,
     RepairPosition,
 )
+from objstore.model.changes import LogPage
 from objstore.model.errors import CorruptRecord, NoSuchBucket
 from objstore.model.instant import Instant
 from objstore.model.names import BucketId, ObjectKey, PartitionId, UploadId, VersionId
@@ -236,6 +238,21 @@ class CatalogReader:
         """Return entries of the repair queue from behind a position on, oldest first."""
         rows: list[Any] = self._execute(sql.READ_REPAIRS, (partition, *after, limit)).fetchall()
         return [RepairItem._make((*row[:5], EXTENT_CODEC.decode(row[5]))) for row in rows]
+
+    def has_change_logs(self) -> bool:
+        """Return False if the file has never had a change log."""
+        return format_of(self._connection) >= CHANGES_FORMAT
+
+    def change_logs(self) -> list[LogPage]:
+        """Return the state of each change log in the file that is enabled or still has changes."""
+        return active_logs(self._connection)
+
+    def changes(
+        self, bucket_id: BucketId, partition: PartitionId, after: int, limit: int
+    ) -> LogPage:
+        """Return a page of a change log. Raises `NoSuchBucket`."""
+        number = self.shard(bucket_id, partition).number
+        return read_page(self._connection, number, (bucket_id, partition), after, limit)
 
     def due_shards(
         self, lane: int, until: Instant

@@ -1,4 +1,4 @@
-"""A read-ahead and write-behind buffer for the `objects` and `inline` rows that the open transaction changes.
+"""A read-ahead and write-behind buffer for the `objects`, `inline` and `changes` rows that the open transaction changes.
 
 The writer releases the GIL for every SQLite step and has to reacquire it from a busy event loop. With one statement per row, that
 is the largest cost of a small write. With one statement per 64 rows, it is negligible.
@@ -6,7 +6,7 @@ is the largest cost of a small write. With one statement per 64 rows, it is negl
 Guarantees
     * Reads through the buffer see the changes made through it.
     * `write` leaves the file exactly as unbuffered statements would have. Until then the file has the old rows, so code that
-      reads these two tables directly must call `write` first.
+      reads these tables directly must call `write` first.
     * The buffer is empty after `write` and after `forget`, so a rolled-back transaction leaves nothing behind.
 """
 
@@ -19,7 +19,7 @@ import apsw
 import xxhash
 
 from objstore.metadata.sqlite import statements as sql
-from objstore.metadata.state_machine.records import VersionRow
+from objstore.metadata.state_machine.records import ChangeRow, VersionRow
 
 __all__ = ["RowBuffer"]
 
@@ -32,7 +32,7 @@ _T = TypeVar("_T")
 class RowBuffer:
     """The changed rows of one partition in one transaction."""
 
-    __slots__ = ("_added", "_changed", "_execute", "_known", "_removed")
+    __slots__ = ("_added", "_changed", "_changes", "_execute", "_known", "_removed")
 
     def __init__(self, connection: apsw.Connection) -> None:
         self._execute = connection.execute
@@ -40,6 +40,7 @@ class RowBuffer:
         self._changed: dict[_Place, VersionRow | None] = {}
         self._added: dict[int, bytes] = {}
         self._removed: list[int] = []
+        self._changes: list[tuple[Any, ...]] = []
 
     def forget(self) -> None:
         """Drop everything; what was not written is lost."""
@@ -47,6 +48,7 @@ class RowBuffer:
         self._changed.clear()
         self._added.clear()
         self._removed.clear()
+        self._changes.clear()
 
     # --- `objects`
 
@@ -90,6 +92,16 @@ class RowBuffer:
         if self._added.pop(inline_id, None) is None:
             self._removed.append(inline_id)
 
+    # --- `changes`
+
+    def add_change(self, shard: int, row: ChangeRow) -> None:
+        self._changes.append((shard, *row))
+
+    def write_changes(self) -> None:
+        """Write only the rows of `changes`."""
+        self._run(sql.ADD_CHANGE_ROWS, (), self._changes)
+        self._changes.clear()
+
     # --- to the file
 
     def write(self) -> None:
@@ -102,6 +114,8 @@ class RowBuffer:
             self._run(sql.ADD_INLINE_ROWS, (), rows)
         if self._changed:
             self._write_current(self._changed)
+        if self._changes:
+            self.write_changes()
         self.forget()
 
     def _write_current(self, changed: Mapping[_Place, VersionRow | None]) -> None:

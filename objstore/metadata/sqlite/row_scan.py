@@ -13,7 +13,7 @@ import apsw
 import xxhash
 
 from objstore.metadata.sqlite.extent_owners import Owner
-from objstore.metadata.sqlite.file import SETTINGS_FORMAT
+from objstore.metadata.sqlite.file import CHANGES_FORMAT, SETTINGS_FORMAT
 from objstore.metadata.state_machine.records import PART_CODEC, VERSION_CODEC
 from objstore.model.encryption import stored_size
 from objstore.model.errors import Corrupt, CorruptRecord
@@ -43,6 +43,7 @@ _VERSIONS: Final = _select("versions", *_VERSION)
 _PARTS: Final = _select("parts", _blobs("upload_id", "record"), "number, inline_id")
 _UPLOADS: Final = _select("uploads", _blobs("key", "upload_id", "record"))
 _SETTINGS: Final = _select("settings", _blobs("record"))
+_CHANGE_LOG: Final = tuple(_select(table, _blobs("record")) for table in ("change_logs", "changes"))
 _INLINE: Final = _select("inline", _blobs("digest", "data"), where="id=?")
 _HOUSEKEEPING: Final = tuple(
     _select(table, _blobs("record"), where="partition=?")
@@ -110,6 +111,9 @@ class _BucketScan:
             yield from _each_row(self._connection, query, self._number, verify)
         if format_of(self._connection) >= SETTINGS_FORMAT:
             yield from _each_row(self._connection, _SETTINGS, self._number, _record)
+        if format_of(self._connection) >= CHANGES_FORMAT:
+            for query in _CHANGE_LOG:
+                yield from _each_row(self._connection, query, self._number, _record)
         yield from map(DamagedRow, self._damaged_uploads.values())
 
     def _part(

@@ -28,7 +28,12 @@ from sqlalchemy.dialects import sqlite
 from sqlalchemy.ext.compiler import compiles
 from sqlalchemy.schema import CreateIndex, CreateTable
 
-from objstore.metadata.sqlite.file import BASE_FORMAT, FORMAT_VERSION, SETTINGS_FORMAT
+from objstore.metadata.sqlite.file import (
+    BASE_FORMAT,
+    CHANGES_FORMAT,
+    FORMAT_VERSION,
+    SETTINGS_FORMAT,
+)
 
 __all__ = ["METADATA", "ddl", "generated_files"]
 
@@ -237,6 +242,26 @@ DUE: Final = _clustered(
     info={"format": SETTINGS_FORMAT},
 )
 Index("due_by_time", DUE.c.lane, DUE.c.shard, DUE.c.at, DUE.c.sequence)
+
+CHANGE_LOGS: Final = Table(
+    "change_logs",
+    METADATA,
+    Column("shard", Integer, primary_key=True),
+    _blob("record"),
+    sqlite_strict=True,
+    info={"format": CHANGES_FORMAT},
+)
+
+CHANGES: Final = _clustered(
+    "changes",
+    _integer("shard"),
+    _integer("number"),
+    _integer("at"),
+    _integer("total_bytes"),
+    _blob("record"),
+    PrimaryKeyConstraint("shard", "number"),
+    info={"format": CHANGES_FORMAT},
+)
 
 
 REPLICAS: Final = _clustered(

@@ -12,15 +12,18 @@ from typing import Any, Final
 import apsw
 
 from objstore.metadata.sqlite import statements as sql
-from objstore.metadata.sqlite.file import FORMAT, SETTINGS_FORMAT
+from objstore.metadata.sqlite.change_log import load_log
+from objstore.metadata.sqlite.file import CHANGES_FORMAT, FORMAT, SETTINGS_FORMAT
 from objstore.metadata.sqlite.row_buffer import RowBuffer
 from objstore.metadata.sqlite.shard_columns import deletion_in, state_columns, versioning_in
 from objstore.metadata.state_machine.objects import has_lost_shards
 from objstore.metadata.state_machine.records import (
     COMPLETED_CODEC,
     EXTENT_CODEC,
+    LOG_CODEC,
     SETTINGS_CODEC,
     UPLOAD_CODEC,
+    ChangeRow,
     DueEntry,
     Finished,
     PartHead,
@@ -31,7 +34,7 @@ from objstore.metadata.state_machine.records import (
 )
 from objstore.metadata.state_machine.state import BucketPartition, UsageCounters
 from objstore.model.bucket_settings import BucketSettings
-from objstore.model.errors import InvariantError, check
+from objstore.model.errors import CorruptRecord, InvariantError, check
 from objstore.model.instant import Instant
 from objstore.model.limits import KEY_BYTES_MAX, PARTS_MAX
 from objstore.model.names import BucketId, DataId, ObjectKey, PartitionId, UploadId, VersionId
@@ -75,7 +78,7 @@ class SqlState:
         self.state_hash = b""
         self.fence = Instant(0)
         self._sequence = 0
-        self._has_extension = False
+        self._format = 0
         self._shards: dict[BucketId, BucketPartition] = {}
         self._dirty: dict[BucketId, BucketPartition] = {}
         self.load()
@@ -85,7 +88,7 @@ class SqlState:
         self._shards.clear()
         self._dirty.clear()
         self._rows.forget()
-        self._has_extension = False
+        self._format = 0
         row = self._execute(sql.SELECT_PARTITION, (self.partition,)).get
         if row is None:
             row = (0, 0, 1, 0, b"")
@@ -155,23 +158,28 @@ class SqlState:
                 deletion_in(is_open),
                 generation,
                 self._settings(number),
+                load_log(self._connection, number),
             )
             self._shards[bucket_id] = shard
         return shard
 
     def _settings(self, number: int) -> BucketSettings | None:
-        record = self._execute(sql.SELECT_SETTINGS, (number,)).get if self._is_extended() else None
+        record = (
+            self._execute(sql.SELECT_SETTINGS, (number,)).get
+            if self._has_format(SETTINGS_FORMAT)
+            else None
+        )
         return None if record is None else SETTINGS_CODEC.decode(record)
 
-    def _is_extended(self) -> bool:
-        """Return whether the file has the tables of `SETTINGS_FORMAT`. Another partition may add them at any time."""
-        if not self._has_extension:
-            self._has_extension = format_of(self._connection) >= SETTINGS_FORMAT
-        return self._has_extension
+    def _has_format(self, version: int) -> bool:
+        """Return whether the file has the tables of a format. Another partition may add them at any time."""
+        if self._format < version:
+            self._format = format_of(self._connection)
+        return self._format >= version
 
-    def _extend(self) -> None:
-        if not self._is_extended():
-            extend(self._connection, FORMAT, SETTINGS_FORMAT)
+    def _extend(self, version: int) -> None:
+        if not self._has_format(version):
+            extend(self._connection, FORMAT, version)
 
     def add_shard(self, bucket_id: BucketId) -> None:
         """See `CatalogState`."""
@@ -186,9 +194,13 @@ class SqlState:
     def drop_shard(self, shard: BucketPartition) -> None:
         """See `CatalogState`."""
         self.change_count += 1
-        if self._is_extended():
+        if self._has_format(SETTINGS_FORMAT):
             self._execute(sql.DROP_DUE, (shard.number,))
             self._execute(sql.DROP_SETTINGS, (shard.number,))
+        if shard.log is not None:
+            self._rows.write_changes()
+            self._execute(sql.REMOVE_CHANGES, (shard.number, shard.log.end))
+            self._execute(sql.DROP_LOG, (shard.number,))
         self._execute(sql.DROP_FINISHED, (shard.number,))
         self._execute(sql.DROP_SHARD, (shard.number,))
         self._shards.pop(shard.bucket_id, None)
@@ -199,9 +211,39 @@ class SqlState:
         self.change_count += 1
         if shard.settings is None:
             raise InvariantError("the bucket partition has no settings")
-        self._extend()
+        self._extend(SETTINGS_FORMAT)
         record = SETTINGS_CODEC.encode(shard.settings)
         self._execute(sql.PUT_SETTINGS, (shard.number, record))
+
+    # --- change log
+
+    def save_log(self, shard: BucketPartition) -> None:
+        self.change_count += 1
+        if shard.log is None:
+            raise InvariantError("the bucket partition has no change log")
+        self._extend(CHANGES_FORMAT)
+        self._execute(sql.PUT_LOG, (shard.number, LOG_CODEC.encode(shard.log.state)))
+
+    def add_change(self, shard: BucketPartition, row: ChangeRow) -> None:
+        self.change_count += 1
+        self._rows.add_change(shard.number, row)
+
+    def first_change(
+        self, shard: BucketPartition, *, since: Instant, above_bytes: int, last: int
+    ) -> int | None:
+        self._rows.write_changes()
+        terms = (shard.number, last, since, above_bytes)
+        number: int | None = self._execute(sql.FIRST_CHANGE, terms).get
+        return number
+
+    def remove_changes(self, shard: BucketPartition, through: int) -> ChangeRow:
+        self.change_count += 1
+        self._rows.write_changes()
+        last = self._execute(sql.SELECT_CHANGE, (shard.number, through)).get
+        if last is None:
+            raise CorruptRecord("the change log lacks a row", number=through)
+        self._execute(sql.REMOVE_CHANGES, (shard.number, through))
+        return ChangeRow._make(last)
 
     # --- lifecycle schedule
 
@@ -209,7 +251,7 @@ class SqlState:
         self, shard: BucketPartition, key: ObjectKey, kind: int, entry_id: str
     ) -> DueEntry | None:
         """See `CatalogState`."""
-        if not self._is_extended():
+        if not self._has_format(SETTINGS_FORMAT):
             return None
         row = self._execute(sql.SELECT_DUE, (shard.number, key, kind, entry_id)).get
         return None if row is None else DueEntry._make(row)
@@ -217,13 +259,13 @@ class SqlState:
     def put_due(self, shard: BucketPartition, entry: DueEntry) -> None:
         """See `CatalogState`."""
         self.change_count += 1
-        self._extend()
+        self._extend(SETTINGS_FORMAT)
         self._execute(sql.PUT_DUE, (shard.number, *entry))
 
     def remove_due(self, shard: BucketPartition, key: ObjectKey, kind: int, entry_id: str) -> None:
         """See `CatalogState`."""
         self.change_count += 1
-        if self._is_extended():
+        if self._has_format(SETTINGS_FORMAT):
             self._execute(sql.REMOVE_DUE, (shard.number, key, kind, entry_id))
 
     # --- versions

@@ -111,6 +111,22 @@ REMOVE_INLINE_ROWS: Final = {
     rows: f"DELETE FROM inline WHERE id IN ({_marks(rows, '?')})" for rows in ROWS_AT_ONCE
 }
 
+# --- change log, in files of `CHANGES_FORMAT`
+
+PUT_LOG: Final = "INSERT OR REPLACE INTO change_logs VALUES (?,?)"
+DROP_LOG: Final = "DELETE FROM change_logs WHERE shard=?"
+ADD_CHANGE_ROWS: Final = {
+    rows: f"INSERT INTO changes VALUES {_marks(rows, '(?,?,?,?,?)')}" for rows in ROWS_AT_ONCE
+}
+FIRST_CHANGE: Final = (
+    "SELECT number FROM changes WHERE shard=? AND number<=? AND at>=? AND total_bytes>? "
+    "ORDER BY number LIMIT 1"
+)
+SELECT_CHANGE: Final = (
+    "SELECT number, at, total_bytes, record FROM changes WHERE shard=? AND number=?"
+)
+REMOVE_CHANGES: Final = "DELETE FROM changes WHERE shard=? AND number<=?"
+
 # --- uploads, parts
 
 SELECT_UPLOAD: Final = (

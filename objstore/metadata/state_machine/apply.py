@@ -23,9 +23,11 @@ from objstore.metadata.state_machine.bucket_partitions import (
     set_versioning,
     unfence_shard,
 )
+from objstore.metadata.state_machine.changes import advance_log
 from objstore.metadata.state_machine.commands import (
     AbortIdleUpload,
     AbortUpload,
+    AdvanceLog,
     AdvanceVersioning,
     ApplyLifecycle,
     ApplySettings,
@@ -106,6 +108,7 @@ _ON_STATE: Final[dict[type[Command], Callable[[CatalogState, Any], CommandResult
     DropFencedShard: drop_fenced_shard,
     ForgetGarbage: forget_garbage,
     RaiseFence: raise_fence,
+    AdvanceLog: advance_log,
     ApplyLifecycle: apply_lifecycle,
     TransitionVersion: transition_version,
     WalkBucket: walk_bucket,

@@ -6,6 +6,7 @@ partitions have to agree (`objstore.service.spread_deletion`).
 
 from __future__ import annotations
 
+from objstore.metadata.state_machine.changes import check_delivered
 from objstore.metadata.state_machine.commands import (
     AdvanceVersioning,
     CloseShard,
@@ -60,6 +61,7 @@ def close_shard(state: CatalogState, command: CloseShard) -> Done:
     usage = shard.usage
     if usage.versions or usage.delete_markers or (usage.uploads and command.spares_uploads):
         raise BucketNotEmpty
+    check_delivered(shard)
     if usage.uploads:
         state.remove_uploads(shard, command.at)
         usage.uploads = 0
@@ -104,6 +106,7 @@ def fence_shard(state: CatalogState, shard: BucketPartition, command: FenceShard
     usage = shard.usage
     if usage.versions or usage.delete_markers or (usage.uploads and command.spares_uploads):
         raise BucketNotEmpty
+    check_delivered(shard)
     if shard.deletion not in {0, command.deletion}:
         raise OperationAborted(deletion=shard.deletion)
     shard.deletion = command.deletion

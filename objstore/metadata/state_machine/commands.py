@@ -15,6 +15,7 @@ from typing import Final, TypeAlias
 import msgspec
 
 from objstore.model.bucket_settings import BucketSettings
+from objstore.model.changes import Actor, Cursor
 from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
 from objstore.model.encryption import Encryption, WrappedKey
 from objstore.model.instant import Instant
@@ -39,6 +40,7 @@ __all__ = [
     "GROWING",
     "AbortIdleUpload",
     "AbortUpload",
+    "AdvanceLog",
     "AdvanceVersioning",
     "AnyCommand",
     "ApplyLifecycle",
@@ -169,6 +171,7 @@ class PutVersion(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     quota: Quota | None = None
     trusted_at: Instant | None = None
     """The latest trusted time, at which a default retention period starts. Only set for a bucket with object lock."""
+    actor: Actor | None = None
 
 
 class MergeVersion(PutVersion, frozen=True, array_like=True, tag=True, kw_only=True):
@@ -189,6 +192,7 @@ class DeleteKey(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     marker: ObjectVersion
     """The delete marker to leave where versioning asks for one; carries a fresh version id."""
     conditions: Conditions = Conditions()
+    actor: Actor | None = None
 
 
 class DeleteVersion(Command, frozen=True, array_like=True, tag=True, kw_only=True):
@@ -201,6 +205,7 @@ class DeleteVersion(Command, frozen=True, array_like=True, tag=True, kw_only=Tru
     trusted_at: Instant | None = None
     """The earliest trusted time. Without it, no retention period has ended."""
     bypass_governance: bool = False
+    actor: Actor | None = None
 
 
 class SetTags(Command, frozen=True, array_like=True, tag=True, kw_only=True):
@@ -215,6 +220,10 @@ class SetTags(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     acl: str | None = None
     """The new list; the tags stay as they are then, whatever `tags` says."""
 
+    @property
+    def actor(self) -> None:
+        """A store with a change log uses `UpdateAttributes`."""
+
 
 class UpdateAttributes(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     """Replace attributes of a version (None = current). -> `Written`.
@@ -227,6 +236,7 @@ class UpdateAttributes(Command, frozen=True, array_like=True, tag=True, kw_only=
     tags: Tags | None = None
     acl: str | None = None
     storage_class: str | None = None
+    actor: Actor | None = None
 
 
 class SetRetention(Command, frozen=True, array_like=True, tag=True, kw_only=True):
@@ -238,6 +248,7 @@ class SetRetention(Command, frozen=True, array_like=True, tag=True, kw_only=True
     trusted_at: Instant | None = None
     """As in `DeleteVersion`."""
     bypass_governance: bool = False
+    actor: Actor | None = None
 
 
 class SetLegalHold(Command, frozen=True, array_like=True, tag=True, kw_only=True):
@@ -246,6 +257,7 @@ class SetLegalHold(Command, frozen=True, array_like=True, tag=True, kw_only=True
     key: ObjectKey
     version_id: VersionId
     is_on: bool
+    actor: Actor | None = None
 
 
 class RewrapKey(Command, frozen=True, array_like=True, tag=True, kw_only=True):
@@ -305,6 +317,7 @@ class CompleteUpload(Command, frozen=True, array_like=True, tag=True, kw_only=Tr
     """As in `PutVersion`."""
     provenance: Provenance | None = None
     """Makes the completion a merge, as `MergeVersion` does for a single write."""
+    actor: Actor | None = None
 
 
 class AbortUpload(Command, frozen=True, array_like=True, tag=True, kw_only=True):
@@ -408,6 +421,17 @@ class AbortIdleUpload(Command, frozen=True, array_like=True, tag=True, kw_only=T
     idle_since: Instant
 
 
+class AdvanceLog(Command, frozen=True, array_like=True, tag=True, kw_only=True):
+    """Save cursors of a bucket partition's change log, and trim it. A cursor never moves back. -> `Done`."""
+
+    cursors: dict[str, Cursor]
+    now: Instant
+    """Trusted time."""
+    age_s: int
+    bytes_max: int
+    """Changes beyond this size or `age_s` are removed even if a consumer still needs them."""
+
+
 class Done(msgspec.Struct, frozen=True, array_like=True, tag=True):
     """It holds now."""
 
@@ -473,6 +497,7 @@ FREEING: Final = (
     DropFencedShard,
     ApplyLifecycle,
     PostponeDue,
+    AdvanceLog,
     AbortIdleUpload,
 )
 """Commands that make room, and so must get through where a drive is full."""
@@ -507,6 +532,7 @@ AnyCommand: TypeAlias = (
     | DropFencedShard
     | AdvanceVersioning
     | ApplySettings
+    | AdvanceLog
     | RewrapKey
     | MergeVersion
 )

@@ -36,6 +36,7 @@ from objstore.metadata.state_machine.objects import (
 from objstore.metadata.state_machine.records import PART_CODEC, VersionRow, version_of
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
 from objstore.metadata.state_machine.uploads import abort_upload
+from objstore.model.changes import Actor, Cause
 from objstore.model.instant import Instant
 from objstore.model.lifecycle_actions import Action
 from objstore.model.names import ObjectKey, UploadId, VersionId
@@ -162,7 +163,7 @@ def _remove(
     action: Action,
 ) -> None:
     """Delete as a client would, so that the same lock check applies."""
-    target = {**_header(command), "key": command.key}
+    target = {**_header(command), "key": command.key, "actor": Actor(cause=Cause.EXPIRE)}
     if action is not Action.EXPIRE:
         version_id = VersionId(row.version_id)
         deletion = DeleteVersion(**target, version_id=version_id, trusted_at=command.now)

@@ -17,6 +17,7 @@ from typing import Final
 
 import msgspec
 
+from objstore.metadata.state_machine.changes import record_change
 from objstore.metadata.state_machine.commands import (
     CompleteUpload,
     Deleted,
@@ -44,6 +45,7 @@ from objstore.metadata.state_machine.records import (
     version_row,
 )
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
+from objstore.model.changes import Cause
 from objstore.model.errors import (
     DeleteMarkerNotAllowed,
     NoSuchKey,
@@ -104,9 +106,13 @@ def put_version(state: CatalogState, shard: BucketPartition, command: PutVersion
     if command.quota is not None:
         replaced = _replaced_null(state, shard, version.key, current)
         judge_quota(command.quota, shard, version.size, replaced)
-    return install(
+    written = install(
         state, shard, version, current=current, at=command.at, trusted_at=command.trusted_at
     )
+    if shard.log is not None:
+        stored = state.current(shard, version.key)
+        record_change(state, shard, command, Cause.PUT, stored, is_current=True)
+    return written
 
 
 def is_same_write(record: bytes, body: Body) -> bool:
@@ -218,6 +224,7 @@ def delete_key(state: CatalogState, shard: BucketPartition, command: DeleteKey) 
     shard.usage.objects -= 1
     _forget(state, shard, current, body, command.at)
     _finish(state, shard, key)
+    record_change(state, shard, command, Cause.DELETE, current, is_current=True)
     return Deleted(found=True, is_delete_marker=False, version_id=None)
 
 
@@ -247,7 +254,9 @@ def _leave_marker(
         _forget(state, shard, replaced, body_lost, command.at)
         if replaced is not current:
             state.remove_noncurrent(shard, replaced)
-    state.put_noncurrent(shard, version_row(marker, None))
+    row = version_row(marker, None)
+    state.put_noncurrent(shard, row)
+    record_change(state, shard, command, Cause.MARKER, row, is_current=True)
     shard.usage.delete_markers += 1
     _finish(state, shard, key)
     return Deleted(found=current is not None, is_delete_marker=True, version_id=version_id)
@@ -267,6 +276,9 @@ def delete_version(state: CatalogState, shard: BucketPartition, command: DeleteV
         shard, row, command.trusted_at, bypass_governance=command.bypass_governance
     )
     # Writes begin here.
+    if shard.log is not None:
+        latest = current or _newest_hidden(state, shard, key)
+        record_change(state, shard, command, Cause.DELETE, row, is_current=latest == row)
     if is_current:
         state.remove_current(shard, key)
         shard.usage.objects -= 1
@@ -322,12 +334,24 @@ def _update(
         state.put_current(shard, changed)
     else:
         state.put_noncurrent(shard, changed)
+    if shard.log is not None:
+        record_change(state, shard, command, _cause_of(command), changed, is_current=is_current)
     return Written(
         version_id=version.version_id,
         last_modified=version.last_modified,
         versioning=shard.versioning,
         sequence=version.sequence,
     )
+
+
+def _cause_of(command: SetTags | UpdateAttributes | SetRetention | SetLegalHold) -> Cause:
+    if isinstance(command, SetRetention | SetLegalHold):
+        return Cause.RETENTION if isinstance(command, SetRetention) else Cause.LEGAL_HOLD
+    if command.acl is not None:
+        return Cause.ACL
+    if command.tags is None:
+        return Cause.TRANSITION
+    return Cause.TAGS if command.tags else Cause.TAGS_DELETE
 
 
 def check_fence(state: CatalogState, extent: Extent) -> None:

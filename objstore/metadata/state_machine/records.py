@@ -13,6 +13,7 @@ import msgspec
 
 from objstore.metadata.state_machine.commands import CommandResult, CompletedUpload
 from objstore.model.bucket_settings import BucketSettings
+from objstore.model.changes import Change, LogState
 from objstore.model.errors import CorruptRecord
 from objstore.model.instant import Instant
 from objstore.model.names import BucketId, DataId, ObjectKey, UploadId, VersionId
@@ -20,13 +21,16 @@ from objstore.model.objects import Extent, InlineBody, ObjectVersion, Part, Uplo
 from objstore.model.versioned import RecordCodec
 
 __all__ = [
+    "CHANGE_CODEC",
     "COMPLETED_CODEC",
     "EXTENT_CODEC",
+    "LOG_CODEC",
     "PART_CODEC",
     "RESULTS_CODEC",
     "SETTINGS_CODEC",
     "UPLOAD_CODEC",
     "VERSION_CODEC",
+    "ChangeRow",
     "DueEntry",
     "Finished",
     "Outcome",
@@ -112,6 +116,16 @@ class PartHead(NamedTuple):
     crc64nvme: bytes
 
 
+class ChangeRow(NamedTuple):
+    """A row of `changes`, in order of columns after `shard`."""
+
+    number: int
+    at: int
+    total_bytes: int
+    """The size of this record and of all that the log ever had before it."""
+    record: bytes
+
+
 class DueEntry(NamedTuple):
     """When lifecycle must next evaluate a version or an upload, or continue the walk of a bucket partition.
 
@@ -155,6 +169,8 @@ PART_CODEC: Final = RecordCodec(Part, version=FORMAT)
 EXTENT_CODEC: Final = RecordCodec(Extent, version=FORMAT)
 COMPLETED_CODEC: Final = RecordCodec(Finished, version=FORMAT)
 SETTINGS_CODEC: Final = RecordCodec(BucketSettings, version=2)
+CHANGE_CODEC: Final = RecordCodec(Change, version=2)
+LOG_CODEC: Final = RecordCodec(LogState, version=2)
 RESULTS_CODEC: Final[RecordCodec[tuple[tuple[bytes, Outcome], ...]]] = RecordCodec(
     tuple[tuple[bytes, Outcome], ...],
     version=FORMAT,

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from objstore.metadata.state_machine.changes import follow_settings
 from objstore.metadata.state_machine.commands import ApplySettings, Done
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
 from objstore.model.errors import OperationAborted
@@ -27,6 +28,7 @@ def apply_settings(state: CatalogState, shard: BucketPartition, command: ApplySe
         raise OperationAborted(settings_revision=old.revision)
     shard.settings = new
     state.save_settings(shard)
+    follow_settings(state, shard, new)
     if new.lock is not None and shard.versioning is not Versioning.ENABLED:
         shard.versioning = Versioning.ENABLED
         state.save_shard(shard)

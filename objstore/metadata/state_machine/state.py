@@ -18,6 +18,7 @@ from typing import Protocol
 from msgspec import Struct, field
 
 from objstore.metadata.state_machine.records import (
+    ChangeRow,
     DueEntry,
     Finished,
     PartHead,
@@ -27,11 +28,12 @@ from objstore.metadata.state_machine.records import (
     VersionRow,
 )
 from objstore.model.bucket_settings import BucketSettings
+from objstore.model.changes import LogState
 from objstore.model.instant import Instant
 from objstore.model.names import BucketId, DataId, ObjectKey, UploadId, VersionId
 from objstore.model.objects import Extent, Upload, Usage, Versioning
 
-__all__ = ["BucketPartition", "CatalogState", "UsageCounters"]
+__all__ = ["BucketPartition", "CatalogState", "ChangeLog", "UsageCounters"]
 
 
 class UsageCounters(Struct):
@@ -56,6 +58,14 @@ class UsageCounters(Struct):
         )
 
 
+class ChangeLog(Struct):
+    """The change log of a bucket partition. Its newest row gives `end` and `total_bytes`, so an append writes nothing else."""
+
+    state: LogState
+    end: int = 0
+    total_bytes: int = 0
+
+
 class BucketPartition(Struct):
     """The part of a bucket that one partition holds. `number` is its short ID within one catalog store."""
 
@@ -70,6 +80,8 @@ class BucketPartition(Struct):
     """Orders the versioning changes of a spread bucket."""
     settings: BucketSettings | None = None
     """None until the bucket's first `ApplySettings`."""
+    log: ChangeLog | None = None
+    """None until the change log is first enabled."""
 
 
 class CatalogState(Protocol):
@@ -113,6 +125,26 @@ class CatalogState(Protocol):
 
     def save_settings(self, shard: BucketPartition) -> None:
         """Store `settings`, which `save_shard` does not cover."""
+        ...
+
+    # --- change log
+
+    def save_log(self, shard: BucketPartition) -> None:
+        """Store `log.state`."""
+        ...
+
+    def add_change(self, shard: BucketPartition, row: ChangeRow) -> None:
+        """Append a change."""
+        ...
+
+    def first_change(
+        self, shard: BucketPartition, *, since: Instant, above_bytes: int, last: int
+    ) -> int | None:
+        """Return the lowest number up to `last` whose time is at least `since` and whose `total_bytes` exceed `above_bytes`."""
+        ...
+
+    def remove_changes(self, shard: BucketPartition, through: int) -> ChangeRow:
+        """Remove the changes up to and including a number, and return the last of them."""
         ...
 
     # --- lifecycle schedule

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
+from objstore.s3.configurations.change_feed import CHANGE_FEED
 from objstore.s3.configurations.cors import CORS
 from objstore.s3.configurations.encryption import ENCRYPTION
 from objstore.s3.configurations.kind import ConfigurationKind
@@ -15,7 +16,7 @@ from objstore.s3.configurations.public_access_block import PUBLIC_ACCESS_BLOCK
 from objstore.s3.configurations.transfer_settings import ACCELERATE, REQUEST_PAYMENT
 from objstore.s3.configurations.website import WEBSITE
 
-__all__ = ["KINDS"]
+__all__ = ["ADMIN_KINDS", "KINDS", "LOGGED"]
 
 KINDS: Final[Mapping[str, ConfigurationKind[Any]]] = {
     kind.subresource: kind
@@ -32,3 +33,11 @@ KINDS: Final[Mapping[str, ConfigurationKind[Any]]] = {
     )
 }
 """By subresource."""
+
+ADMIN_KINDS: Final[tuple[ConfigurationKind[Any], ...]] = (CHANGE_FEED,)
+"""Kinds that only the admin API reads and writes."""
+
+LOGGED: Final = frozenset(
+    kind.subresource for kind in (*ADMIN_KINDS, *(k for k in KINDS.values() if k.consumers))
+)
+"""The commands for a bucket with one of these configurations carry an `Actor`."""

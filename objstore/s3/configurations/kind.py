@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, Generic, TypeVar
 
 from msgspec import Struct
@@ -44,6 +44,13 @@ class ConfigurationKind(Struct, Generic[T], frozen=True, kw_only=True):
     """The `BucketRecord` field of a kind that predates separate items. It holds the value, encoded if there is a `codec`."""
     setting: str = ""
     """The `BucketSettings` field of a kind that the catalog enforces."""
+    consumers: Callable[[T], Iterable[str]] | None = None
+    """Returns the names of the change log cursors that a value needs (`objstore.jobs.change_consumer`)."""
+
+    @property
+    def reaches_catalog(self) -> bool:
+        """Whether a change of the configuration is a new revision of `BucketSettings`."""
+        return bool(self.setting or self.consumers)
 
     def __post_init__(self) -> None:
         check(bool(self.field or self.codec), f"?{self.subresource} has no storage")

@@ -45,6 +45,7 @@ from objstore.server.gateway.request_log import RequestLog
 from objstore.server.gateway.services import Services
 from objstore.server.http.memory_limit import limit_uploads
 from objstore.service.account_quota import GROWING, AccountQuotas
+from objstore.service.change_feed import ChangeFeed
 from objstore.service.gated_catalog import gated_catalog
 from objstore.service.iam.denials import DenialLog
 from objstore.service.iam.directory import Directory
@@ -104,6 +105,7 @@ class Gateway(Struct, frozen=True):
     keys: KeyService
     parts: GatewayParts
     instruments: Instruments
+    feed: ChangeFeed
 
     @property
     def targets(self) -> TargetRegistry:
@@ -209,6 +211,7 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
             keys,
             parts,
             instruments,
+            ChangeFeed(catalog, registry, services.configurations, parts.clock),
         )
 
 

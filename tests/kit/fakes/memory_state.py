@@ -10,6 +10,7 @@ from typing import Any
 
 from objstore.metadata.state_machine.records import (
     PART_CODEC,
+    ChangeRow,
     DueEntry,
     Finished,
     PartHead,
@@ -46,6 +47,7 @@ class MemoryState:
         self.repairs: dict[tuple[bytes, int], RepairItem] = {}
         self.settings: dict[int, BucketSettings | None] = {}
         self.schedule: dict[tuple[int, bytes, int, str], DueEntry] = {}
+        self.changes: dict[int, list[ChangeRow]] = {}
         self._inline_id = 0
         self._shard_number = 0
 
@@ -82,6 +84,7 @@ class MemoryState:
         for name in [name for name in self.finished_uploads if name[0] == shard.number]:
             del self.finished_uploads[name]
         self.settings.pop(shard.number, None)
+        self.changes.pop(shard.number, None)
         self.schedule = {
             name: row for name, row in self.schedule.items() if name[0] != shard.number
         }
@@ -90,6 +93,25 @@ class MemoryState:
         """See `CatalogState`."""
         self.change_count += 1
         self.settings[shard.number] = shard.settings
+
+    def save_log(self, shard: BucketPartition) -> None:
+        self.save_shard(shard)
+
+    def add_change(self, shard: BucketPartition, row: ChangeRow) -> None:
+        self.change_count += 1
+        self.changes.setdefault(shard.number, []).append(row)
+
+    def first_change(
+        self, shard: BucketPartition, *, since: Instant, above_bytes: int, last: int
+    ) -> int | None:
+        rows = [row for row in self.changes.get(shard.number, ()) if row.number <= last]
+        return next((r.number for r in rows if r.at >= since and r.total_bytes > above_bytes), None)
+
+    def remove_changes(self, shard: BucketPartition, through: int) -> ChangeRow:
+        self.change_count += 1
+        rows = self.changes[shard.number]
+        self.changes[shard.number] = [row for row in rows if row.number > through]
+        return next(row for row in rows if row.number == through)
 
     def due(
         self, shard: BucketPartition, key: ObjectKey, kind: int, entry_id: str

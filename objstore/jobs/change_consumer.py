@@ -1,0 +1,214 @@
+"""The base class of change log consumers, and the task that feeds one of them from one bucket partition.
+
+Delivery is at least once and in order. The position advances in memory after each batch, and `objstore.jobs.change_log` saves it
+about once a second. After a restart or a leader change, the changes since then are delivered again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+import structlog
+from msgspec.structs import replace
+
+from objstore.metadata.catalog import Catalog
+from objstore.model.changes import Change, Cursor, LogPage
+from objstore.model.errors import Corrupt, NotLeader, ObjstoreError
+from objstore.model.instant import Instant
+from objstore.model.names import BucketId, PartitionId
+from objstore.model.objects import BucketRecord
+from objstore.observability.metrics import Gauge
+
+__all__ = ["ChangeBatch", "ChangeConsumer", "ChangeGap", "ConsumerTask", "TaskContext"]
+
+_LINGER_S: Final = 0.025
+"""Under load, a task reads once in this interval, so that changes are delivered in batches."""
+_BACKOFF_S_FIRST: Final = 0.25
+_ERROR_CHARS_MAX: Final = 500
+
+_log = structlog.get_logger("objstore.worker")
+
+
+@dataclass
+class ChangeBatch:
+    """Consecutive changes of one bucket partition."""
+
+    bucket: BucketRecord
+    """At least as new as the settings that the partition has."""
+    partition: PartitionId
+    consumer: str
+    changes: Sequence[Change]
+    state: bytes = b""
+    """The consumer's own data, empty for a new cursor. It is saved with the cursor, also if the delivery fails."""
+    again_s: float | None = None
+    """Set it to be called again after this delay, even without new changes."""
+    acknowledged: int = 0
+
+    def acknowledge(self, change: Change) -> None:
+        """Keep the progress up to and including this change, even if the delivery then fails."""
+        self.acknowledged = max(self.acknowledged, change.number)
+
+
+@dataclass
+class ChangeGap:
+    """Changes that were trimmed or damaged before the consumer handled them."""
+
+    bucket: BucketRecord
+    partition: PartitionId
+    consumer: str
+    lost: int
+    state: bytes = b""
+    """As in `ChangeBatch`. It is saved together with the position after the gap."""
+
+
+class ChangeConsumer(ABC):
+    """Handles the changes for all cursors whose name starts with `kind` and a colon.
+
+    Calls for different partitions and cursors run concurrently, and can be cancelled at any point.
+    """
+
+    kind: str
+    batch_size = 500
+    backoff_s_max = 15.0
+    has_own_work = False
+    """Whether `deliver` is also called without changes: when this node takes over a cursor, and after a gap."""
+
+    @abstractmethod
+    async def deliver(self, batch: ChangeBatch) -> None:
+        """Return once the changes are handled. After an exception, the unacknowledged ones come again."""
+
+    async def on_gap(self, gap: ChangeGap) -> None:  # noqa: B027 - optional
+        """React to lost changes. It is retried until it returns."""
+
+    async def close(self) -> None:  # noqa: B027 - optional
+        """Release connections after the last delivery has ended. A restart of the job may deliver again afterwards."""
+
+    def gauges(self) -> Iterable[Gauge]:
+        return ()
+
+
+class TaskContext(NamedTuple):
+    """What the change log job gives its tasks."""
+
+    catalog: Catalog
+    find_bucket: Callable[[BucketId, int], Awaitable[BucketRecord]]
+    """Returns a bucket record that has at least the given settings revision."""
+    on_progress: Callable[[], None]
+    on_loss: Callable[[str, int], None]
+
+
+class ConsumerTask:
+    """Follows one cursor. It has its own backoff, so a failing consumer delays no other."""
+
+    def __init__(
+        self, consumer: ChangeConsumer, name: str, log: LogPage, context: TaskContext
+    ) -> None:
+        self.consumer = consumer
+        self.cursor: Cursor = log.state.cursors[name]
+        self.saved = self.cursor
+        self.pending_since = Instant(0)
+        """The time of the oldest change that is not delivered; 0 if none is known."""
+        self.wake = asyncio.Event()
+        self._name = name
+        self._bucket_id = log.bucket_id
+        self._partition = log.partition
+        self._context = context
+        self._again_s: float | None = 0.0 if consumer.has_own_work else None
+
+    async def run(self) -> None:
+        """Deliver until cancelled."""
+        loop = asyncio.get_running_loop()
+        backoff_s = _BACKOFF_S_FIRST
+        while True:
+            self.wake.clear()
+            started_s = loop.time()
+            try:
+                has_more = await self._step()
+            except Exception as error:  # noqa: BLE001 - consumers call client libraries
+                self._fail(error)
+                await asyncio.sleep(backoff_s)
+                backoff_s = min(2 * backoff_s, self.consumer.backoff_s_max)
+                continue
+            backoff_s = _BACKOFF_S_FIRST
+            if has_more or self._again_s == 0:
+                await asyncio.sleep(0)
+                continue
+            with suppress(TimeoutError):
+                async with asyncio.timeout(self._again_s):
+                    await self.wake.wait()
+            # All tasks linger until the same tick, and their reads share one turn of the read thread.
+            await asyncio.sleep(max(0, (started_s // _LINGER_S + 1) * _LINGER_S - loop.time()))
+
+    async def _step(self) -> bool:
+        """Handle one batch or one gap, and return whether more changes are waiting."""
+        page, damaged = await self._read()
+        stored = page.state.cursors.get(self._name)
+        if stored is None or stored.revision != self.cursor.revision:
+            self._again_s = None
+            return False  # The job is about to cancel this task.
+        lost = max(0, page.state.trimmed - self.cursor.position) or damaged
+        if not (lost or page.changes or self._again_s is not None):
+            self._update(error="")
+            return False
+        self.pending_since = page.changes[0].at if page.changes else Instant(0)
+        bucket = await self._context.find_bucket(self._bucket_id, page.state.revision)
+        if lost:
+            await self._skip(bucket, lost)
+            return True
+        await self._deliver(bucket, page.changes)
+        return self.cursor.position < page.end
+
+    async def _read(self) -> tuple[LogPage, int]:
+        """Return the next page, and 1 if its first change is damaged in every replica."""
+        where = (self._bucket_id, self._partition, self.cursor.position)
+        for limit in (self.consumer.batch_size, 1):
+            with suppress(Corrupt):
+                return await self._context.catalog.local_changes(*where, limit), 0
+        return await self._context.catalog.local_changes(*where, 0), 1
+
+    async def _deliver(self, bucket: BucketRecord, changes: Sequence[Change]) -> None:
+        batch = ChangeBatch(bucket, self._partition, self._name, changes, self.cursor.state)
+        try:
+            await self.consumer.deliver(batch)
+            if changes:
+                batch.acknowledge(changes[-1])
+        finally:
+            self._update(position=max(self.cursor.position, batch.acknowledged), state=batch.state)
+        self._update(error="")
+        self._again_s, self.pending_since = batch.again_s, Instant(0)
+
+    async def _skip(self, bucket: BucketRecord, lost: int) -> None:
+        cursor = self.cursor
+        gap = ChangeGap(bucket, self._partition, self._name, lost, cursor.state)
+        await self.consumer.on_gap(gap)
+        _log.error("changes_lost", bucket=bucket.name, consumer=self._name, count=lost)
+        self._context.on_loss(self.consumer.kind, lost)
+        self._update(position=cursor.position + lost, lost=cursor.lost + lost, state=gap.state)
+        if self.consumer.has_own_work:
+            self._again_s = 0.0
+
+    def _fail(self, error: Exception) -> None:
+        if isinstance(error, NotLeader):
+            return
+        is_expected = isinstance(error, ObjstoreError | OSError)
+        cause = (str(error) or type(error).__name__)[:_ERROR_CHARS_MAX]
+        if not self.cursor.error:
+            _log.warning(
+                "change_delivery_failed",
+                bucket_id=self._bucket_id.hex(),
+                consumer=self._name,
+                cause=cause,
+                exc_info=None if is_expected else error,
+            )
+        self._update(error=cause.encode(errors="replace").decode())
+
+    def _update(self, **fields: object) -> None:
+        cursor = replace(self.cursor, **fields)
+        if cursor != self.cursor:
+            self.cursor = cursor
+            self._context.on_progress()

@@ -1,0 +1,87 @@
+"""Reads of the tables `change_logs` and `changes`, for the catalog's writer and its readers."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import apsw
+import xxhash
+
+from objstore.metadata.sqlite.file import CHANGES_FORMAT
+from objstore.metadata.state_machine.records import CHANGE_CODEC, LOG_CODEC
+from objstore.metadata.state_machine.state import ChangeLog
+from objstore.model.changes import FROM_END, LogPage, LogState
+from objstore.model.errors import CorruptRecord
+from objstore.model.instant import Instant
+from objstore.model.names import BucketId, PartitionId
+from objstore.model.versioned import ENVELOPE_BYTES
+from objstore.sqlite.format import format_of
+
+__all__ = ["active_logs", "load_log", "read_page"]
+
+_STATE: Final = "SELECT record FROM change_logs WHERE shard=?"
+_NEWEST: Final = (
+    "SELECT number, total_bytes FROM changes WHERE shard=? ORDER BY number DESC LIMIT 1"
+)
+_OLDEST: Final = "SELECT at FROM changes WHERE shard=? ORDER BY number LIMIT 1"
+_RECORDS: Final = (
+    "SELECT record FROM changes WHERE shard=? AND number BETWEEN ? AND ? ORDER BY number"
+)
+_LOGS: Final = (
+    "SELECT s.number, s.bucket_id, s.partition FROM change_logs l "
+    "CROSS JOIN shards s ON s.number=l.shard WHERE s.is_open AND s.partition>=0"
+)
+
+
+def load_log(connection: apsw.Connection, shard: int) -> ChangeLog | None:
+    """Return the log of a bucket partition, or None if it never had one."""
+    if format_of(connection) < CHANGES_FORMAT:
+        return None
+    record = connection.execute(_STATE, (shard,)).get
+    if record is None:
+        return None
+    state = LOG_CODEC.decode(record)
+    newest = connection.execute(_NEWEST, (shard,)).get
+    return ChangeLog(state, *(newest or (state.trimmed, state.trimmed_bytes)))
+
+
+def active_logs(connection: apsw.Connection) -> list[LogPage]:
+    """Return an empty page of each log in the file that is enabled or still has changes."""
+    if format_of(connection) < CHANGES_FORMAT:
+        return []
+    rows: list[Any] = connection.execute(_LOGS).fetchall()
+    pages = (read_page(connection, shard, place, FROM_END, 0) for shard, *place in rows)
+    return [page for page in pages if page.state.epoch or page.size_bytes]
+
+
+def read_page(
+    connection: apsw.Connection, shard: int, place: Any, after: int, limit: int
+) -> LogPage:
+    """Return the changes after a position, or from the oldest one if it was trimmed. `place` is (bucket ID, partition)."""
+    with connection:  # One snapshot.
+        log = load_log(connection, shard) or ChangeLog(LogState())
+        state = log.state
+        oldest = connection.execute(_OLDEST, (shard,)).get or 0
+        after = log.end if after == FROM_END else after
+        start = min(max(after, state.trimmed), log.end)
+        span = (shard, start, min(start + limit, log.end))
+        records: list[Any] = [record for (record,) in connection.execute(_RECORDS, span)]
+    checksums = [record[1:ENVELOPE_BYTES] for record in records]
+    if start == state.trimmed:
+        checksums.insert(0, state.trimmed_checksum)
+    else:
+        records = records[1:]
+    changes = [CHANGE_CODEC.decode(record) for record in records]
+    if [change.number for change in changes] != list(range(start + 1, span[2] + 1)):
+        raise CorruptRecord("the change log lacks a row", number=start + 1)
+    marks = [xxhash.xxh32_intdigest(checksum, state.epoch) for checksum in checksums]
+    return LogPage(
+        BucketId(place[0]),
+        PartitionId(place[1]),
+        state,
+        log.end,
+        log.total_bytes - state.trimmed_bytes,
+        Instant(oldest),
+        changes,
+        marks if start == after else (),
+    )

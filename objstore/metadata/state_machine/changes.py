@@ -1,0 +1,138 @@
+"""The change log of a bucket partition: appending, cursors and trimming. Pure.
+
+A change is appended in the transaction of its command, so the log has exactly the committed changes. The log is enabled while the
+bucket's settings name a consumer or a feed. Its numbering continues when it is disabled and enabled again.
+"""
+
+from __future__ import annotations
+
+from typing import Final, Protocol
+
+from objstore.metadata.state_machine.commands import AdvanceLog, Done
+from objstore.metadata.state_machine.records import CHANGE_CODEC, ChangeRow, VersionRow, version_of
+from objstore.metadata.state_machine.state import BucketPartition, CatalogState, ChangeLog
+from objstore.model.bucket_settings import BucketSettings
+from objstore.model.changes import Actor, Cause, Change, Cursor, LogState
+from objstore.model.errors import BucketNotEmpty
+from objstore.model.instant import MS_PER_SECOND, Instant
+from objstore.model.names import ObjectKey, VersionId
+from objstore.model.objects import Versioning
+from objstore.model.versioned import ENVELOPE_BYTES
+
+__all__ = ["TRIMMED_ROWS_MAX", "advance_log", "check_delivered", "follow_settings", "record_change"]
+
+TRIMMED_ROWS_MAX: Final = 10_000
+"""The most changes that one command removes. Replicas must agree on it."""
+_SERVER: Final = Actor()
+_WRITES: Final = frozenset({Cause.PUT, Cause.POST, Cause.COPY, Cause.COMPLETE})
+
+
+class _Attributed(Protocol):
+    @property
+    def at(self) -> Instant: ...
+
+    @property
+    def actor(self) -> Actor | None: ...
+
+
+def record_change(
+    state: CatalogState,
+    shard: BucketPartition,
+    command: _Attributed,
+    cause: Cause,
+    row: VersionRow | None,
+    *,
+    is_current: bool,
+) -> None:
+    """Append the change of a version, if the log is enabled. `Actor.cause` takes precedence over `cause`."""
+    log = shard.log
+    if log is None or not log.state.epoch or row is None:
+        return
+    actor = command.actor or _SERVER
+    is_expiry_marker = cause is Cause.MARKER and actor.cause is Cause.EXPIRE
+    written = version_of(row) if cause in _WRITES else None
+    change = Change(
+        log.end + 1,
+        actor.at or command.at,
+        Cause.EXPIRE_MARKER if is_expiry_marker else actor.cause or cause,
+        ObjectKey(row.key),
+        VersionId(row.version_id),
+        row.size,
+        row.etag,
+        is_current,
+        bool(row.is_delete_marker),
+        shard.versioning is not Versioning.UNSET,
+        actor.requester,
+        actor.source_ip,
+        actor.request_id,
+        actor.origin,
+        "" if written is None else written.system.content_type or "",
+        () if written is None else written.user,
+    )
+    record = CHANGE_CODEC.encode(change)
+    log.end = change.number
+    log.total_bytes += len(record)
+    state.add_change(shard, ChangeRow(log.end, change.at, log.total_bytes, record))
+
+
+def follow_settings(state: CatalogState, shard: BucketPartition, settings: BucketSettings) -> None:
+    """Start a cursor at the end of the log for each new consumer, and remove the cursors of former ones."""
+    is_enabled = bool(settings.consumers or settings.feed)
+    if shard.log is None and not is_enabled:
+        return
+    log = shard.log = shard.log or ChangeLog(LogState())
+    stored, revision = log.state, settings.revision
+    stored.revision = revision
+    stored.epoch = (stored.epoch or revision) if is_enabled else 0
+    stored.feed = settings.feed
+    stored.cursors = {
+        name: stored.cursors.get(name) or Cursor(log.end, revision) for name in settings.consumers
+    }
+    state.save_log(shard)
+
+
+def advance_log(state: CatalogState, command: AdvanceLog) -> Done:
+    """Save cursors, then remove the changes that no reader needs or that exceed the limits."""
+    shard = state.shard(command.bucket_id)
+    if shard is None or shard.log is None:
+        return Done()
+    log, cursors = shard.log, shard.log.state.cursors
+    for name, new in command.cursors.items():
+        old = cursors.get(name)
+        if old and old.revision == new.revision and old.position <= new.position <= log.end:
+            cursors[name] = new
+    through = _trim_point(state, shard, log, command)
+    if through > log.state.trimmed:
+        last = state.remove_changes(shard, through)
+        log.state.trimmed, log.state.trimmed_bytes = through, last.total_bytes
+        log.state.trimmed_checksum = last.record[1:ENVELOPE_BYTES]
+    state.save_log(shard)
+    return Done()
+
+
+def _trim_point(
+    state: CatalogState, shard: BucketPartition, log: ChangeLog, command: AdvanceLog
+) -> int:
+    """Return the number of the last change to remove."""
+    stored = log.state
+    last = min(log.end, stored.trimmed + TRIMMED_ROWS_MAX)
+
+    def last_outside(age_s: int, total_bytes: int) -> int:
+        since = Instant(command.now - age_s * MS_PER_SECOND)
+        first = state.first_change(shard, since=since, above_bytes=total_bytes, last=last)
+        return last if first is None else first - 1
+
+    unneeded = min([last, *(cursor.position for cursor in stored.cursors.values())])
+    age_s = command.age_s
+    if stored.feed is not None:
+        unneeded = min(unneeded, last_outside(stored.feed.retention_s, 0))
+        age_s = max(age_s, stored.feed.retention_s)
+    return max(unneeded, last_outside(age_s, log.total_bytes - command.bytes_max))
+
+
+def check_delivered(shard: BucketPartition) -> None:
+    """Reject the deletion of a bucket while a consumer has changes left."""
+    if shard.log is not None:
+        for name, cursor in shard.log.state.cursors.items():
+            if cursor.position < shard.log.end:
+                raise BucketNotEmpty(consumer=name)

@@ -1,0 +1,66 @@
+"""The progress of a bucket's change log consumers, as any node can read it from the catalog."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final
+
+from msgspec import Struct
+
+from objstore.metadata.catalog import Catalog
+from objstore.metadata.partitioning import partitions_of
+from objstore.model.changes import FROM_END, LogPage
+from objstore.model.errors import NoSuchBucket
+from objstore.model.instant import Instant
+from objstore.model.objects import BucketRecord
+
+__all__ = ["ConsumerStatus", "consumer_statuses", "log_ends", "wait_for_consumers"]
+
+_DRAIN_POLL_S: Final = 0.1
+_DRAIN_POLLS: Final = 50
+
+
+class ConsumerStatus(Struct, frozen=True):
+    """One consumer over all partitions of a bucket, as of its last saved cursors."""
+
+    backlog: int
+    oldest: Instant
+    """The time of the oldest change in the backlog; 0 without one."""
+    lost: int
+    error: str
+
+
+async def log_ends(catalog: Catalog, bucket: BucketRecord) -> Sequence[LogPage]:
+    """Return an empty page at the end of each partition's log."""
+    partitions = partitions_of(bucket.bucket_id, bucket.spread)
+    return await catalog.changes(bucket, dict.fromkeys(partitions, FROM_END), 0)
+
+
+async def consumer_statuses(catalog: Catalog, bucket: BucketRecord) -> dict[str, ConsumerStatus]:
+    """Return the status of each consumer by name."""
+    pages = await log_ends(catalog, bucket)
+    found = {}
+    for name in sorted({name for page in pages for name in page.state.cursors}):
+        cursors = [(page, cursor) for page in pages if (cursor := page.state.cursors.get(name))]
+        behind = {page.partition: c.position for page, c in cursors if c.position < page.end}
+        firsts = await catalog.changes(bucket, behind, 1) if behind else ()
+        found[name] = ConsumerStatus(
+            backlog=sum(page.end - cursor.position for page, cursor in cursors),
+            oldest=min((c.at for page in firsts for c in page.changes), default=Instant(0)),
+            lost=sum(cursor.lost for _, cursor in cursors),
+            error=next((cursor.error for _, cursor in cursors if cursor.error), ""),
+        )
+    return found
+
+
+async def wait_for_consumers(catalog: Catalog, bucket: BucketRecord) -> None:
+    """Give the consumers of an empty bucket 5 seconds to finish, because the catalog rejects its deletion before that."""
+    with suppress(NoSuchBucket):  # An interrupted deletion has to be completed.
+        usage = await catalog.usage(bucket)
+        for _ in range(0 if usage.versions or usage.delete_markers else _DRAIN_POLLS):
+            pages = await log_ends(catalog, bucket)
+            if all(c.position >= page.end for page in pages for c in page.state.cursors.values()):
+                return
+            await asyncio.sleep(_DRAIN_POLL_S)
