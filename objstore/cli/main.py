@@ -123,6 +123,7 @@ _ELSEWHERE = {
     "master-keys": "objstore.cli.master_keys",
     "scrub": "objstore.cli.scrub",
     "server": "objstore.cli.server",
+    "watch": "objstore.cli.watch",
     "target": "objstore.cli.admin.targets",
 }
 """Commands that stand in modules of their own, and in which: `serve` starts without loading them."""

@@ -12,7 +12,7 @@ from msgspec import Struct
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.partitioning import partitions_of
 from objstore.model.changes import FROM_END, LogPage
-from objstore.model.errors import NoSuchBucket
+from objstore.model.errors import Corrupt, NoSuchBucket
 from objstore.model.instant import Instant
 from objstore.model.objects import BucketRecord
 
@@ -45,7 +45,9 @@ async def consumer_statuses(catalog: Catalog, bucket: BucketRecord) -> dict[str,
     for name in sorted({name for page in pages for name in page.state.cursors}):
         cursors = [(page, cursor) for page in pages if (cursor := page.state.cursors.get(name))]
         behind = {page.partition: c.position for page, c in cursors if c.position < page.end}
-        firsts = await catalog.changes(bucket, behind, 1) if behind else ()
+        firsts: Sequence[LogPage] = ()
+        with suppress(Corrupt):  # The consumer skips a damaged change and reports it as lost.
+            firsts = await catalog.changes(bucket, behind, 1) if behind else ()
         found[name] = ConsumerStatus(
             backlog=sum(page.end - cursor.position for page, cursor in cursors),
             oldest=min((c.at for page in firsts for c in page.changes), default=Instant(0)),

@@ -25,6 +25,7 @@ from botocore.credentials import Credentials
 from botocore.exceptions import BotoCoreError, ClientError
 from prometheus_client.parser import text_string_to_metric_families
 
+from tests.kit.clients.change_feed import check_change_feed
 from tests.kit.clients.processes import scatter
 from tests.kit.clients.website import DOMAIN, check_website
 from tests.kit.machines.corruptions import catalog_rows, damage_file, damage_row, flip, shard_files
@@ -62,6 +63,7 @@ NODE_JOBS = {
     "share-counters",
     "lifecycle",
     "transition",
+    "changes",
 }
 
 FAULTS = """
@@ -169,6 +171,7 @@ def test_backend(backend, workers, code):
         check_object_lock(store, code / "jump")
         check_encryption(store, Path(folder))
         check_key_rotation(store)
+        check_change_feed(store)
         check_website(store)
         check_scrub(store, code, options, replaces_file=backend == "cluster" and workers == 1)
         if backend != "single":

@@ -9,6 +9,7 @@ Inputs are as readable as the protocol allows, so that a corpus can be written a
 
 from __future__ import annotations
 
+import base64
 import hashlib
 from base64 import b64encode
 from collections.abc import Callable, Iterator
@@ -86,6 +87,7 @@ from objstore.s3.signature.timestamps import format_basic, parse_basic
 from objstore.s3.signature.timestamps import parse_http_date as parse_signing_date
 from objstore.s3.target import parse_headers, parse_query, parse_target
 from objstore.server.http.proxies import TrustedProxies
+from objstore.service.change_feed import decode_token
 from objstore.service.iam.errors import ValidationError
 
 __all__ = ["PARSERS"]
@@ -402,6 +404,13 @@ def fuzz_checksums(data: bytes) -> None:
         if found is not None:
             shown = {f"x-amz-checksum-{found.algorithm.value}": checksums.checksum_text(found)}
             assert checksums.object_checksum(shown) == found
+
+
+def fuzz_feed_token(data: bytes) -> None:
+    """A token of the change feed, as text and as the bytes in it: it has valid positions, or is an error."""
+    for text in (_text(data), base64.urlsafe_b64encode(data).decode()):
+        with _refusals_are_answers():
+            assert all(position >= 0 for position, _ in decode_token(text).positions)
 
 
 def fuzz_key_file(data: bytes) -> None:

@@ -96,7 +96,9 @@ async def administration(
     configure_logs(replace(settings.log, log_level="error"))
     alone = replace(settings, workers=1, cluster=ClusterSettings())
     async with open_node(alone, clock=SystemClock()) as node:
-        yield AdminClient(keys, _in_process(node.app))
+        client = AdminClient(keys, _in_process(node.app))
+        client.has_store_open = True
+        yield client
 
 
 def _connection_error(url: str, error: Exception) -> StartupError:
@@ -158,6 +160,8 @@ class AdminClient:
         self._keys = keys
         self._send = send
         self._host = host
+        self.has_store_open = False
+        """Whether this process opened the store itself, because no server runs."""
 
     async def __call__(self, service: str, action: str, **parameters: str) -> ET.Element:
         """Call an IAM or STS action and return the response document."""

@@ -61,11 +61,13 @@ def read_page(
     with connection:  # One snapshot.
         log = load_log(connection, shard) or ChangeLog(LogState())
         state = log.state
-        oldest = connection.execute(_OLDEST, (shard,)).get or 0
+        has_rows = log.end > state.trimmed
+        oldest = connection.execute(_OLDEST, (shard,)).get if has_rows else 0
         after = log.end if after == FROM_END else after
         start = min(max(after, state.trimmed), log.end)
         span = (shard, start, min(start + limit, log.end))
-        records: list[Any] = [record for (record,) in connection.execute(_RECORDS, span)]
+        rows: list[Any] = connection.execute(_RECORDS, span).fetchall() if has_rows else []
+    records = [record for (record,) in rows]
     checksums = [record[1:ENVELOPE_BYTES] for record in records]
     if start == state.trimmed:
         checksums.insert(0, state.trimmed_checksum)
@@ -81,7 +83,7 @@ def read_page(
         state,
         log.end,
         log.total_bytes - state.trimmed_bytes,
-        Instant(oldest),
+        Instant(oldest or 0),
         changes,
         marks if start == after else (),
     )

@@ -23,6 +23,7 @@ from objstore.console.admin.buckets import (
     MayAnswers,
     MayAsked,
 )
+from objstore.console.admin.changes import ChangeFeedApi
 from objstore.console.admin.iam import iam_operations
 from objstore.console.admin.lifecycle import LifecyclePreviews
 from objstore.console.admin.operation import Operation
@@ -163,6 +164,7 @@ def _operations(parts: GatewayParts, gateway: Gateway) -> Iterator[Operation]:
         is_long=True,
     )
     yield LifecyclePreviews(registry, parts.catalog, services.lifecycle).operation()
+    yield from ChangeFeedApi(registry, parts.catalog, gateway.feed).operations()
     yield from PolicyViews(parts.control, registry, gateway.directory).operations()
     yield from _share_operations(parts, gateway)
     yield from iam_operations(gateway.actions, gateway.directory)
