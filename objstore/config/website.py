@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import socket
 from collections.abc import Iterator
 
 from objstore.config.addresses import host_names, parse_address
@@ -18,7 +19,7 @@ def website_problems(settings: Settings) -> Iterator[str]:
     """Yield a message for each website domain that is malformed, or that is a name of the S3 API or the console."""
     listen = settings.listen
     try:
-        names = host_names(listen, machine="")
+        names = host_names(listen, machine=socket.gethostname())
         console = parse_address(listen.console_address or ":0").host.lower()
     except ValueError:
         return  # The rule for addresses reports it.
