@@ -27,6 +27,7 @@ from objstore.api.audited_permits import AuditedPermits, unauthorized_access
 from objstore.api.body import Receive, RequestBody
 from objstore.api.customer_keys import check_customer_key_transport
 from objstore.api.edge import Edge
+from objstore.api.event_stream import send_events
 from objstore.api.form import FormUpload
 from objstore.api.respond import Send, StreamAborted, send_reply, send_stream
 from objstore.model.errors import (
@@ -78,6 +79,7 @@ from objstore.s3.signature import (
 )
 from objstore.s3.target import parse_target
 from objstore.service.identities import NOBODY
+from objstore.service.notifications import EventStream
 from objstore.service.objects import ObjectStream
 from objstore.service.permits import FindUpload, FindVersion, Permits
 from objstore.service.ports import Call
@@ -296,7 +298,29 @@ class Exchange:
             _deny_unless_listable(permits, error)
             raise
         extra = await app.extra_headers(operation.name, call, typed, output)
-        self.bytes_out = await self._respond(request, operation.encode, output, extra)
+        if isinstance(output, EventStream):
+            self.status, headers = 200, operation.encode(output, request).headers + self._envelope()
+            authorize = partial(self._authorize_again, context, proof)
+            self.bytes_out = await send_events(self._send, headers, output, authorize)
+        else:
+            self.bytes_out = await self._respond(request, operation.encode, output, extra)
+
+    async def _authorize_again(
+        self, context: AuthorizationContext, proof: Authenticated | Anonymous
+    ) -> BucketRecord:
+        """Return the current bucket record if a long request may go on. A console session cannot be checked again."""
+        app = self._app
+        app.require_current()
+        now, bucket = app._clock.now(), await app._registry.find(context.request.bucket or "")
+        is_revoked = isinstance(proof, Authenticated) and not app._identities.secret_of(
+            proof.access_key
+        )
+        if app.is_draining or is_revoked or bucket is None:
+            raise AccessDenied
+        caller = self._caller(proof, now)
+        context = msgspec.structs.replace(context, caller=caller, bucket=bucket, now=now)
+        await Permits(context, app._find_version).to_begin()
+        return bucket
 
     def _resolve(self) -> tuple[S3Request, Operation]:
         scope = self._scope

@@ -109,6 +109,7 @@ FEATURES: Final = (
             *("PutVersion.actor", "CompleteUpload.actor", "DeleteKey.actor", "DeleteVersion.actor"),
         ),
     ),
+    Feature("bucket notifications", 2, ("?notification",)),
     Feature("key rotation", 2, ("RewrapKey",)),
     Feature("object attribute updates", 2, ("UpdateAttributes",)),
     Feature("separately stored bucket configurations", 2, ("BucketRecord.configurations",)),

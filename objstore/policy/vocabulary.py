@@ -41,7 +41,7 @@ BUCKET_ACTIONS: Final = actions_named(
     PutBucketLogging PutBucketNotification PutBucketObjectLockConfiguration PutBucketOwnershipControls PutBucketPolicy
     PutBucketPublicAccessBlock PutBucketRequestPayment PutBucketTagging PutBucketVersioning PutBucketWebsite
     PutEncryptionConfiguration PutIntelligentTieringConfiguration PutInventoryConfiguration PutLifecycleConfiguration
-    PutMetricsConfiguration PutReplicationConfiguration TagResource UntagResource
+    PutMetricsConfiguration PutReplicationConfiguration TagResource UntagResource ListenBucketNotification
     UpdateBucketMetadataAnnotationTableConfiguration UpdateBucketMetadataInventoryTableConfiguration
     UpdateBucketMetadataJournalTableConfiguration
     """,
@@ -126,7 +126,7 @@ KNOWN_ACTIONS: Final = SERVED_ACTIONS | actions_named(
     DeleteStorageLensConfiguration DeleteStorageLensConfigurationTagging DeleteStorageLensGroup DescribeJob
     ForceDeleteBucket GetAccessGrant GetAccessPoint GetAccessPointPolicy GetAccessPointPolicyStatus
     GetAccountPublicAccessBlock GetDataAccess GetJobTagging GetMultiRegionAccessPoint GetStorageLensConfiguration
-    GetStorageLensDashboard ListAccessGrants ListAccessPoints ListenBucketNotification ListenNotification ListJobs
+    GetStorageLensDashboard ListAccessGrants ListAccessPoints ListenNotification ListJobs
     ListMultiRegionAccessPoints ListStorageLensConfigurations PauseReplication PutAccessPointPolicy
     PutAccessPointPolicyForObjectLambda PutAccessPointPublicAccessBlock PutAccountPublicAccessBlock PutJobTagging
     PutMultiRegionAccessPointPolicy PutStorageLensConfiguration PutStorageLensConfigurationTagging UpdateJobPriority

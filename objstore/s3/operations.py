@@ -18,6 +18,7 @@ from objstore.s3.configurations import KINDS
 from objstore.s3.control import CONTROL_OPERATIONS
 from objstore.s3.decode import DECODERS
 from objstore.s3.encode import ENCODERS
+from objstore.s3.listen import LISTEN
 from objstore.s3.operation import Access, BodyKind, Further, Operation, Scope, row
 from objstore.s3.operations_bucket import BUCKET_OPERATIONS
 from objstore.s3.operations_object import OBJECT_OPERATIONS, WITH_NEW_OBJECT
@@ -97,6 +98,7 @@ OPERATIONS_BESIDE_THE_MODEL: Final[tuple[Operation, ...]] = (
         body_bytes_max=merge_batch.BATCH_BYTES_MAX,
         handler="merge_versions",
     ),
+    LISTEN,
     # For `/B/K` as well; whatever the query says belongs to the request that will follow.
     row(
         "PreflightRequest",

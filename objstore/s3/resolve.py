@@ -170,11 +170,10 @@ def _row_of(request: S3Request) -> Operation:
     if not query.first:
         rows = _PLAIN_ROWS.get((method, level), ())
     else:
-        if method == "GET" and level != _OBJECT and "events" in query.first:
-            # Before authentication: `mc watch` signs repeated parameters unsorted, and would be told that its keys are wrong.
+        if method == "GET" and level == _SERVICE and "events" in query.first:
             raise NotImplementedByStore(
-                "Listening for bucket notifications is not implemented by this server.",
-                operation="ListenBucketNotification",
+                "Listening to all buckets is not implemented by this server. Name a bucket.",
+                operation="ListenNotification",
             )
         flag = _subresource(method, query)
         headers = _with_hoisted_sources(headers, query)

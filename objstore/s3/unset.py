@@ -67,11 +67,6 @@ UNSET_SETTINGS: Final[tuple[UnsetSetting, ...]] = (
     _by_id("GetBucketMetricsConfiguration", "DeleteBucketMetricsConfiguration"),
     _list("ListBucketMetricsConfigurations", "ListMetricsConfigurationsResult"),
     UnsetSetting(
-        "GetBucketNotificationConfiguration",
-        root="NotificationConfiguration",
-        put="PutBucketNotificationConfiguration",
-    ),
-    UnsetSetting(
         "GetBucketReplication", "DeleteBucketReplication", missing=NoSuchReplicationConfiguration
     ),
 )

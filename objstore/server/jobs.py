@@ -14,6 +14,7 @@ from objstore.jobs.gc import GarbageCollector, TrashPurger
 from objstore.jobs.idle_uploads import IdleUploadJob
 from objstore.jobs.job import Job
 from objstore.jobs.lifecycle import LifecycleContext, LifecycleJob, lifecycle_gauges
+from objstore.jobs.notifications import NotificationConsumer
 from objstore.jobs.rebalance import Rebalancer
 from objstore.jobs.rebuild import Rebuilder
 from objstore.jobs.repair import Repairer
@@ -99,8 +100,8 @@ def node_jobs(
     ]
 
 
-def _change_consumers(_path: RequestPath) -> list[ChangeConsumer]:
-    return []
+def _change_consumers(path: RequestPath) -> list[ChangeConsumer]:
+    return [NotificationConsumer(path.gateway.services.configurations, path.gateway.targets)]
 
 
 def _change_log_job(backend: Backend, path: RequestPath, trusted_now: Callable[[], Instant]) -> Job:

@@ -26,6 +26,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.kit.clients.change_feed import check_change_feed
+from tests.kit.clients.notifications import check_notifications
 from tests.kit.clients.processes import scatter
 from tests.kit.clients.website import DOMAIN, check_website
 from tests.kit.machines.corruptions import catalog_rows, damage_file, damage_row, flip, shard_files
@@ -167,6 +168,7 @@ def test_backend(backend, workers, code):
         check_failing_job(store, code / "fail")
         check_bucket_recovery(store, code, options)
         check_spread_bucket(store)
+        check_notifications(store)
         check_lifecycle(store)
         check_object_lock(store, code / "jump")
         check_encryption(store, Path(folder))

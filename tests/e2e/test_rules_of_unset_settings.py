@@ -96,7 +96,6 @@ WRITES = {
     "inventory&id=x": b"<InventoryConfiguration/>",
     "logging": b"<BucketLoggingStatus><LoggingEnabled/></BucketLoggingStatus>",
     "metrics&id=x": b"<MetricsConfiguration/>",
-    "notification": b"<NotificationConfiguration><QueueConfiguration/></NotificationConfiguration>",
     "replication": b"<ReplicationConfiguration/>",
 }
 

@@ -61,6 +61,7 @@ from objstore.s3.bodies.form import FormDecoder
 from objstore.s3.checksums import expected_checksums
 from objstore.s3.configurations.lifecycle import LIFECYCLE
 from objstore.s3.configurations.lifecycle_parser import parse_lifecycle
+from objstore.s3.configurations.notification import NOTIFICATION
 from objstore.s3.configurations.object_lock import OBJECT_LOCK
 from objstore.s3.errors import error_reply
 from objstore.s3.form_fields import lowered, meant_by_form, with_file_name
@@ -492,6 +493,16 @@ def fuzz_lifecycle(data: bytes) -> None:
             assert parse_lifecycle(xml.decode(rendered, bytes_max=len(rendered))) == lifecycle
         except ObjstoreError as error:
             raise AssertionError("rendered rules were rejected") from error
+
+
+def fuzz_notification(data: bytes) -> None:
+    """Notification rules: accepted rules can be stored, and their document reads back unchanged."""
+    with _refusals_are_answers():
+        if value := NOTIFICATION.parse(xml.decode(data, bytes_max=DELETE_XML_BYTES_MAX)):
+            assert NOTIFICATION.codec.decode(NOTIFICATION.codec.encode(value)) == value
+            rendered = xml.document(NOTIFICATION.root, NOTIFICATION.render(value))
+            again = NOTIFICATION.parse(xml.decode(rendered, bytes_max=len(rendered)))
+            assert set(again.rules) == set(value.rules)
 
 
 def fuzz_minio_body(data: bytes) -> None:

@@ -504,8 +504,6 @@ def test_unsupported_extensions_fail_clearly(run):
             "PUT", "/box/a.tar", headers=[("x-amz-meta-snowball-auto-extract", "true")]
         )
         assert (archive.status, (await web.ask("HEAD", "/box/a.tar")).status) == (501, 404)
-        for path in ("/", "/box"):
-            assert (await web.ask("GET", path, [("events", "s3:ObjectCreated:*")])).status == 501
         head = await web.as_user("root-key", "wrong-secret").ask("HEAD", "/box")
         assert head.headers["x-minio-error-code"] == "SignatureDoesNotMatch"
 

@@ -10,6 +10,7 @@ from objstore.s3.configurations.cors import CORS
 from objstore.s3.configurations.encryption import ENCRYPTION
 from objstore.s3.configurations.kind import ConfigurationKind
 from objstore.s3.configurations.lifecycle import LIFECYCLE
+from objstore.s3.configurations.notification import NOTIFICATION
 from objstore.s3.configurations.object_lock import OBJECT_LOCK
 from objstore.s3.configurations.ownership import OWNERSHIP_CONTROLS
 from objstore.s3.configurations.public_access_block import PUBLIC_ACCESS_BLOCK
@@ -24,6 +25,7 @@ KINDS: Final[Mapping[str, ConfigurationKind[Any]]] = {
         CORS,
         ENCRYPTION,
         LIFECYCLE,
+        NOTIFICATION,
         OBJECT_LOCK,
         OWNERSHIP_CONTROLS,
         PUBLIC_ACCESS_BLOCK,

@@ -12,6 +12,7 @@ from collections.abc import Container, Iterable
 from hashlib import sha256
 from hmac import compare_digest
 from itertools import product
+from operator import itemgetter
 from typing import Final
 
 import msgspec
@@ -30,6 +31,7 @@ from objstore.s3.signature.canonical import (
     SignedParts,
     canonical_path,
     canonical_request,
+    query_pairs,
 )
 from objstore.s3.signature.credentials import CredentialSource
 from objstore.s3.signature.keys import SigningKey, SigningKeyCache
@@ -178,6 +180,12 @@ def _matches_otherwise(
     codings = [headers.get(b"accept-encoding", b"")]
     if b"accept-encoding" in claim.signed.names:
         codings += _CODINGS
+    if b"&events=" in parts.query:
+        # `mc watch` repeats this parameter, and sorts by name only.
+        query = b"&".join(map(b"=".join, sorted(query_pairs(parts.query), key=itemgetter(0))))
+        unsorted = msgspec.structs.replace(claim, canonical_query=query)
+        if _matches_a_path(parts, [parts.raw_path], claim.signed.lines(headers), unsorted, key):
+            return True
     # Some clients leave `=`, `:`, `@` and their like unescaped and sign what they send (2.2.3).
     paths = dict.fromkeys((canonical_path(parts.raw_path), parts.raw_path))
     for host, coding in product(dict.fromkeys(hosts), dict.fromkeys(codings)):

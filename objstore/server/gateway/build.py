@@ -173,6 +173,7 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
         keys=keys,
         metrics=parts.metrics,
         targets=TargetRegistry(parts.control, sealer),
+        clock=parts.clock,
     )
     refused = DenialLog(directory, parts.clock)
     edge = _edge(parts, registry, identities, refused)
@@ -211,7 +212,7 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
             keys,
             parts,
             instruments,
-            ChangeFeed(catalog, registry, services.configurations, parts.clock),
+            services.feed,
         )
 
 
@@ -249,6 +250,7 @@ def _pipeline(
     handlers["get_object"] = fetches.counting(handlers["get_object"])
     put = "set_bucket_configuration"
     handlers[put] = services.lifecycle.completing(handlers[put])
+    handlers[put] = services.notifications.validating(handlers[put])
     pipeline = Pipeline(
         edge,
         handlers=handlers,

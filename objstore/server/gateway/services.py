@@ -14,6 +14,7 @@ from objstore.encryption.key_service import KeyService
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.partitioning import CLUSTER_SPREAD
 from objstore.model.errors import check
+from objstore.model.instant import Clock
 from objstore.observability.metrics import Metrics
 from objstore.s3.cors import default_configuration
 from objstore.s3.operations import OPERATIONS
@@ -22,6 +23,7 @@ from objstore.service.acl import AclService
 from objstore.service.attribute_updates import AttributeUpdater
 from objstore.service.bucket_access import BucketAccessService
 from objstore.service.buckets import BucketService
+from objstore.service.change_feed import ChangeFeed
 from objstore.service.configurations import ConfigurationService
 from objstore.service.copying import CopyService, CopySources
 from objstore.service.cors import CorsService
@@ -32,6 +34,7 @@ from objstore.service.lifecycle import LifecycleService
 from objstore.service.listing import ListingService
 from objstore.service.merge import MergeService
 from objstore.service.multipart import MultipartService
+from objstore.service.notifications import NotificationService
 from objstore.service.object_encryption import ObjectEncryptionService
 from objstore.service.object_lock import ObjectLockService
 from objstore.service.objects import ObjectService
@@ -65,6 +68,7 @@ class Services:
         keys: KeyService,
         metrics: Metrics,
         targets: TargetRegistry,
+        clock: Clock,
     ) -> None:
         self.targets = targets
         ingest = Ingest(
@@ -74,6 +78,8 @@ class Services:
         )
         reader = ObjectReader(catalog, data)
         self.configurations = ConfigurationService(registry, control, ids)
+        self.feed = ChangeFeed(catalog, registry, self.configurations, clock)
+        self.notifications = NotificationService(self.configurations, targets, self.feed)
         data_keys = DataKeys(keys, self.configurations, metrics)
         sources = CopySources(registry, catalog, reader, hash_pool, data_keys)
         self._locks = ObjectLockService(
@@ -83,15 +89,7 @@ class Services:
             ids,
             requires_checksums=not settings.s3.allow_lock_without_checksum,
         )
-        self.buckets = BucketService(
-            registry,
-            catalog,
-            ids,
-            self.configurations,
-            regions=RegionPolicy(settings.s3.region, settings.s3.region_strict),
-            spread=CLUSTER_SPREAD if settings.cluster.join else 1,
-            ownership="BucketOwnerPreferred" if settings.s3.takes_acls else "",
-        )
+        self.buckets = self._bucket_service(settings, registry, catalog, ids)
         updater = AttributeUpdater(catalog, ids, FeatureGate(control))
         self.lists = AclService(registry, catalog, updater)
         self.lifecycle = LifecycleService(
@@ -113,11 +111,25 @@ class Services:
             TaggingService(catalog, updater),
             ObjectEncryptionService(catalog, keys, ids),
             self.lists,
+            self.notifications,
             self._locks,
             self.configurations,
             CorsService(registry, default_configuration(settings.s3.default_cors_origins)),
             QuotaService(registry, catalog),
             UnsetService(catalog),
+        )
+
+    def _bucket_service(
+        self, settings: Settings, registry: BucketRegistry, catalog: Catalog, ids: Ids
+    ) -> BucketService:
+        return BucketService(
+            registry,
+            catalog,
+            ids,
+            self.configurations,
+            regions=RegionPolicy(settings.s3.region, settings.s3.region_strict),
+            spread=CLUSTER_SPREAD if settings.cluster.join else 1,
+            ownership="BucketOwnerPreferred" if settings.s3.takes_acls else "",
         )
 
     def handlers(self) -> dict[str, Handler]:

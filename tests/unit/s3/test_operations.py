@@ -28,7 +28,6 @@ UNSET = [
     "GetBucketAnalyticsConfiguration",
     *("GetBucketIntelligentTieringConfiguration", "GetBucketInventoryConfiguration"),
     *("GetBucketLogging", "GetBucketMetricsConfiguration"),
-    "GetBucketNotificationConfiguration",
     "GetBucketReplication",
     *("ListBucketAnalyticsConfigurations", "ListBucketIntelligentTieringConfigurations"),
     *("ListBucketInventoryConfigurations", "ListBucketMetricsConfigurations"),
@@ -36,12 +35,12 @@ UNSET = [
 """What is answered as by a bucket that nobody configured; one handler for the reads, one for the removals."""
 SHARED = {
     "PutBucketLogging": "put_unset_setting",
-    "PutBucketNotificationConfiguration": "put_unset_setting",
 }
 CONFIGURATIONS = [
     *("DeleteBucketWebsite", "GetBucketWebsite", "PutBucketWebsite"),
     *("GetBucketRequestPayment", "PutBucketRequestPayment"),
     *("GetBucketAccelerateConfiguration", "PutBucketAccelerateConfiguration"),
+    *("GetBucketNotificationConfiguration", "PutBucketNotificationConfiguration"),
     *("DeleteBucketCors", "GetBucketCors", "PutBucketCors"),
     *("DeleteBucketEncryption", "GetBucketEncryption", "PutBucketEncryption"),
     *("GetObjectLockConfiguration", "PutObjectLockConfiguration"),
@@ -107,12 +106,12 @@ def test_the_table_is_sound() -> None:
     require_sound_table()
 
 
-def test_all_operations_of_the_model_and_eight_more_have_a_row() -> None:
-    """116 in the model, plus browser upload and preflight (s3 rule 1.5), tags by ARN, and our own quotas and merges."""
+def test_all_operations_of_the_model_and_nine_more_have_a_row() -> None:
+    """116 in the model, plus browser upload and preflight (s3 rule 1.5), tags by ARN, listening, quotas and merges."""
     scopes = [operation.scope for operation in OPERATIONS]
-    assert len(OPERATIONS) == len(OPERATIONS_BY_NAME) == 124
+    assert len(OPERATIONS) == len(OPERATIONS_BY_NAME) == 125
     assert scopes.count(Scope.SERVICE) == 3
-    assert scopes.count(Scope.BUCKET) == 83 + 8
+    assert scopes.count(Scope.BUCKET) == 83 + 9
     assert scopes.count(Scope.OBJECT) == 30
 
 
@@ -135,7 +134,10 @@ def test_nine_rows_catch_everything_without_discriminator() -> None:
 def test_what_is_built_has_handler_decoder_and_encoder() -> None:
     """A decoder without a row, or a row without a decoder, is a misspelt name."""
     names = {*BUILT, *UNSET, *SHARED}
-    assert {row.name for row in OPERATIONS if row.handler is not None} == names | {*CONFIGURATIONS}
+    assert {row.name for row in OPERATIONS if row.handler is not None} == names | {
+        *CONFIGURATIONS,
+        "ListenBucketNotification",
+    }
     assert set(DECODERS) == set(ENCODERS) == names
 
 

@@ -28,10 +28,6 @@ def test_an_unset_setting_is_known_by_its_operation(decode):
 
 IN_FORCE = {
     "PutBucketLogging": ("<BucketLoggingStatus/>", "<BucketLoggingStatus><LoggingEnabled/></BucketLoggingStatus>"),
-    "PutBucketNotificationConfiguration": (
-        "<NotificationConfiguration/>",
-        "<NotificationConfiguration><EventBridgeConfiguration/></NotificationConfiguration>",
-    ),
 }  # fmt: skip
 
 

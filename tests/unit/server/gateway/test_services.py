@@ -25,7 +25,7 @@ def services():
         "keys",
         "targets",
     )
-    return Services(Settings(), metrics=Metrics(), **dict.fromkeys(parts))
+    return Services(Settings(), metrics=Metrics(), clock=None, **dict.fromkeys(parts))
 
 
 def test_every_handler_of_the_table_is_a_method_of_a_service():

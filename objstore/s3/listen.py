@@ -1,0 +1,42 @@
+"""MinIO's ListenBucketNotification, which `mc watch` uses: a GET whose response is an endless stream of JSON lines."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgspec
+
+from objstore.model.notifications import NotificationRule
+from objstore.s3.configurations.notification import check_events
+from objstore.s3.operation import Access, row
+from objstore.s3.reply import Reply
+from objstore.s3.request import S3Request
+
+__all__ = ["LISTEN"]
+
+_HEADERS: Final = [
+    (b"Content-Type", b"text/event-stream"),
+    (b"Cache-Control", b"no-cache"),
+    (b"X-Accel-Buffering", b"no"),
+]
+
+
+def _decode(request: S3Request, _document: object) -> NotificationRule:
+    query = request.query
+    events = tuple(dict.fromkeys(value for name, value in query.pairs if name == "events"))
+    check_events(events)
+    return NotificationRule("Config", "", "", events, query.get("prefix"), query.get("suffix"))
+
+
+LISTEN: Final = msgspec.structs.replace(
+    row(
+        "ListenBucketNotification",
+        "GET /B?{events}",
+        "s3:ListenBucketNotification",
+        Access.OWNER,
+        parameters="prefix suffix ping",
+        handler="listen_bucket_notification",
+    ),
+    decode=_decode,
+    encode=lambda _output, _request: Reply(200, _HEADERS),
+)

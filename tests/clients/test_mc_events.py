@@ -1,0 +1,90 @@
+"""`mc event` and `mc watch` against `objstore-node server` with workers and MINIO_NOTIFY_* variables."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from objstore.testing.events import EventReceiver
+from objstore.testing.ports import free_port
+from tests import needs
+from tests.clients.test_minio_tools import Mc
+from tests.kit.machines.mixed_cluster import wait_until
+
+ARN = "arn:minio:sqs::PRIMARY:webhook"
+KEYS = ("minioadmin", "minioadmin-secret")
+
+
+@contextmanager
+def running(command, environment, log):
+    with log.open("wb") as output:
+        process = subprocess.Popen(command, env=environment, stdout=output, stderr=output)
+    try:
+        yield process
+    finally:
+        process.terminate()
+        process.wait()
+
+
+@contextmanager
+def minio_server(folder, port, variables):
+    program, log = Path(sys.executable).with_name("objstore-node"), folder / "server.log"
+    environment = {"PATH": os.environ["PATH"], "HOME": str(folder), "OBJSTORE_WORKERS": "2"}
+    environment |= {"MINIO_ROOT_USER": KEYS[0], "MINIO_ROOT_PASSWORD": KEYS[1]}
+    command = [program, "server", folder / "data", "--address", f"127.0.0.1:{port}"]
+    with running(command, environment | variables | {"MINIO_BROWSER": "off"}, log) as process:
+        wait_until(lambda: "Status:" in log.read_text() or process.poll(), "the start")
+        yield log.read_text()
+
+
+@pytest.mark.system
+def test_mc_event_and_watch(tmp_path):
+    needs.require("mc")
+    port = free_port()
+    mc = Mc(tmp_path, f"http://127.0.0.1:{port}", *KEYS)
+    with EventReceiver() as receiver:
+        variables = {
+            "MINIO_NOTIFY_WEBHOOK_ENABLE_PRIMARY": "on",
+            "MINIO_NOTIFY_WEBHOOK_ENDPOINT_PRIMARY": receiver.url,
+        }
+        with minio_server(tmp_path, port, variables) as banner:
+            assert f"SQS ARNs: {ARN}" in banner
+            assert json.loads(mc("admin info --json s"))["info"]["sqsARN"] == [ARN]
+            mc("mb s/box")
+            mc("event add s/box arn:minio:sqs::OTHER:webhook", fails=True)
+            mc(f"event add s/box {ARN} --suffix .txt")
+            assert "overlapping" in mc(f"event add s/box {ARN} --suffix .txt", fails=True)
+            mc(f"event add s/box {ARN} --suffix .txt --ignore-existing")
+            mc(f"event add s/box {ARN} --event put --prefix logs/")
+            assert 'suffix=".txt"' in mc("event ls s/box")
+
+            mc("pipe --attr color=red 's/box/dir/a b.txt'", stdin="hello")
+            (record,) = receiver.wait(1)
+            assert receiver.messages[0]["Key"] == "box/dir/a b.txt"
+            assert receiver.messages[0]["EventName"].startswith("s3:ObjectCreated:")
+            entry = record["s3"]["object"]
+            assert (entry["key"], entry["contentType"]) == ("dir%2Fa+b.txt", "text/plain")
+            assert entry["userMetadata"]["X-Amz-Meta-Color"] == "red"
+
+            mc(f"event rm s/box {ARN} --event put --prefix logs/")
+            assert len(mc("event ls s/box").splitlines()) == 1
+            mc("event rm s/box --force")
+            assert not mc("event ls s/box")
+            check_watch(mc, tmp_path / "watch.log")
+    with minio_server(tmp_path, port, {}):
+        assert not json.loads(mc("admin info --json s"))["info"].get("sqsARN")
+
+
+def check_watch(mc, log):
+    with running([needs.program("mc"), "watch", "--json", "s/box"], mc.environment, log):
+        wait_until(lambda: mc("cp read.json s/box/ready") and log.read_text(), "the first event")
+        mc("rm 's/box/dir/a b.txt'")
+        wait_until(lambda: "s3:ObjectRemoved:Delete" in log.read_text(), "the removal")
+    event = json.loads(log.read_text().splitlines()[-1])["events"]
+    assert event["path"].endswith("/box/dir/a b.txt")

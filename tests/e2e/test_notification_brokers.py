@@ -1,0 +1,138 @@
+"""Notifications to real brokers: the events of each key arrive in order, also after the broker was killed."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections import defaultdict
+
+import pytest
+
+from objstore.model.targets import Target
+from objstore.outbound.errors import OutboundError
+from objstore.outbound.senders.pool import send_once
+from objstore.outbound.senders.sender import Message
+from objstore.testing import S3Server
+from objstore.testing.own_client import OwnClient
+from objstore.testing.raw_client import RawCall
+from tests.kit.clients.notifications import subscribe
+from tests.kit.machines.brokers import BROKERS, Nats, Redis
+from tests.kit.machines.mixed_cluster import wait_until
+from tests.needs import require
+
+pytestmark = pytest.mark.system
+SLOW = ("amqp", "kafka")
+"""These take 5 seconds or more to start."""
+CASES = [
+    *(pytest.param(kind, kind not in SLOW, id=kind) for kind in BROKERS),
+    *(pytest.param(kind, True, id=f"{kind}-killed", marks=pytest.mark.extended) for kind in SLOW),
+]
+
+
+@pytest.fixture(scope="module")
+def store():
+    with S3Server(syncs=False) as server:
+        yield server
+
+
+def admin(server, method, path, document=None):
+    body = b"" if document is None else json.dumps(document).encode()
+    with OwnClient(server) as client:
+        return json.loads(client.ask(RawCall(method, f"/_/api/v1/{path}", body=body)).body)
+
+
+def add(server, name, broker, **options):
+    target = {"name": name, "kind": broker.kind, "url": broker.url}
+    return admin(server, "POST", "targets", target | {"options": broker.options | options})
+
+
+def status(server, bucket):
+    return admin(server, "GET", f"buckets/{bucket}/change-feed")["consumers"][0]
+
+
+def sizes(broker):
+    """Return the object sizes of each key's events, without duplicates."""
+    found = defaultdict(dict)
+    for body in asyncio.run(broker.read()):
+        for record in json.loads(body).get("Records", ()):
+            found[record["s3"]["object"]["key"]][record["s3"]["object"]["size"]] = None
+    return {key: list(values) for key, values in found.items()}
+
+
+@pytest.mark.parametrize(("kind", "kills"), CASES)
+def test_events_arrive_in_order(kind, kills, store, tmp_path):
+    require(kind)
+    s3, bucket = store.client(), f"{kind}-{kills:d}"
+    s3.create_bucket(Bucket=bucket)
+
+    def write(numbers):
+        for size in numbers:
+            for key in "abc":
+                s3.put_object(Bucket=bucket, Key=key, Body=bytes(size))
+
+    def expect(count):
+        wanted = {key: list(range(count)) for key in "abc"}
+        wait_until(lambda: sizes(broker) == wanted, f"the events in {kind}")
+
+    with BROKERS[kind](tmp_path) as broker:
+        broker.wait_ready()
+        asyncio.run(broker.prepare())
+        added = add(store, bucket, broker, timeout="5" if kills else "60")
+        assert (added["status"], added["error"]) == ("online", "")
+        subscribe(s3, bucket, added["arn"])
+        write(range(10))
+        expect(10)
+        if kills:
+            broker.kill()
+            write(range(10, 30))
+            wait_until(lambda: str(broker.port) in status(store, bucket)["error"], "the cause")
+            store.kill()
+            broker.start()
+            broker.wait_ready()
+            asyncio.run(broker.prepare())
+            store.start()
+            expect(30)
+        if kind == "amqp":
+            add(store, f"{bucket}-unbound", broker, routing_key="unbound")
+            result = admin(store, "POST", f"targets/{bucket}-unbound/test", {})
+            assert "no queue is bound" in result["error"]
+        subscribe(s3, bucket)
+
+
+def send(broker, *messages, **options):
+    target = Target("t", broker.kind, broker.url, broker.options | options)
+    asyncio.run(send_once(target, messages))
+
+
+def test_nats_reports_rejections_and_publishes_without_jetstream(tmp_path):
+    require("nats")
+    with Nats(tmp_path) as broker:
+        broker.wait_ready()
+        with pytest.raises(OutboundError, match="Authorization Violation"):
+            send(broker, token="wrong")
+        with pytest.raises(OutboundError, match="no JetStream stream stores events"):
+            send(broker, Message("b/k", b"0"))
+        asyncio.run(broker.prepare())
+        send(broker, Message("b/k", b"1"), Message("b/k", b"2"), jetstream="off")
+        wait_until(lambda: asyncio.run(broker.read()) == [b"1", b"2"], "the messages")
+
+
+def test_redis_layouts_of_minio(store, tmp_path):
+    require("redis")
+    s3 = store.client()
+    with Redis(tmp_path) as broker, broker.client() as client:
+        broker.wait_ready()
+        with pytest.raises(OutboundError, match="invalid username-password"):
+            send(broker, password="wrong")
+        for layout in ("namespace", "access"):
+            s3.create_bucket(Bucket=layout)
+            subscribe(s3, layout, add(store, layout, broker, key=layout, layout=layout)["arn"])
+            s3.put_object(Bucket=layout, Key="gone")
+            s3.put_object(Bucket=layout, Key="kept", Body=b"123")
+            s3.delete_object(Bucket=layout, Key="gone")
+        wait_until(lambda: client.hkeys("namespace") == [b"namespace/kept"], "the hash")
+        (record,) = json.loads(client.hget("namespace", "namespace/kept"))["Records"]
+        assert record["s3"]["object"]["size"] == 3
+        wait_until(lambda: client.llen("access") == 3, "the list")
+        (entry,) = json.loads(client.lindex("access", -1))
+        assert entry["EventTime"] == entry["Event"][0]["eventTime"]
