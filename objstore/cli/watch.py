@@ -51,7 +51,7 @@ _TRANSIENT_CODES: Final = frozenset(
 @click.option("--once", is_flag=True, help="Exit after the changes that have already happened.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object per line.")
 async def watch(
-    client: AdminClient, *, bucket: str, token_file: Path | None, once: bool, **options: Any
+    client: AdminClient, /, *, bucket: str, token_file: Path | None, once: bool, **options: Any
 ) -> int:
     once = once or client.has_store_open  # Nothing can change, and no server could start.
     if not once:

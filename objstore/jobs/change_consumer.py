@@ -23,6 +23,7 @@ from objstore.model.instant import Instant
 from objstore.model.names import BucketId, PartitionId
 from objstore.model.objects import BucketRecord
 from objstore.observability.metrics import Gauge
+from objstore.outbound.errors import OutboundError
 
 __all__ = ["ChangeBatch", "ChangeConsumer", "ChangeGap", "ConsumerTask", "TaskContext"]
 
@@ -195,7 +196,7 @@ class ConsumerTask:
     def _fail(self, error: Exception) -> None:
         if isinstance(error, NotLeader):
             return
-        is_expected = isinstance(error, ObjstoreError | OSError)
+        is_expected = isinstance(error, ObjstoreError | OutboundError | OSError)
         cause = (str(error) or type(error).__name__)[:_ERROR_CHARS_MAX]
         if not self.cursor.error:
             _log.warning(

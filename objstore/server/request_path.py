@@ -104,6 +104,7 @@ async def open_request_path(
     )
     gateway = process.stack.enter_context(open_gateway(parts))
     process.readiness.on_drain(gateway.pipeline.drain)
+    process.readiness.on_drain(gateway.feed.begin_drain)
     if isinstance(stores.control, MirroredStore):
         gateway.pipeline.require_current = stores.control.require_current
     await process.start(

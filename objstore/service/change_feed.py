@@ -89,6 +89,11 @@ class ChangeFeed:
         self._configurations = configurations
         self._clock = clock
         self._changing = asyncio.Lock()
+        self.is_draining = False
+
+    def begin_drain(self) -> None:
+        """End all waits, which would delay the shutdown."""
+        self.is_draining = True
 
     async def read(
         self, bucket: BucketRecord, token: str, *, limit: int = 1000, wait_s: float = 0.0
@@ -111,6 +116,8 @@ class ChangeFeed:
             if page.changes or page.has_gap or left_s <= 0:
                 return page
             await asyncio.sleep(min(poll_s, left_s))
+            if self.is_draining:
+                return page
             poll_s = min(poll_s * 1.25, _POLL_S_MAX)
 
     async def settings(self, bucket: BucketRecord) -> FeedSettings | None:

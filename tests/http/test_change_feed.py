@@ -164,6 +164,10 @@ def test_long_poll_and_bad_input(run):
         refused = await api(web, "PUT", "change-feed", {"retention_seconds": 0})
         assert refused["code"] == "InvalidParameter"
         assert (await web.ask("GET", "/_/api/v1/buckets/none/changes")).status == 404
+        token = await start(web)
+        web.node.readiness.begin_drain()
+        with anyio.fail_after(20):
+            assert await seen(web, token, "key", wait=60) == []
 
     run(story)
 

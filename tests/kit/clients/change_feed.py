@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
+from typing import Any
 
 from tests.kit.machines.mixed_cluster import MixedCluster, wait_until
 
 
-def read_feed(store: MixedCluster, node: int, bucket: str, token: str) -> tuple[list[dict], str]:
+def read_feed(store: MixedCluster, node: int, bucket: str, token: str) -> tuple[list[Any], str]:
     """Return all changes after a token, and the next token."""
-    changes = []
+    changes: list[Any] = []
     while True:
         page = store.admin(node, f"buckets/{bucket}/changes?limit=7&token={token}&versions=true")
         assert not page["gap"]
