@@ -121,6 +121,7 @@ _ELSEWHERE = {
     "cluster": "objstore.cli.cluster.commands",
     "lifecycle": "objstore.cli.admin.lifecycle",
     "master-keys": "objstore.cli.master_keys",
+    "pitr": "objstore.cli.admin.pitr",
     "scrub": "objstore.cli.scrub",
     "server": "objstore.cli.server",
     "watch": "objstore.cli.watch",

@@ -8,6 +8,7 @@ from objstore.model.changes import FeedSettings
 from objstore.model.encryption import DefaultEncryption
 from objstore.model.lifecycle import Lifecycle
 from objstore.model.object_lock import LockConfiguration
+from objstore.model.restore_window import RestoreWindow
 
 __all__ = ["BucketSettings"]
 
@@ -22,3 +23,4 @@ class BucketSettings(msgspec.Struct, frozen=True, array_like=True):
     consumers: tuple[str, ...] = ()
     """The names of the change log's cursors, sorted."""
     feed: FeedSettings | None = None
+    restore_window: RestoreWindow | None = None

@@ -23,6 +23,7 @@ __all__ = [
     "LIFECYCLE",
     "OBJECT_LOCK",
     "OUTBOUND_TARGETS",
+    "POINT_IN_TIME_RESTORE",
     "SPREAD_BUCKETS",
     "SUPPORTED_LEVEL",
     "Feature",
@@ -63,6 +64,10 @@ OBJECT_LOCK: Final = Feature(
     ),
 )
 
+POINT_IN_TIME_RESTORE: Final = Feature(
+    "point-in-time restore", 2, ("?restore-window", "Conditions.if_sequence")
+)
+
 LIFECYCLE: Final = Feature(
     "lifecycle rules",
     2,
@@ -89,6 +94,7 @@ FEATURES: Final = (
     OUTBOUND_TARGETS,
     SPREAD_BUCKETS,
     OBJECT_LOCK,
+    POINT_IN_TIME_RESTORE,
     LIFECYCLE,
     ENCRYPTION,
     Feature(

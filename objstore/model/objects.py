@@ -341,6 +341,8 @@ class Conditions(msgspec.Struct, frozen=True, array_like=True):
 
     if_none_match: bool = False
     if_match: str | None = None
+    if_sequence: int | None = None
+    """The sequence that the current object must have. Unlike an ETag, it differs for every write."""
 
 
 class Usage(msgspec.Struct, frozen=True, array_like=True):

@@ -11,6 +11,7 @@ from objstore.console.admin.explain import ExplainAsked, Explainer, Explanation
 from objstore.console.admin.history import history_operation
 from objstore.console.admin.master_keys import MasterKeysApi
 from objstore.console.admin.operation import Operation
+from objstore.console.admin.restores import RestoreViews
 from objstore.console.admin.store import StoreView
 from objstore.console.admin.targets import TargetsApi
 from objstore.jobs.activity import JobActivity
@@ -19,6 +20,7 @@ from objstore.jobs.metrics_history import History
 from objstore.observability.health import Readiness
 from objstore.server.backends.interface import Backend
 from objstore.server.request_path import RequestPath
+from objstore.server.restore import restore_windows
 
 __all__ = ["store_operations"]
 
@@ -60,6 +62,13 @@ def store_operations(
     ).operations()
     yield activity_operation(activity)
     yield from clock_operations(guard)
+    yield from RestoreViews(
+        backend.control,
+        path.gateway.registry,
+        restore_windows(path),
+        path.gateway.directory.quota_of,
+        path.parts.ids,
+    ).operations()
     yield history_operation(history, "" if backend.peers is None else backend.peers.address)
     yield from MasterKeysApi(path.gateway.keys, backend.control).operations()
     yield from backend.admin_operations()

@@ -29,6 +29,7 @@ from objstore.model.instant import Instant
 from objstore.observability.metrics import Gauge
 from objstore.server.backends.interface import Backend
 from objstore.server.request_path import RequestPath
+from objstore.server.restore import restore_jobs
 
 __all__ = ["node_jobs"]
 
@@ -89,6 +90,7 @@ def node_jobs(
         *_lifecycle_jobs(backend, path, LifecycleContext(ids, clock, trusted_now)),
         _change_log_job(backend, path, trusted_now),
         RewrapJob(control, registry, path.gateway.catalog, path.gateway.keys, ids, clock),
+        *restore_jobs(path, trusted_now),
         BucketRecovery(control, registry, clock),
         UsageSampler(control, registry, catalog, clock),
         ShareCounterJob(path.gateway.fetches),

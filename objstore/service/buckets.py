@@ -196,6 +196,8 @@ class BucketService:
                     f"The bucket has changes that were not delivered to {consumer}. Try again later, "
                     "or remove its notification or replication configuration to discard them."
                 )
+            elif "retired_versions" in error.detail:
+                text += ". Turn off its restore window, and wait until its versions are deleted."
             elif await self._catalog.versioning(call.bucket) is not Versioning.UNSET:
                 text += ". You must delete all versions in the bucket."
             raise BucketNotEmpty(text, bucket_name=call.bucket.name) from error

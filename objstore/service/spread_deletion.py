@@ -118,7 +118,7 @@ class SpreadDeletion:
         try:
             await self._catalog.submit_to(partition, command)
         except (NoSuchBucket, BucketNotEmpty) as error:
-            raise type(error)(bucket_name=self._bucket.name) from error
+            raise type(error)(**{**error.detail, "bucket_name": self._bucket.name}) from error
 
 
 async def _all(steps: Iterable[Awaitable[None]]) -> None:

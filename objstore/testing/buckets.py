@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import json
 import re
 import uuid
 from collections.abc import Iterator
@@ -76,6 +77,9 @@ def remove_bucket(client: OwnClient, name: str) -> None:
             abort = RawCall("DELETE", _path(name, key), (("uploadId", upload),))
             client.ask(abort, refusals=("NoSuchUpload",))
         versions = _listed(client, name, "versions", _VERSION)
+        if not versions:  # A restore window can still hold deleted ones.
+            body = json.dumps({"bucket": name, "seconds": 0}).encode()
+            client.ask(RawCall("PUT", "/_/api/v1/restore-window", body=body))
         for key, version in tried.intersection(versions):
             _delete_locked(client, _path(name, key), version)
         _delete(client, name, versions)

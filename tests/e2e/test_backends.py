@@ -47,6 +47,8 @@ COORDINATOR_JOBS = {
     "growth-sampler",
     "data-ring",
     "rewrap",
+    "restore",
+    "restore-window",
 }
 TAGS = {"TagSet": [{"Key": "state", "Value": "recovered"}]}
 """A bucket that is marked for deletion rejects configuration changes."""
@@ -174,6 +176,7 @@ def test_backend(backend, workers, code):
         check_encryption(store, Path(folder))
         check_key_rotation(store)
         check_change_feed(store)
+        check_restore(store)
         check_website(store)
         check_scrub(store, code, options, replaces_file=backend == "cluster" and workers == 1)
         if backend != "single":
@@ -394,6 +397,32 @@ def check_key_rotation(store):
     assert totals(store)["objstore_rewrap_keys"] == 3
     for key in "abcdef":
         assert store.client(0).get_object(**target, Key=key)["Body"].read() == b"data"
+
+
+def check_restore(store):
+    """Every process retires what it replaces, and the coordinator restores for any node."""
+    target, last = {"Bucket": "restored"}, store.nodes[-1]
+    s3 = scatter(store.client(last, attempts=8))
+    s3.create_bucket(**target)
+    old = {f"{number}": os.urandom(10 if number % 2 else 200_000) for number in range(8)}
+    for key, body in old.items():
+        s3.put_object(**target, Key=key, Body=body)
+    at = store.admin(0, "restore-window", "PUT", {"bucket": "restored", "seconds": 3600})[
+        "earliest"
+    ]
+    for key in "0123x":
+        s3.put_object(**target, Key=key, Body=b"new")
+    s3.delete_objects(**target, Delete={"Objects": [{"Key": key} for key in "4567"]})
+    window = store.admin(last, "restore-window?bucket=restored")
+    assert (window["versions"], window["bytes"]) == (8, sum(map(len, old.values())))
+    wait_until(
+        lambda: store.admin(last, "restore-window?bucket=restored")["earliest"] == at, "the window"
+    )
+    run = store.admin(last, "restores", "POST", {"bucket": "restored", "at": at})
+    path = f"restores/{run['id']}?bucket=restored"
+    wait_until(lambda: store.admin(last, path)["state"] == "done", "the restore")
+    keys = [one["Key"] for one in s3.list_objects_v2(**target)["Contents"]]
+    assert {key: s3.get_object(**target, Key=key)["Body"].read() for key in keys} == old
 
 
 def check_spread_bucket(store):

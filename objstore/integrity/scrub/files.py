@@ -31,7 +31,8 @@ _BUCKETS: Final = (
     "WHERE ?1 IN (x'', bucket_id) GROUP BY partition"
 )
 _MISCOUNTED: Final = (
-    "SELECT (SELECT count(*) FROM objects WHERE shard=s.number) + (SELECT count(*) FROM versions WHERE shard=s.number) "
+    "SELECT (SELECT count(*) FROM objects WHERE shard=s.number) "
+    "+ (SELECT count(*) FROM versions WHERE shard=s.number AND key<x'ff') "
     "AS stored, s.versions + s.delete_markers AS counted FROM shards s WHERE partition>=0 AND stored!=counted"
 )
 _PARTITIONS: Final = (

@@ -50,6 +50,7 @@ from objstore.model.objects import (
     Usage,
     Versioning,
 )
+from objstore.model.restore_window import RETIRED
 from objstore.sqlite.format import format_of
 
 __all__ = ["BucketPartitionView", "CatalogReader"]
@@ -131,7 +132,7 @@ class CatalogReader:
         versioning = versioning_in(row[1])[0]
         if row[2] is not None and (version_id is None or row[3] == version_id):
             return versioning, _version(key, row)
-        if versioning is Versioning.UNSET:
+        if versioning is Versioning.UNSET and not (version_id and key.startswith(RETIRED)):
             return versioning, None
         return self._find_elsewhere(bucket_id, partition, key, version_id)
 

@@ -5,7 +5,8 @@
 
 A walk is many short reads with concurrent writers, so it would miss a reference that moved from the unvisited part to the visited
 part. That cannot happen. A version moves only between `objects` and `versions` *under the same key*, and one slice reads both
-tables over the same key range in one snapshot. Parts do not move. Anything that leaves these tables goes to the GC queue, which
+tables over the same key range in one snapshot. Parts do not move, and a retired version moves to a later key.
+Anything that leaves these tables goes to the GC queue, which
 is read last. So every reference that exists during the whole walk is returned at least once; some are returned twice.
 
 Positions hold IDs and keys but no row numbers, so they are valid in every replica's file.
@@ -25,8 +26,8 @@ __all__ = ["Reference", "ReferencePosition", "read_references"]
 
 _LAST: Final = 2**62
 """Larger than every sequence and every time."""
-_KEYS_END: Final = b"\xff"
-"""Behind every key, because keys are UTF-8."""
+_KEYS_END: Final = b"\xff\xff"
+"""Behind every object key, which is UTF-8, and behind the keys of retired versions."""
 _VERSIONS, _PARTS, _GARBAGE = range(3)
 
 _Execute = Callable[..., Any]

@@ -20,6 +20,7 @@ from objstore.metadata.state_machine.commands import (
     UnfenceShard,
 )
 from objstore.metadata.state_machine.object_lock import has_object_lock
+from objstore.metadata.state_machine.retired import release_all
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
 from objstore.model.errors import (
     BucketNotEmpty,
@@ -62,6 +63,7 @@ def close_shard(state: CatalogState, command: CloseShard) -> Done:
     if usage.versions or usage.delete_markers or (usage.uploads and command.spares_uploads):
         raise BucketNotEmpty
     check_delivered(shard)
+    release_all(state, shard, command.at)
     if usage.uploads:
         state.remove_uploads(shard, command.at)
         usage.uploads = 0
@@ -109,6 +111,7 @@ def fence_shard(state: CatalogState, shard: BucketPartition, command: FenceShard
     check_delivered(shard)
     if shard.deletion not in {0, command.deletion}:
         raise OperationAborted(deletion=shard.deletion)
+    release_all(state, shard, command.at)
     shard.deletion = command.deletion
     state.save_shard(shard)
     return DONE

@@ -24,6 +24,7 @@ from objstore.metadata.state_machine.commands import (
     Written,
 )
 from objstore.metadata.state_machine.records import DueEntry, VersionRow, version_of
+from objstore.metadata.state_machine.retired import window_ms
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
 from objstore.model.bucket_settings import BucketSettings
 from objstore.model.errors import Corrupt
@@ -70,7 +71,7 @@ def update_due_index(
     """Update the index after a successful command. `before` are the settings that the command started with."""
     lifecycle = _lifecycle(shard.settings)
     if shard.settings is not before:
-        if lifecycle != _lifecycle(before):
+        if lifecycle != _lifecycle(before) or window_ms(shard.settings) < window_ms(before):
             state.put_due(shard, WALK_START)
         return
     if lifecycle is None:

@@ -34,6 +34,7 @@ from objstore.metadata.state_machine.objects import (
     update_attributes,
 )
 from objstore.metadata.state_machine.records import PART_CODEC, VersionRow, version_of
+from objstore.metadata.state_machine.retired import expire_retired
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
 from objstore.metadata.state_machine.uploads import abort_upload
 from objstore.model.changes import Actor, Cause
@@ -41,6 +42,7 @@ from objstore.model.instant import Instant
 from objstore.model.lifecycle_actions import Action
 from objstore.model.names import ObjectKey, UploadId, VersionId
 from objstore.model.objects import Extent, ExtentBody, ObjectVersion, PartsBody
+from objstore.model.restore_window import RETIRED
 
 __all__ = ["abort_idle_upload", "apply_lifecycle", "postpone_due", "transition_version"]
 
@@ -54,6 +56,15 @@ def apply_lifecycle(state: CatalogState, command: ApplyLifecycle) -> LifecycleAp
     shard = state.shard(command.bucket_id)
     if shard is None:
         return _NOTHING
+    if command.key.startswith(RETIRED):
+        expire_retired(state, shard, command.key, command.entry_id, command.now)
+        return _NOTHING
+    return _apply_rules(state, shard, command)
+
+
+def _apply_rules(
+    state: CatalogState, shard: BucketPartition, command: ApplyLifecycle
+) -> LifecycleApplied:
     schedule = KeySchedule(state, shard, command.key, command.now)
     if command.entry_kind == UPLOAD:
         upload_id = UploadId(command.entry_id)

@@ -13,9 +13,11 @@ import msgspec
 
 from objstore.metadata.state_machine.commands import Done, WalkBucket
 from objstore.metadata.state_machine.due import WALK_START, KeySchedule
+from objstore.metadata.state_machine.retired import schedule_retired
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
 from objstore.model.instant import Instant
 from objstore.model.names import ObjectKey
+from objstore.model.restore_window import RESERVED
 
 __all__ = ["WALK_ROWS", "walk_bucket"]
 
@@ -67,7 +69,10 @@ def _noncurrent(
 ) -> _Position | None:
     rows = state.scan_noncurrent(shard, (at.key, at.sequence) if at.key else None, WALK_ROWS)
     for row in rows:
-        KeySchedule(state, shard, ObjectKey(row.key), now).schedule_version(row)
+        if row.key.startswith(RESERVED):
+            schedule_retired(state, shard, row)
+        else:
+            KeySchedule(state, shard, ObjectKey(row.key), now).schedule_version(row)
     return _Position(at.table, rows[-1].key, rows[-1].sequence) if len(rows) == WALK_ROWS else None
 
 

@@ -22,6 +22,7 @@ from objstore.metadata.state_machine.records import (
     version_of,
     version_row,
 )
+from objstore.metadata.state_machine.retired import retired_owner
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
 from objstore.model.errors import OperationAborted
 from objstore.model.objects import Body, Extent, ExtentBody
@@ -96,8 +97,14 @@ def _version_of_command(
     if command.version_id is None or (
         current is not None and current.version_id == command.version_id
     ):
-        return current, True
-    return state.noncurrent(shard, command.key, command.version_id), False
+        row, is_current = current, True
+    else:
+        row, is_current = state.noncurrent(shard, command.key, command.version_id), False
+    # A replay of `ReplaceExtent` finds the new extent.
+    data_ids = [command.data_id]
+    data_ids += [command.extent.data_id] if type(command) is ReplaceExtent else []
+    retired = retired_owner(state, shard, command.key, data_ids, row)
+    return (row, is_current) if retired is None else (retired, False)
 
 
 def _change(

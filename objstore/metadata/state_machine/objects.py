@@ -44,6 +44,7 @@ from objstore.metadata.state_machine.records import (
     version_of,
     version_row,
 )
+from objstore.metadata.state_machine.retired import retire
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
 from objstore.model.changes import Cause
 from objstore.model.errors import (
@@ -132,6 +133,9 @@ def judge(conditions: Conditions, current: VersionRow | None, key: ObjectKey) ->
             raise NoSuchKey(key=key_text(key))
         if conditions.if_match not in {"*", current.etag}:
             raise PreconditionFailed(condition="If-Match")
+    expected = conditions.if_sequence
+    if expected is not None and (current is None or current.sequence != expected):
+        raise PreconditionFailed(condition="If-Match")
 
 
 def judge_quota(
@@ -423,6 +427,8 @@ def _released_body(
     """Return the data that a version's removal frees, for `_forget`. Raises for a protected version or a damaged record."""
     if shard.settings is not None:
         check_removable(shard, row, now, bypass_governance=bypass_governance)
+        if shard.settings.restore_window is not None:
+            return version_of(row).body  # `retire` rewrites the record, so it must be intact.
     if row.inline_id is not None or row.is_delete_marker:
         return None
     return version_of(row).body
@@ -431,13 +437,16 @@ def _released_body(
 def _forget(
     state: CatalogState, shard: BucketPartition, row: VersionRow, body: Body | None, at: Instant
 ) -> None:
-    """Count a version out and let go of its bytes."""
+    """Count a version out and let go of its bytes, unless the restore window keeps them."""
     usage = shard.usage
+    is_retired = shard.settings is not None and retire(state, shard, row, at)
     if row.is_delete_marker:
         usage.delete_markers -= 1
         return
     usage.versions -= 1
     usage.size_bytes -= row.size
+    if is_retired:
+        return
     if row.inline_id is not None:
         state.remove_inline(row.inline_id)
     elif type(body) is ExtentBody:

@@ -14,6 +14,7 @@ from objstore.s3.configurations.notification import NOTIFICATION
 from objstore.s3.configurations.object_lock import OBJECT_LOCK
 from objstore.s3.configurations.ownership import OWNERSHIP_CONTROLS
 from objstore.s3.configurations.public_access_block import PUBLIC_ACCESS_BLOCK
+from objstore.s3.configurations.restore_window import RESTORE_WINDOW
 from objstore.s3.configurations.transfer_settings import ACCELERATE, REQUEST_PAYMENT
 from objstore.s3.configurations.website import WEBSITE
 
@@ -36,10 +37,10 @@ KINDS: Final[Mapping[str, ConfigurationKind[Any]]] = {
 }
 """By subresource."""
 
-ADMIN_KINDS: Final[tuple[ConfigurationKind[Any], ...]] = (CHANGE_FEED,)
+ADMIN_KINDS: Final[tuple[ConfigurationKind[Any], ...]] = (CHANGE_FEED, RESTORE_WINDOW)
 """Kinds that only the admin API reads and writes."""
 
 LOGGED: Final = frozenset(
-    kind.subresource for kind in (*ADMIN_KINDS, *(k for k in KINDS.values() if k.consumers))
+    kind.subresource for kind in (CHANGE_FEED, *(k for k in KINDS.values() if k.consumers))
 )
 """The commands for a bucket with one of these configurations carry an `Actor`."""

@@ -57,6 +57,7 @@ from objstore.service.identities import ROOT, Identities, UserEntry
 from objstore.service.locking_catalog import lock_events, with_object_lock
 from objstore.service.ports import DataStore, Ids
 from objstore.service.registry import BucketRegistry
+from objstore.service.restore.window import with_commit_times
 from objstore.service.spread_writes import with_spread_writes
 from objstore.service.targets import TargetRegistry
 
@@ -161,6 +162,7 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
     catalog = with_spread_writes(catalog, parts.ids, lambda: quotas.under_way)
     keys = KeyService(parts.control, settings.kms, clock=parts.clock, region=settings.s3.region)
     catalog = with_object_lock(catalog, parts.ids, parts.trusted_time, lock_events(parts.metrics))
+    catalog = with_commit_times(catalog, parts.clock)
     services = Services(
         settings,
         registry=registry,

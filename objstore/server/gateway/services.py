@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Executor
+from functools import partial
 from typing import Any
 
 from objstore.api.pipeline import Handler
@@ -42,6 +43,7 @@ from objstore.service.ports import DataStore, Ids
 from objstore.service.quota import QuotaService
 from objstore.service.reading import ObjectReader
 from objstore.service.registry import BucketRegistry
+from objstore.service.restore.writer import RestoreWriter
 from objstore.service.tagging import TaggingService
 from objstore.service.targets import TargetRegistry
 from objstore.service.unset import UnsetService
@@ -82,6 +84,7 @@ class Services:
         self.notifications = NotificationService(self.configurations, targets, self.feed)
         data_keys = DataKeys(keys, self.configurations, metrics)
         sources = CopySources(registry, catalog, reader, hash_pool, data_keys)
+        self.restore_writer = partial(RestoreWriter, catalog, ingest, data_keys, hash_pool, ids)
         self._locks = ObjectLockService(
             registry,
             catalog,

@@ -1,0 +1,204 @@
+"""The command group `pitr`: point-in-time restore of a bucket or prefix, and the restore window."""
+
+from __future__ import annotations
+
+import json
+import re
+import sys
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING, Any, Final
+from urllib.parse import quote
+
+import click
+
+from objstore.cli.admin.commands import admin_command
+from objstore.cli.output import echo, echo_json, format_size
+from objstore.model.plural import counted
+
+if TYPE_CHECKING:
+    from objstore.cli.admin.client import AdminClient
+
+__all__ = ["pitr"]
+
+_POLL_S: Final = 0.25
+_UNITS: Final = {"d": 86400, "h": 3600, "m": 60, "s": 1}
+_as_json: Final = click.option("--json", "is_json", is_flag=True, help="Output JSON.")
+
+
+@click.group(short_help="Restore a bucket or prefix to a point in time.")
+def pitr() -> None:
+    """Point-in-time restore: return a bucket or prefix to the state that it had at an earlier time.
+
+    \b
+    Examples:
+      objstore-node pitr window photos 7d
+      objstore-node pitr restore photos --at 2030-01-31T09:30:00Z --dry-run
+    """  # noqa: D301 - what click reads
+
+
+@admin_command(
+    pitr,
+    "restore",
+    "Restore a bucket or prefix to a point in time.\n\n"
+    "The restore runs on the server and continues if this command is interrupted. "
+    "Exit code: 0 every key was restored; 1 otherwise.",
+    "  objstore-node pitr restore photos --at 2030-01-31T09:30:00Z --dry-run\n"
+    "  objstore-node pitr restore photos --prefix 2026/ --at 2030-01-31T10:30:00+01:00",
+)
+@click.argument("bucket")
+@click.option("--at", required=True, metavar="TIME", help="ISO 8601 time with a time zone.")
+@click.option("--prefix", default="", metavar="PREFIX", help="Restore only keys with this prefix.")
+@click.option("--dry-run", is_flag=True, help="Report the changes without making them.")
+@click.option(
+    "--allow-incomplete",
+    is_flag=True,
+    help="Use the remaining versions if the restore window does not cover the time.",
+)
+@click.option("--no-wait", is_flag=True, help="Return as soon as the restore has started.")
+@_as_json
+async def restore(client: AdminClient, /, *, no_wait: bool, is_json: bool, **request: Any) -> int:
+    run = await client.api("POST", "restores", request)
+    if not no_wait:
+        click.echo(f"Started restore {run['id']}", err=True)
+        run = await _wait(client, run)
+    _print(run, _report(run), is_json=is_json)
+    return int(not no_wait and (run["state"] != "done" or run["failed"] + run["skipped"] > 0))
+
+
+@admin_command(
+    pitr,
+    "status",
+    "List the restores of a bucket, or show one with its changed and failed keys.",
+    "  objstore-node pitr status photos",
+)
+@click.argument("bucket")
+@click.argument("name", metavar="[ID]", required=False)
+@_as_json
+async def status(client: AdminClient, bucket: str, name: str | None, *, is_json: bool) -> None:
+    if name:
+        run = await client.api("GET", _path(name), query={"bucket": bucket})
+        _print(run, _report(run), is_json=is_json)
+        return
+    found = await client.api("GET", "restores", query={"bucket": bucket})
+    lines = [f"{run['id']}  {_title(run)}: {_counts(run)}" for run in found["restores"]]
+    _print(found, iter(lines or ["The bucket has no restores."]), is_json=is_json)
+
+
+@admin_command(
+    pitr,
+    "cancel",
+    "Cancel a restore. Keys that it has restored stay restored.",
+    "  objstore-node pitr cancel photos 01b8f1c2a4d05c1e9a7b3d2f6e8c4a10",
+)
+@click.argument("bucket")
+@click.argument("name", metavar="ID")
+@_as_json
+async def cancel(client: AdminClient, bucket: str, name: str, *, is_json: bool) -> None:
+    run = await _wait(client, await client.api("DELETE", _path(name), query={"bucket": bucket}))
+    _print(run, _report(run), is_json=is_json)
+
+
+def _seconds(_context: click.Context, _parameter: click.Parameter, text: str | None) -> int | None:
+    if text is None:
+        return None
+    if text == "off":
+        return 0
+    match = re.fullmatch(r"([1-9][0-9]{0,8})([dhms])", text)
+    if match is None:
+        raise click.BadParameter("use a number with the unit d, h, m or s, such as 7d, or `off`")
+    return int(match[1]) * _UNITS[match[2]]
+
+
+@admin_command(
+    pitr,
+    "window",
+    "Show or set how long a bucket keeps overwritten and deleted objects.\n\n"
+    "LENGTH is a number with the unit d, h, m or s. `off` permanently deletes what the window holds.",
+    "  objstore-node pitr window photos 7d\n  objstore-node pitr window photos",
+)
+@click.argument("bucket")
+@click.argument("seconds", metavar="[LENGTH]", required=False, callback=_seconds)
+@_as_json
+async def window(client: AdminClient, bucket: str, seconds: int | None, *, is_json: bool) -> None:
+    if seconds is None:
+        found = await client.api("GET", "restore-window", query={"bucket": bucket})
+    else:
+        found = await client.api("PUT", "restore-window", {"bucket": bucket, "seconds": seconds})
+    _print(found, _window_lines(found), is_json=is_json)
+
+
+def _path(name: str) -> str:
+    return f"restores/{quote(name, safe='')}"
+
+
+def _print(response: Any, lines: Iterator[str], *, is_json: bool) -> None:
+    if is_json:
+        echo_json(json.dumps(response, indent=2, ensure_ascii=False))
+        return
+    for line in lines:
+        echo(line)
+
+
+async def _wait(client: AdminClient, run: Any) -> Any:
+    """Poll until a restore ends. Progress goes to standard error if that is a terminal; the cause of a retry always does."""
+    import anyio  # noqa: PLC0415 - `--help` does not need it
+
+    clear, error = "\r\x1b[K" if sys.stderr.isatty() else "", ""
+    while run["state"] == "running":
+        if run["error"] not in {"", error}:
+            click.echo(f"{clear}Retrying: {run['error']}", err=True)
+        error = run["error"]
+        if clear:
+            click.echo(f"{clear}{_counts(run)}", nl=False, err=True)
+        await anyio.sleep(_POLL_S)
+        run = await client.api("GET", _path(run["id"]), query={"bucket": run["bucket"]})
+    click.echo(clear, nl=False, err=True)
+    return run
+
+
+def _title(run: Mapping[str, Any]) -> str:
+    kind = "Dry run" if run["dry_run"] else "Restore"
+    return f"{kind} of {run['bucket']}/{run['prefix']} to {run['at']} ({run['state']})"
+
+
+def _counts(run: Mapping[str, Any]) -> str:
+    others = ", ".join(
+        f"{run[name]:,} {name}" for name in ("deleted", "unchanged", "skipped", "failed")
+    )
+    return f"{run['restored']:,} restored ({format_size(run['bytes'])}), {others}"
+
+
+def _report(run: Mapping[str, Any]) -> Iterator[str]:
+    yield f"{run['id']}  {_title(run)}"
+    for change in run["changes"]:
+        yield f"  {change['action']:<8} {change['key']}"
+    if more := run["restored"] + run["deleted"] - len(run["changes"]):
+        yield f"  ... and {counted(more, 'more change')}"
+    for failure in run["failures"]:
+        yield f"  {failure['code']}  {failure['key']}: {failure['message']}"
+    if more := run["failed"] + run["skipped"] - len(run["failures"]):
+        yield f"  ... and {counted(more, 'more failure')}"
+    yield _counts(run)
+    if run["error"]:
+        yield run["error"]
+    if run["customer_encrypted"]:
+        yield f"SSE-C: {counted(run['customer_encrypted'], 'object')} can be read only with the earlier key."
+    if not run["exact"]:
+        yield "No restore window covers this time, so permanently deleted versions were not considered."
+    if run["dry_run"]:
+        yield "This dry run changed nothing."
+    elif run["restored"] or run["deleted"]:
+        yield f"To undo it, restore to {run['started']}"
+
+
+def _window_lines(found: Mapping[str, Any]) -> Iterator[str]:
+    seconds = found["seconds"]
+    if not seconds:
+        yield "The restore window is off."
+    else:
+        unit = next(unit for unit, length in _UNITS.items() if seconds % length == 0)
+        yield f"Restore window: {seconds // _UNITS[unit]}{unit}"
+        yield f"Earliest restorable time: {found['earliest']}"
+    verb = "Holds" if seconds else "Deleting"
+    if seconds or found["versions"]:
+        yield f"{verb} {counted(found['versions'], 'version')} ({format_size(found['bytes'])})"

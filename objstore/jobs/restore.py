@@ -1,0 +1,320 @@
+"""The restore job, which advances all running point-in-time restores, and the job that measures restore windows.
+
+A restore saves its position after each step of about 1 second. Repeating a step is harmless: a key that already has its old
+content is not written again, and every commit is conditional. That also makes two overlapping coordinators safe.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final
+
+import structlog
+
+from objstore.cluster.control.cache import ControlCache
+from objstore.cluster.control.store import ControlStore
+from objstore.jobs.job import Job, JobState, JobStatus, Scope
+from objstore.metadata.catalog import Catalog
+from objstore.model.errors import (
+    ConditionalRequestConflict,
+    Denied,
+    ExpiredToken,
+    HistoryForgotten,
+    InvalidToken,
+    NoSuchBucket,
+    ObjstoreError,
+    PreconditionFailed,
+    Unavailable,
+)
+from objstore.model.instant import Clock, Instant
+from objstore.model.objects import BucketRecord
+from objstore.observability.metrics import Gauge
+from objstore.s3.errors import error_code
+from objstore.service.account_quota import AccountQuotas
+from objstore.service.identities import Identities
+from objstore.service.registry import BucketRegistry
+from objstore.service.restore.history import HistoryScan, KeyHistory
+from objstore.service.restore.keys import KeyChange, KeyRestorer, is_untouched
+from objstore.service.restore.permissions import RestorePermissions
+from objstore.service.restore.records import RUNNING, RestoreRecords, RestoreRun, RestoreState
+from objstore.service.restore.window import RestoreWindows, has_window
+from objstore.service.restore.writer import RestoreWriter
+
+__all__ = ["RestoreJob", "RestoreParts", "RestoreWindowGauges"]
+
+STEP_S: Final = 1.0
+_RETRY_S_MAX: Final = 5.0
+_CONCURRENCY: Final = 16
+_CHANGED: Final = "A client changed the key during the restore, so it was left as it is."
+_UNCOVERED: Final = (
+    "The restore window no longer covers the time. Keys after the position were not restored."
+)
+
+_log = structlog.get_logger("objstore.restore")
+
+
+class _Ended(Exception):
+    """Ends a restore before its last key."""
+
+    def __init__(self, state: RestoreState, cause: str = "") -> None:
+        super().__init__(cause)
+        self.state = state
+
+
+@dataclass(frozen=True, kw_only=True)
+class RestoreParts:
+    """The dependencies of the restore job."""
+
+    control: ControlStore
+    registry: BucketRegistry
+    catalog: Catalog
+    identities: Identities
+    quotas: AccountQuotas
+    windows: RestoreWindows
+    writer: RestoreWriter
+    clock: Clock
+    trusted_now: Callable[[], Instant]
+
+
+class RestoreJob(Job):
+    """An outage pauses a restore and is shown as its error. Any other failure of a key is recorded, and the restore continues."""
+
+    name = "restore"
+    scope = Scope.COORDINATOR
+
+    def __init__(self, parts: RestoreParts) -> None:
+        super().__init__()
+        self._parts = parts
+        self._records = RestoreRecords(parts.control)
+        self._revision = 0
+        self._running = 0
+        self._keys = dict.fromkeys(("changed", "skipped", "failed"), 0)
+
+    async def work(self) -> JobState:
+        self._revision = await self._parts.control.revision()
+        runs = [run for run, _ in await self._records.running()]
+        self._running = len(runs)
+        errors = []
+        for run in runs:
+            try:
+                await self._step(run)
+            except Exception as error:  # noqa: BLE001 - one restore must not stall the others
+                errors.append(error)
+        if errors and len(errors) == len(runs):
+            raise errors[0]
+        return JobState.BUSY if runs else JobState.IDLE
+
+    async def wait_for_work(self) -> None:
+        try:
+            async for _ in self._parts.control.watch(RUNNING, after_revision=self._revision):
+                return
+        except HistoryForgotten:
+            await self.pause(STEP_S)
+
+    async def pause(self, seconds: float) -> None:
+        """Limit the runner's backoff, because new restores and cancellations wait for it too."""
+        await super().pause(min(seconds, _RETRY_S_MAX))
+
+    async def status(self) -> JobStatus | None:
+        runs = [run.progress for run, _ in await self._records.running()]
+        done = sum(progress.restored + progress.deleted for progress in runs)
+        return JobStatus(is_running=True, done=done) if runs else None
+
+    def gauges(self) -> Iterator[Gauge]:
+        yield Gauge(
+            "objstore_restores_running",
+            "Point-in-time restores that were unfinished at the last step of this node's restore job.",
+            lambda: self._running,
+        )
+        yield Gauge(
+            "objstore_restore_keys",
+            "Keys that point-in-time restores on this node have changed, skipped or failed on since the start.",
+            lambda: self._keys,
+            label="outcome",
+        )
+
+    async def _step(self, run: RestoreRun) -> None:
+        parts, position = self._parts, run.progress.position
+        bucket = await parts.registry.find(run.bucket)
+        if bucket is None or bucket.bucket_id != run.bucket_id:
+            await self._records.archive(run, None)
+            return
+        if run.state is RestoreState.RUNNING:
+            try:
+                run.error = ""
+                await self._advance(run, bucket)
+            except _Ended as end:
+                run.state, run.error, run.ended = end.state, str(end), parts.clock.now()
+            except Unavailable as error:
+                run.error = _message(error)
+                await self._records.save(run, position)
+                raise
+            except ObjstoreError as error:
+                run.state, run.error = RestoreState.FAILED, _message(error)
+                run.ended = parts.clock.now()
+            if not await self._records.save(run, position) or run.state is RestoreState.RUNNING:
+                return
+            _log.info("restore_ended", id=run.id, bucket=run.bucket, state=run.state.value)
+        with suppress(NoSuchBucket):
+            await parts.writer.abort_uploads(run, bucket)
+        await self._records.archive(run, bucket)
+
+    async def _advance(self, run: RestoreRun, bucket: BucketRecord) -> None:
+        """Restore keys for one step. The requester's permissions are read again for each step."""
+        parts, progress = self._parts, run.progress
+        deadline_s = parts.clock.monotonic_s() + STEP_S
+
+        async def checkpoint() -> None:
+            found = await self._records.running(run.id)
+            if not found or found[0][0].is_cancel_requested:
+                raise _Ended(RestoreState.CANCELLED)
+
+        await checkpoint()
+        permissions = self._permissions(run, bucket)
+        restorer = KeyRestorer(
+            run, bucket, parts.catalog, parts.writer, parts.quotas, permissions, checkpoint
+        )
+        scan = HistoryScan(parts.catalog, bucket, run.prefix, run.at, run.started)
+        while True:
+            page, is_last = await scan.page(progress.position)
+            await self._require_coverage(run)
+            for batch in _batches(page):
+                await self._restore(restorer, batch)
+                if batch[-1] is not page[-1] and parts.clock.monotonic_s() > deadline_s:
+                    return
+                await checkpoint()
+            if is_last:
+                raise _Ended(RestoreState.DONE)
+            if parts.clock.monotonic_s() > deadline_s:
+                return
+
+    def _permissions(self, run: RestoreRun, bucket: BucketRecord) -> RestorePermissions:
+        parts = self._parts
+        try:
+            found = RestorePermissions(parts.identities, run.requester, bucket, parts.clock.now())
+            found.to_list(run.prefix)
+        except (Denied, InvalidToken, ExpiredToken) as error:
+            cause = f"The requester has lost access: {_message(error)} Start the restore again."
+            raise _Ended(RestoreState.FAILED, cause) from error
+        return found
+
+    async def _require_coverage(self, run: RestoreRun) -> None:
+        """Call this after reading a page: a version that expired before the read would look like a key that did not exist."""
+        if not run.is_exact:
+            return
+        parts = self._parts
+        bucket = await parts.registry.find(run.bucket)
+        window = None if bucket is None else await parts.windows.read(bucket)
+        now = max(parts.clock.now(), parts.trusted_now())
+        if window is None or run.at < window.earliest(now):
+            raise _Ended(RestoreState.FAILED, _UNCOVERED)
+
+    async def _restore(self, restorer: KeyRestorer, batch: Sequence[KeyHistory]) -> None:
+        """Restore keys concurrently, and record the outcomes in order up to the first one that has to be repeated."""
+        touched = [history for history in batch if not is_untouched(history)]
+        results = await asyncio.gather(*map(restorer.restore, touched), return_exceptions=True)
+        outcomes = {history.key: result for history, result in zip(touched, results, strict=True)}
+        interruption = next(filter(_is_interruption, results), None)
+        is_final = isinstance(interruption, _Ended)
+        for history in batch:
+            outcome = outcomes.get(history.key)
+            if not _is_interruption(outcome):
+                self._record(restorer.run, history.key, outcome)
+            elif not is_final:
+                break
+        if isinstance(interruption, BaseException):
+            raise interruption
+        await asyncio.sleep(0)
+
+    def _record(
+        self, run: RestoreRun, key: bytes, outcome: KeyChange | BaseException | None
+    ) -> None:
+        progress, is_real = run.progress, not run.is_dry_run
+        progress.position = key
+        if outcome is None:
+            progress.unchanged += 1
+        elif isinstance(outcome, KeyChange):
+            progress.add_change(key, outcome.size)
+            progress.customer_encrypted += outcome.has_customer_key
+            self._keys["changed"] += is_real
+        elif isinstance(outcome, PreconditionFailed | ConditionalRequestConflict):
+            progress.skipped += 1
+            progress.add_failure(key, "ChangedDuringRestore", _CHANGED)
+            self._keys["skipped"] += is_real
+        elif isinstance(outcome, ObjstoreError):
+            progress.failed += 1
+            progress.add_failure(key, error_code(outcome).code, _message(outcome))
+            self._keys["failed"] += is_real
+            name = key.decode(errors="replace")
+            _log.warning("restore_key_failed", id=run.id, key=name, cause=str(outcome))
+
+
+def _batches(page: Sequence[KeyHistory]) -> Iterator[Sequence[KeyHistory]]:
+    """Split a page so that each batch has a limited number of keys that need work."""
+    start = touched = 0
+    for end, history in enumerate(page, 1):
+        touched += not is_untouched(history)
+        if touched == _CONCURRENCY or end == len(page):
+            yield page[start:end]
+            start, touched = end, 0
+
+
+def _is_interruption(outcome: object) -> bool:
+    """Return whether an outcome says nothing about its key."""
+    if isinstance(outcome, ObjstoreError):
+        return isinstance(outcome, Unavailable | NoSuchBucket)
+    return isinstance(outcome, BaseException)
+
+
+def _message(error: ObjstoreError) -> str:
+    """Return what an S3 client would be told. Internal causes name directories and addresses, and go only to the log."""
+    row = error_code(error)
+    return row.message if row.is_internal else error.message or row.message
+
+
+class RestoreWindowGauges(Job):
+    """Measures the space that all restore windows take. It reads the catalog only for buckets that have a window."""
+
+    name = "restore-window"
+    scope = Scope.COORDINATOR
+    interval_s = 60.0
+
+    def __init__(self, parts: RestoreParts) -> None:
+        super().__init__()
+        self._parts = parts
+        self._buckets = ControlCache[Sequence[BucketRecord]](parts.control)
+        self._totals = 0, 0
+
+    async def work(self) -> JobState:
+        cached = self._buckets.entries()
+        if "" not in cached:
+            buckets = await self._parts.registry.list(prefix="", after="", limit=0)
+            cached[""] = [bucket for bucket in buckets if has_window(bucket)]
+        usages = []
+        for bucket in cached[""]:
+            with suppress(NoSuchBucket):
+                usages.append(await self._parts.windows.usage(bucket))
+        self._totals = sum(count for count, _ in usages), sum(size for _, size in usages)
+        return JobState.IDLE
+
+    async def wait_for_work(self) -> None:
+        try:
+            await super().wait_for_work()
+        except asyncio.CancelledError:  # Another node is the coordinator now.
+            self._totals = 0, 0
+            raise
+
+    def gauges(self) -> Iterator[Gauge]:
+        yield Gauge(
+            "objstore_restore_window_versions",
+            "Overwritten and deleted versions that restore windows keep. Only the coordinator reports them.",
+            lambda: self._totals[0],
+        )
+        yield Gauge(
+            "objstore_restore_window_bytes",
+            "Size of the versions that restore windows keep, without redundancy. Only the coordinator reports it.",
+            lambda: self._totals[1],
+        )

@@ -1,0 +1,175 @@
+"""Retired versions: the rows that a restore window keeps instead of deleting them (`objstore.model.restore_window`). Pure.
+
+A retired row keeps its inline bytes, its extent and its parts, and remains their only owner. It has an entry in the due index,
+so the lifecycle job releases it when the window has passed in trusted time. Retired rows do not count as usage.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from objstore.metadata.state_machine.records import DueEntry, VersionRow, version_of, version_row
+from objstore.metadata.state_machine.state import BucketPartition, CatalogState
+from objstore.model.bucket_settings import BucketSettings
+from objstore.model.errors import BucketNotEmpty
+from objstore.model.instant import MS_PER_SECOND, Instant
+from objstore.model.names import NULL_VERSION, CanonicalId, DataId, ObjectKey, VersionId
+from objstore.model.objects import ExtentBody, ObjectVersion, PartsBody
+from objstore.model.restore_window import (
+    RETIRED,
+    TOTALS_KEY,
+    parse_retired_id,
+    parse_totals,
+    retired_id,
+    totals_text,
+)
+
+__all__ = [
+    "expire_retired",
+    "release_all",
+    "retire",
+    "retired_owner",
+    "schedule_retired",
+    "window_ms",
+]
+
+_KIND: Final = 3
+"""The stored `DueEntry.kind` of a retired row."""
+_LANE: Final = 0
+"""The lane of the lifecycle job."""
+_SCAN_ROWS: Final = 200
+_RELEASED_AT_ONCE: Final = 1000
+_BEFORE_ALL: Final = -(2**62)
+
+
+def retire(state: CatalogState, shard: BucketPartition, row: VersionRow, at: Instant) -> bool:
+    """Keep a version that is being removed. Return False if the bucket has no window."""
+    if not window_ms(shard.settings):
+        return False
+    # A successor is at least 1 millisecond newer. An earlier time would leave a gap in which the key seems deleted.
+    retired_at = Instant(max(at, row.last_modified + 1))
+    sequence = state.next_sequence()
+    version = replace(
+        version_of(row),
+        key=ObjectKey(RETIRED + row.key),
+        version_id=retired_id(retired_at, sequence, row.version_id),
+        sequence=sequence,
+    )
+    retired = version_row(version, row.inline_id)
+    state.put_noncurrent(shard, retired)
+    schedule_retired(state, shard, retired)
+    _add_to_totals(state, shard, 1, row.size)
+    return True
+
+
+def schedule_retired(state: CatalogState, shard: BucketPartition, row: VersionRow) -> None:
+    """Put a row with a reserved key into the due index, for the present window."""
+    if row.key != TOTALS_KEY:
+        entry = DueEntry(ObjectKey(row.key), _KIND, row.version_id, _LANE, _end(shard, row))
+        state.put_due(shard, entry)
+
+
+def expire_retired(
+    state: CatalogState, shard: BucketPartition, key: ObjectKey, entry_id: str, now: Instant
+) -> None:
+    """Release a retired row if the window has passed at the trusted time `now`. Otherwise schedule it again."""
+    row = state.noncurrent(shard, key, VersionId(entry_id))
+    if row is None:
+        state.remove_due(shard, key, _KIND, entry_id)
+    elif _end(shard, row) > now:
+        schedule_retired(state, shard, row)
+    else:
+        _release(state, shard, row, version_of(row), now)
+
+
+def release_all(state: CatalogState, shard: BucketPartition, at: Instant) -> None:
+    """Prepare the deletion of an otherwise empty bucket partition. Raises `BucketNotEmpty` before any write."""
+    count = 0 if shard.settings is None else _totals(state, shard)[0]
+    if not count:
+        return
+    if window_ms(shard.settings) or count > _RELEASED_AT_ONCE:
+        raise BucketNotEmpty(retired_versions=count)
+    rows = state.scan_noncurrent(shard, None, count)
+    for row, version in [(row, version_of(row)) for row in rows if row.key.startswith(RETIRED)]:
+        _release(state, shard, row, version, at)
+
+
+def retired_owner(
+    state: CatalogState,
+    shard: BucketPartition,
+    key: ObjectKey,
+    data_ids: Sequence[DataId],
+    named: VersionRow | None,
+) -> VersionRow | None:
+    """Return the retired row that owns one of the data IDs, unless the row `named` does.
+
+    A repair or a move names the version that it has read, which may have been retired since.
+    """
+
+    def is_owner(row: VersionRow) -> bool:
+        return any(bytes(data_id) in row.record for data_id in data_ids)
+
+    if shard.settings is None or (named is not None and is_owner(named)):
+        return None
+    return next(filter(is_owner, _retired_rows(state, shard, RETIRED + key)), None)
+
+
+def _retired_rows(state: CatalogState, shard: BucketPartition, key: bytes) -> Iterator[VersionRow]:
+    if state.newest_noncurrent(shard, ObjectKey(key)) is None:
+        return
+    sequence = _BEFORE_ALL
+    while rows := state.scan_noncurrent(shard, (key, sequence), _SCAN_ROWS):
+        yield from (row for row in rows if row.key == key)
+        if rows[-1].key != key:
+            return
+        sequence = rows[-1].sequence
+
+
+def window_ms(settings: BucketSettings | None) -> int:
+    """Return the length of the restore window, or 0 without one."""
+    window = None if settings is None else settings.restore_window
+    return 0 if window is None else window.seconds * MS_PER_SECOND
+
+
+def _end(shard: BucketPartition, row: VersionRow) -> Instant:
+    length_ms = window_ms(shard.settings)
+    return Instant(length_ms and parse_retired_id(row.version_id)[0] + length_ms)
+
+
+def _release(
+    state: CatalogState,
+    shard: BucketPartition,
+    row: VersionRow,
+    version: ObjectVersion,
+    at: Instant,
+) -> None:
+    state.remove_noncurrent(shard, row)
+    state.remove_due(shard, version.key, _KIND, row.version_id)
+    if row.inline_id is not None:
+        state.remove_inline(row.inline_id)
+    elif type(version.body) is ExtentBody:
+        state.add_garbage(version.body.extent, at)
+    elif type(version.body) is PartsBody:
+        state.remove_parts(shard, version.body.upload_id, numbers=None, since=at)
+    _add_to_totals(state, shard, -1, -row.size)
+
+
+def _totals(state: CatalogState, shard: BucketPartition) -> tuple[int, int]:
+    row = state.noncurrent(shard, TOTALS_KEY, NULL_VERSION)
+    return (0, 0) if row is None else parse_totals(row.etag)
+
+
+def _add_to_totals(state: CatalogState, shard: BucketPartition, count: int, size: int) -> None:
+    """The totals are stored as a delete marker, so that a version listing returns those of every partition."""
+    old_count, old_size = _totals(state, shard)
+    etag = totals_text(old_count + count, old_size + size)
+    marker = ObjectVersion(
+        TOTALS_KEY, NULL_VERSION, Instant(0), CanonicalId(""), is_delete_marker=True, etag=etag
+    )
+    if old_count + count:
+        state.put_noncurrent(shard, version_row(marker, None))
+    else:
+        state.remove_noncurrent(shard, version_row(marker, None))

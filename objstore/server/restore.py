@@ -1,0 +1,36 @@
+"""Construction of the parts of point-in-time restore."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from objstore.jobs.job import Job
+from objstore.jobs.restore import RestoreJob, RestoreParts, RestoreWindowGauges
+from objstore.model.instant import Instant
+from objstore.server.request_path import RequestPath
+from objstore.service.restore.window import RestoreWindows
+
+__all__ = ["restore_jobs", "restore_windows"]
+
+
+def restore_windows(path: RequestPath) -> RestoreWindows:
+    gateway = path.gateway
+    return RestoreWindows(
+        gateway.registry, gateway.catalog, gateway.services.configurations, path.parts.clock
+    )
+
+
+def restore_jobs(path: RequestPath, trusted_now: Callable[[], Instant]) -> list[Job]:
+    gateway, clock = path.gateway, path.parts.clock
+    parts = RestoreParts(
+        control=path.parts.control,
+        registry=gateway.registry,
+        catalog=gateway.catalog,
+        identities=gateway.identities,
+        quotas=gateway.quotas,
+        windows=restore_windows(path),
+        writer=gateway.services.restore_writer(clock),
+        clock=clock,
+        trusted_now=trusted_now,
+    )
+    return [RestoreJob(parts), RestoreWindowGauges(parts)]

@@ -1,0 +1,104 @@
+"""The history of keys, read from version listings: what each key held at two points in time, and what it holds now.
+
+A version exists from its last-modified time until it is retired. The state of a key at some time is the newest version that
+existed then. Memory does not grow with the number of versions of a key.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final, NamedTuple
+
+from msgspec import Struct
+
+from objstore.metadata.catalog import ANY_TIME_MS, Catalog
+from objstore.model.instant import Instant
+from objstore.model.names import ObjectKey, VersionId
+from objstore.model.objects import BucketRecord
+from objstore.model.restore_window import RETIRED, parse_retired_id
+
+__all__ = ["HistoryScan", "KeyHistory", "Listed"]
+
+PAGE_ROWS: Final = 500
+
+
+class Listed(NamedTuple):
+    """A listed version or delete marker. The first two fields identify it, and order the versions of a key."""
+
+    last_modified: int
+    version_id: VersionId
+    is_delete_marker: bool
+    etag: str
+    address: tuple[ObjectKey, VersionId]
+    """The key and ID of its catalog row, which differ for a retired version."""
+
+
+class KeyHistory(Struct):
+    """The newest version or delete marker of a key at three times."""
+
+    key: ObjectKey
+    target: Listed | None = None
+    """At the time to restore."""
+    at_start: Listed | None = None
+    """When the restore began."""
+    current: Listed | None = None
+
+
+class HistoryScan:
+    """Reads the keys below a prefix in order."""
+
+    def __init__(
+        self, catalog: Catalog, bucket: BucketRecord, prefix: bytes, at: Instant, started: Instant
+    ) -> None:
+        self._catalog = catalog
+        self._bucket = bucket
+        self._prefix = prefix
+        self._at = at
+        self._started = started
+
+    async def page(self, after: bytes) -> tuple[list[KeyHistory], bool]:
+        """Return the next keys, and whether they are the last ones.
+
+        Retired rows are read second. A version that is retired in between is then seen twice instead of never.
+        """
+        keys: dict[bytes, KeyHistory] = {}
+        ends = [await self._read(keys, space, after) for space in (b"", RETIRED)]
+        end = min((end for end in ends if end is not None), default=None)
+        return [keys[key] for key in sorted(keys) if end is None or key < end], end is None
+
+    async def _read(
+        self, keys: dict[bytes, KeyHistory], space: bytes, after: bytes
+    ) -> bytes | None:
+        """Add at least one whole key of a key space. Return the first key that may be incomplete, or None at the end."""
+        marker: tuple[bytes, VersionId | None] = (after and space + after, None)
+        first = None
+        while True:
+            page = await self._catalog.list_versions(
+                self._bucket,
+                prefix=space + self._prefix,
+                delimiter=b"",
+                after=marker,
+                limit=PAGE_ROWS,
+            )
+            for row in page.rows:
+                key = ObjectKey(row[0][len(space) :])
+                self._add(keys.setdefault(key, KeyHistory(key)), row, is_retired=bool(space))
+            if page.next_marker is None:
+                return None
+            first, marker = first or page.rows[0][0], page.next_marker
+            if marker[0] != first:
+                return marker[0][len(space) :]
+
+    def _add(self, history: KeyHistory, row: tuple[Any, ...], *, is_retired: bool) -> None:
+        until, version_id = parse_retired_id(row[8]) if is_retired else (ANY_TIME_MS, row[8])
+        version = Listed(row[1], version_id, row[10], row[2], (row[0], row[8]))
+        if version.last_modified <= self._at < until:
+            history.target = _newer(history.target, version)
+        if version.last_modified <= self._started < until:
+            history.at_start = _newer(history.at_start, version)
+        if not is_retired:
+            history.current = _newer(history.current, version)
+
+
+def _newer(old: Listed | None, new: Listed) -> Listed:
+    """Of two listings of one version, the later one has its present address."""
+    return new if old is None or new[:2] >= old[:2] else old

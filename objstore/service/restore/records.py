@@ -1,0 +1,163 @@
+"""The records of restores in the control store.
+
+A running restore is the item `jobs/restore/<ID>`. When it ends, its record moves below the configuration prefix of its bucket,
+and is deleted with the bucket.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from enum import StrEnum
+from typing import Final
+
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from objstore.cluster.control.store import ControlStore
+from objstore.model.instant import Instant
+from objstore.model.names import BucketId
+from objstore.model.objects import BucketRecord
+from objstore.model.versioned import RecordCodec
+from objstore.service.registry import configuration_prefix
+
+__all__ = ["RUNNING", "Progress", "Requester", "RestoreRecords", "RestoreRun", "RestoreState"]
+
+RUNNING: Final = "jobs/restore/"
+_KEPT_PER_BUCKET: Final = 20
+_CHANGES_MAX: Final = 100
+_FAILURES_MAX: Final = 1000
+_FAILURE_BYTES_MAX: Final = 200_000
+
+
+class RestoreState(StrEnum):
+    """The values are stored, and shown in the admin API."""
+
+    RUNNING = "running"
+    DONE = "done"
+    CANCELLED = "cancelled"
+    FAILED = "failed"
+
+
+class Requester(Struct, frozen=True, array_like=True):
+    """The credentials and the circumstances of the request that began a restore. It holds no secret key."""
+
+    arn: str
+    access_key: str
+    session_token: str = ""
+    peer: str = ""
+    scheme: str = "http"
+    tls_version: str = ""
+    headers: tuple[tuple[bytes, bytes], ...] = ()
+
+
+class Progress(Struct, array_like=True):
+    """The outcome of all keys up to `position`."""
+
+    position: bytes = b""
+    restored: int = 0
+    deleted: int = 0
+    unchanged: int = 0
+    skipped: int = 0
+    failed: int = 0
+    size_bytes: int = 0
+    customer_encrypted: int = 0
+    changes: list[tuple[bytes, int | None]] = []
+    """The first changed keys, each with its restored size, or None if it was deleted."""
+    failures: list[tuple[bytes, str, str]] = []
+    """The first failed or skipped keys, each with a code and a message."""
+
+    def add_change(self, key: bytes, size: int | None) -> None:
+        self.deleted += size is None
+        self.restored += size is not None
+        self.size_bytes += size or 0
+        if len(self.changes) < _CHANGES_MAX:
+            self.changes.append((key, size))
+
+    def add_failure(self, key: bytes, code: str, message: str) -> None:
+        if len(self.failures) < _FAILURES_MAX and (
+            sum(len(key) + len(text) for key, _, text in self.failures) < _FAILURE_BYTES_MAX
+        ):
+            self.failures.append((key, code, message))
+
+
+class RestoreRun(Struct, array_like=True):
+    """One restore."""
+
+    id: str
+    bucket: str
+    bucket_id: BucketId
+    prefix: bytes
+    at: Instant
+    started: Instant
+    requester: Requester
+    is_dry_run: bool
+    is_exact: bool
+    """Whether the restore window covers `at`."""
+    state: RestoreState = RestoreState.RUNNING
+    error: str = ""
+    ended: Instant | None = None
+    is_cancel_requested: bool = False
+    progress: Progress = field(default_factory=Progress)
+
+
+_CODEC: Final = RecordCodec(RestoreRun, version=2)
+
+
+class RestoreRecords:
+    """Stores restores. Changes are conditional, so two coordinators cannot overwrite each other's progress."""
+
+    def __init__(self, control: ControlStore) -> None:
+        self._control = control
+
+    async def add(self, run: RestoreRun) -> None:
+        await self._control.put(RUNNING + run.id, _CODEC.encode(run), expected_revision=0)
+
+    async def running(self, restore_id: str = "") -> list[tuple[RestoreRun, int]]:
+        """Return the unfinished restores, or one of them, with their revisions. A listing reads only the local mirror."""
+        items = await self._control.list(RUNNING + restore_id)
+        return [(_CODEC.decode(item.value), item.revision) for item in items]
+
+    async def of_bucket(self, bucket: BucketRecord, restore_id: str = "") -> Sequence[RestoreRun]:
+        """Return the restores of a bucket, or one of them, newest first."""
+        runs = {run.id: run for run, _ in await self.running(restore_id)}
+        for item in await self._control.list(_ended_prefix(bucket) + restore_id):
+            run = _CODEC.decode(item.value)
+            runs[run.id] = run
+        newest_first = (runs[name] for name in sorted(runs, reverse=True))
+        return [run for run in newest_first if run.bucket_id == bucket.bucket_id]
+
+    async def save(self, run: RestoreRun, position: bytes) -> bool:
+        """Store progress that continues from `position`. Return False if another coordinator got there first."""
+        while found := await self.running(run.id):
+            stored, revision = found[0]
+            if stored.progress.position != position or stored.state is not RestoreState.RUNNING:
+                break
+            run.is_cancel_requested = stored.is_cancel_requested
+            if await self._swap(run, revision):
+                return True
+        return False
+
+    async def request_cancel(self, restore_id: str) -> None:
+        while found := await self.running(restore_id):
+            run, revision = found[0]
+            if await self._swap(replace(run, is_cancel_requested=True), revision):
+                return
+
+    async def archive(self, run: RestoreRun, bucket: BucketRecord | None) -> None:
+        """Move an ended restore to its bucket, or drop it if that is gone."""
+        if bucket is not None:
+            prefix = _ended_prefix(bucket)
+            ended = replace(run, requester=Requester(run.requester.arn, ""))
+            await self._control.put(prefix + run.id, _CODEC.encode(ended))
+            for item in (await self._control.list(prefix))[:-_KEPT_PER_BUCKET]:
+                if item.key != prefix + run.id:
+                    await self._control.delete(item.key)
+        await self._control.delete(RUNNING + run.id)
+
+    async def _swap(self, run: RestoreRun, revision: int) -> bool:
+        key, value = RUNNING + run.id, _CODEC.encode(run)
+        return await self._control.put(key, value, expected_revision=revision) is not None
+
+
+def _ended_prefix(bucket: BucketRecord) -> str:
+    return f"{configuration_prefix(bucket)}restores/"

@@ -1,0 +1,110 @@
+"""The restore window of a bucket: its configuration, the space that it takes, and the commit times that it needs."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable
+from typing import Any, Final, TypeVar, cast
+
+from msgspec.structs import replace
+
+from objstore.metadata.catalog import Catalog
+from objstore.metadata.partitioning import PARTITIONS_COUNT
+from objstore.metadata.state_machine.commands import (
+    Command,
+    CommandResult,
+    CompleteUpload,
+    DeleteKey,
+    DeleteVersion,
+    PutVersion,
+)
+from objstore.model.instant import Clock, Instant
+from objstore.model.names import ObjectKey
+from objstore.model.objects import BucketRecord
+from objstore.model.restore_window import TOTALS_KEY, RestoreWindow, parse_totals
+from objstore.s3.configurations.restore_window import RESTORE_WINDOW
+from objstore.service.configurations import ConfigurationService
+from objstore.service.registry import BucketRegistry
+
+__all__ = ["RestoreWindows", "has_window", "with_commit_times"]
+
+_Catalog = TypeVar("_Catalog", bound=Catalog)
+_HISTORY: Final = (PutVersion, CompleteUpload, DeleteKey, DeleteVersion)
+
+
+def has_window(bucket: BucketRecord) -> bool:
+    return RESTORE_WINDOW.subresource in dict(bucket.configurations)
+
+
+class RestoreWindows:
+    """Reads and changes the windows of buckets."""
+
+    def __init__(
+        self,
+        registry: BucketRegistry,
+        catalog: Catalog,
+        configurations: ConfigurationService,
+        clock: Clock,
+    ) -> None:
+        self._registry = registry
+        self._catalog = catalog
+        self._configurations = configurations
+        self._clock = clock
+        self._changing = asyncio.Lock()
+
+    async def read(self, bucket: BucketRecord) -> RestoreWindow | None:
+        return await self._configurations.read(bucket, RESTORE_WINDOW)
+
+    async def write(self, bucket: BucketRecord, seconds: int) -> RestoreWindow | None:
+        """Set the length of the window; 0 turns it off.
+
+        A new or longer window is written twice. Partitions discard versions until they have it, so the time from which it is
+        complete is known only after the first write.
+        """
+        async with self._changing:
+            old = await self.read(await self._registry.find(bucket.name) or bucket)
+            window = None
+            if seconds:
+                old = old or RestoreWindow(0)
+                window = RestoreWindow(seconds, old.since, min(old.confirmed_s, seconds))
+            await self._configurations.write(bucket, RESTORE_WINDOW, window, self._clock.now())
+            if window is not None and window.confirmed_s < seconds:
+                now = self._clock.now()
+                window = RestoreWindow(seconds, window.earliest(now), seconds)
+                await self._configurations.write(bucket, RESTORE_WINDOW, window, now)
+            return window
+
+    async def usage(self, bucket: BucketRecord) -> tuple[int, int]:
+        """Return the number and the bytes of the retired versions. This reads one row of each partition."""
+        page = await self._catalog.list_versions(
+            bucket, prefix=TOTALS_KEY, delimiter=b"", after=(b"", None), limit=PARTITIONS_COUNT
+        )
+        totals = [parse_totals(row[2]) for row in page.rows]
+        return sum(count for count, _ in totals), sum(size for _, size in totals)
+
+
+def with_commit_times(catalog: _Catalog, clock: Clock) -> _Catalog:
+    """Return the catalog with a `submit` that dates the changes of a bucket with a window by their commit.
+
+    A command otherwise has the time at which its request began, and a restore would include uploads that were unfinished.
+    """
+    return cast("_Catalog", _CommitTimes(catalog, clock))
+
+
+class _CommitTimes:
+    def __init__(self, catalog: Catalog, clock: Clock) -> None:
+        self._catalog = catalog
+        self._clock = clock
+
+    def __getattr__(self, name: str) -> Any:
+        """Forward any other method. It is cached, so that later calls cost nothing extra."""
+        method = getattr(self._catalog, name)
+        setattr(self, name, method)
+        return method
+
+    def submit(
+        self, bucket: BucketRecord, key: ObjectKey, command: Command
+    ) -> Awaitable[CommandResult]:
+        if bucket.configurations and isinstance(command, _HISTORY) and has_window(bucket):
+            command = replace(command, at=Instant(max(command.at, self._clock.now())))
+        return self._catalog.submit(bucket, key, command)

@@ -1,0 +1,224 @@
+"""Retired versions: their expiry, and the jobs that maintain stored data."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from random import Random
+
+import anyio
+import pytest
+
+from objstore.integrity.scrub import service, throttle
+from objstore.integrity.store_check import check_store
+from objstore.jobs import rewrap
+from objstore.jobs.job import JobState
+from objstore.jobs.rebalance import Rebalancer
+from objstore.metadata.state_machine import lifecycle_walk, retired
+from objstore.testing.own_client import OwnClient
+from objstore.testing.raw_client import RawCall
+from tests.http.conftest import Clock
+from tests.kit.clients.restore import HOUR_S, RestoreClient, counts
+from tests.kit.clients.scrub import ScrubClient
+from tests.kit.machines.corruptions import catalog_rows, shard_files
+from tests.kit.s3_twin.arena import quick_directory
+
+LARGE = Random(1).randbytes(600_000)
+OLD = {"inline": b"small", "extent": LARGE, "parts": LARGE[1:], "empty": b""}
+
+
+@pytest.fixture
+def store(opener):
+    """Give a function that runs a story on the first directories of a store, and the directories."""
+    clock = Clock()
+    with quick_directory() as folder:
+        directories = [folder / f"d{number}" for number in range(4)]
+
+        def play(story, count=1, **storage):
+            async def main():
+                async with opener(*directories[:count], clock=clock, **storage) as web:
+                    return await story(RestoreClient(web))
+
+            return anyio.run(main)
+
+        yield play, directories
+
+
+async def write_old(client, headers=()):
+    await client.window(HOUR_S)
+    for key, body in OLD.items():
+        await (
+            client.upload(key, [body], headers)
+            if key == "parts"
+            else client.ok("PUT", key, body, headers)
+        )
+    return client.mark()
+
+
+async def retire_old(client, headers=()):
+    at = await write_old(client, headers)
+    for key in OLD:
+        await client.ok("DELETE", key)
+    return at
+
+
+async def held(client):
+    window = await client.window()
+    return window["versions"], window["bytes"]
+
+
+async def collect_garbage(client):
+    client.web.clock.at += 1000
+    while await client.job("garbage-collector").work() is JobState.BUSY:
+        continue
+
+
+@pytest.mark.parametrize("end", ["time", "shorter", "off", "bucket"])
+def test_retired_data_is_released(store, monkeypatch, end):
+    monkeypatch.setattr(lifecycle_walk, "WALK_ROWS", 2)
+    play, directories = store
+
+    async def story(client):
+        await retire_old(client)
+        await client.advance(HOUR_S - 60)
+        await collect_garbage(client)
+        size = sum(map(len, OLD.values()))
+        assert await held(client) == (4, size)
+        gauges = client.job("restore-window")
+        await gauges.work()
+        assert [gauge.read() for gauge in gauges.gauges()] == [4, size]
+        assert len(shard_files(directories[:1])) == 2
+        rejected = await client.s3("DELETE")
+        assert rejected.code == "BucketNotEmpty"
+        assert "restore window" in rejected.element("Message")
+        if end == "time":
+            await client.window(2 * HOUR_S)
+            await client.advance(120)
+            assert await held(client) == (4, size)
+            await client.advance(HOUR_S)
+        else:
+            await client.window(60 if end == "shorter" else 0)
+        if end == "bucket":
+            await client.ok("DELETE")
+        else:
+            await client.advance(0)
+            assert await held(client) == (0, 0)
+        await client.advance(HOUR_S)
+        await collect_garbage(client)
+        assert not shard_files(directories[:1])
+
+    play(story)
+    assert not catalog_rows(directories[0])
+
+
+def test_a_bucket_waits_for_a_large_window_to_empty(store, monkeypatch):
+    monkeypatch.setattr(retired, "_RELEASED_AT_ONCE", 1)
+
+    async def story(client):
+        await retire_old(client)
+        async with client.job("lifecycle")._working:
+            await client.window(0)
+            assert "wait until" in (await client.s3("DELETE")).element("Message")
+        await client.advance(0)
+        await client.ok("DELETE")
+
+    store[0](story)
+
+
+def test_s3_requests_cannot_see_retired_versions(store):
+    async def story(client):
+        await retire_old(client)
+        await client.versioning("Enabled")
+        assert await client.versions() == []
+        call = client.web.signed("GET", "/box")
+        for target in (
+            {"query_string": b"versions&prefix=%FF%01"},
+            {"raw_path": b"/box/%FF%01inline"},
+        ):
+
+            def app(scope, *rest, target=target):
+                return client.web.node.app(scope | target, *rest)
+
+            assert (await client.web.send(call, app=app)).code == "InvalidURI"
+        assert (await client.s3("GET", "inline", versionId="null")).status == 404
+
+    store[0](story)
+
+
+def test_sweep_scrub_and_check_keep_retired_data(store, monkeypatch):
+    monkeypatch.setattr(throttle, "_BUSY_PERCENT", 100)
+    monkeypatch.setattr(service._Scrubber, "interval_s", 0.02)
+    play, directories = store
+    at = play(retire_old)
+    assert check_store(directories[:1]).is_whole
+
+    async def story(client):
+        await client.advance(600)
+        await client.job("sweeper").sweep()
+        result = await ScrubClient(client.web).run()
+        assert (result["result"], result["found"]) == ("complete", 0)
+        assert counts(await client.restore(at)) == {"restored": 4}
+        assert await client.contents() == OLD
+
+    play(story, sweep_age_s=60.0)
+
+
+@pytest.mark.parametrize("when", ["before", "during"])
+def test_a_rebalance_moves_retired_data(store, monkeypatch, when):
+    """A second directory makes the rebalancer rewrite every extent. `during` retires a version that it has already listed."""
+    play, directories = store
+    at = play(retire_old if when == "before" else write_old)
+    clients, move = [], Rebalancer._try
+
+    async def retire_first(self, *arguments):
+        while not clients:  # noqa: ASYNC110 - the story has no event
+            await asyncio.sleep(0.002)
+        for key in OLD:
+            await clients[0].ok("DELETE", key)
+        return await move(self, *arguments)
+
+    async def rebalance(client):
+        clients.append(client)
+        async with asyncio.timeout(60):
+            while not client.job("mover").is_done:  # noqa: ASYNC110
+                await asyncio.sleep(0.01)
+        await client.advance(600)
+        await collect_garbage(client)
+        assert len(shard_files(directories[1:2])) == 2
+
+    async def restore(client):
+        assert counts(await client.restore(at)) == {"restored": 4}
+        assert await client.contents() == OLD
+
+    monkeypatch.setattr(Rebalancer, "_try", retire_first)
+    play(rebalance, 2)
+    for path in shard_files(directories[:1]):
+        path.unlink()
+    play(restore, 2)
+
+
+def test_key_rotation_rewraps_retired_versions(store, monkeypatch):
+    monkeypatch.setattr(rewrap, "PAGE_ITEMS", 3)
+    monkeypatch.setattr(rewrap.RewrapJob, "interval_s", 0.01)
+
+    async def story(client):
+        at = await retire_old(client, {"x-amz-server-side-encryption": "AES256"})
+        path = "/_/api/v1/master-keys"
+        assert (await client.web.ask("POST", f"{path}/objstore-default/rotate")).status == 200
+        run = {"ended": None}
+        while not run["ended"]:
+            await asyncio.sleep(0.01)
+            run = json.loads((await client.web.ask("GET", path)).body)["rewrap"]
+        assert (run["rewrapped"], run["failed"]) == (4, 0)
+        await client.restore(at)
+        assert await client.contents() == OLD
+
+    store[0](story)
+
+
+def test_the_test_kit_removes_a_bucket_with_a_window(server, s3):
+    with server.bucket() as name, OwnClient(server) as client:
+        body = json.dumps({"bucket": name, "seconds": HOUR_S}).encode()
+        client.ask(RawCall("PUT", "/_/api/v1/restore-window", body=body))
+        s3.put_object(Bucket=name, Key="k", Body=b"data")
+    assert name not in {bucket["Name"] for bucket in s3.list_buckets()["Buckets"]}
