@@ -22,6 +22,7 @@ from typing import Any, Final
 
 import msgspec
 
+from objstore.api.access_recorder import AccessRecorder, Served
 from objstore.api.accessible_buckets import is_filtered_listing, list_accessible
 from objstore.api.audited_permits import AuditedPermits, unauthorized_access
 from objstore.api.body import Receive, RequestBody
@@ -149,6 +150,7 @@ class Pipeline:
         self._request_prefix = host_id[:4].hex().upper()
         self._requests_count = 0
         self.is_draining = False
+        self.recorder: AccessRecorder | None = None
         self.require_current: Callable[[], None] = lambda: None
         """Raises `Unavailable` while this node's copy of keys and policies is known to be outdated."""
         self.extra_headers: ExtraHeaders = _no_headers
@@ -181,6 +183,8 @@ class Pipeline:
                 bytes_out=exchange.bytes_out,
                 request_id=exchange.request_id,
             )
+            if self.recorder is not None and exchange.may_be_logged:
+                await exchange.log(self.recorder, self._clock.monotonic_s() - started_s)
 
     def drain(self) -> None:
         """Refuse new requests from now on; the ones in flight finish."""
@@ -208,8 +212,26 @@ class Exchange:
     """The state of one request in the pipeline."""
 
     __slots__ = (
-        "_app", "_audited", "_cors_headers", "_error", "_operation", "_receive", "_region", "_request", "_scope", "_send",
-        "body", "bytes_out", "operation_name", "record", "request_id", "status",
+        "_app",
+        "_audited",
+        "_authorization",
+        "_code",
+        "_cors_headers",
+        "_error",
+        "_operation",
+        "_output",
+        "_receive",
+        "_region",
+        "_request",
+        "_scope",
+        "_send",
+        "body",
+        "bytes_out",
+        "may_be_logged",
+        "operation_name",
+        "record",
+        "request_id",
+        "status",
     )  # fmt: skip
 
     def __init__(
@@ -233,6 +255,31 @@ class Exchange:
         self.operation_name = "Unknown"
         self.status = 500
         self.bytes_out = 0
+        self.may_be_logged = True
+        """False once it is known that no bucket with an access log is involved."""
+        self._authorization: AuthorizationContext | None = None
+        self._output: Any = None
+        self._code = ""
+
+    async def log(self, recorder: AccessRecorder, seconds: float) -> None:
+        """Pass the finished request to the server access log."""
+        if self._request is None or not self._request.bucket:
+            return
+        client = self._scope.get("client")
+        served = Served(
+            request=self._request,
+            request_id=self.request_id,
+            host_id=self._app.host_id,
+            peer=client[0] if client else "",
+            operation=self.operation_name,
+            context=self._authorization,
+            output=self._output,
+            status=self.status,
+            error=self._code,
+            bytes_sent=self.bytes_out,
+            seconds=seconds,
+        )
+        await recorder.request(served)
 
     def describe(self, record: audit.RequestRecord) -> None:
         """Add the target and the decision to the record of the finished request."""
@@ -345,6 +392,9 @@ class Exchange:
 
     def _permits(self, context: AuthorizationContext) -> Permits:
         app = self._app
+        self._authorization, bucket = context, context.bucket
+        if bucket is not None and not bucket.configurations and not context.operation.of_source:
+            self.may_be_logged = False
         if self.record is None:
             return Permits(context, app._find_version, app._find_upload)
         self._audited = AuditedPermits(context, app._find_version, app._find_upload, self.record)
@@ -489,7 +539,7 @@ class Exchange:
         self, request: S3Request, encode: Encoder, output: Any, extra: HeaderPairs
     ) -> Awaitable[int]:
         """Encode the output of a handler. The result sends it and returns the number of body bytes."""
-        envelope = self._envelope() + extra
+        envelope, self._output = self._envelope() + extra, output
         if isinstance(output, ObjectStream):
             reply = encode(output.head, request)
             self.status = reply.status
@@ -509,6 +559,7 @@ class Exchange:
         if isinstance(error, InvariantError) or not isinstance(error, ObjstoreError):
             app._observer.request_failed(self.operation_name, self.request_id, error)
             error = error if isinstance(error, InvariantError) else InvariantError("internal error")
+        self._code = error_code(error).code
         if self.record is not None:
             self._error = error
         if request is not None:

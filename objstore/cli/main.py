@@ -122,6 +122,7 @@ _ELSEWHERE = {
     "lifecycle": "objstore.cli.admin.lifecycle",
     "master-keys": "objstore.cli.master_keys",
     "pitr": "objstore.cli.admin.pitr",
+    "reports": "objstore.cli.admin.reports",
     "scrub": "objstore.cli.scrub",
     "server": "objstore.cli.server",
     "watch": "objstore.cli.watch",

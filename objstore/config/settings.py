@@ -347,6 +347,11 @@ class S3Settings:
         choices=("STANDARD", "REDUCED_REDUNDANCY"),
         danger="With `REDUCED_REDUNDANCY`, a second failure before the rebuild has finished loses data.",
     )
+    access_log_flush_s: float = _setting(
+        Kind.SECONDS,
+        "The longest time that a server access log record waits in memory before it is written to its target bucket.",
+        default=60.0,
+    )
     lifecycle_day_s: float = _setting(
         Kind.SECONDS,
         "For tests: the length of a day in lifecycle rules. The value is stored with each configuration that this node saves.",

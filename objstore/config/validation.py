@@ -129,6 +129,11 @@ def _lifecycle(settings: Settings) -> Iterator[str]:
         yield "lifecycle_day_s must be between 0.1 and 86400"
 
 
+def _access_log(settings: Settings) -> Iterator[str]:
+    if not 0.1 <= settings.s3.access_log_flush_s <= 3600:
+        yield "access_log_flush_s must be between 0.1 and 3600"
+
+
 def _limits(settings: Settings) -> Iterator[str]:
     storage, listen = settings.storage, settings.listen
     if not 0 <= storage.inline_bytes_max <= INLINE_BYTES_MAX:
@@ -307,6 +312,7 @@ _RULES = (
     website_problems,
     _buckets,
     _lifecycle,
+    _access_log,
     _limits,
     _choices,
     _keys,

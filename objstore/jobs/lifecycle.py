@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple, Protocol
 
@@ -72,6 +72,8 @@ class LifecycleContext:
     """A time that does not follow a forward jump of the clock."""
     actions: Counter[str] = field(default_factory=Counter)
     active_until_s: float = 0.0
+    on_action: Callable[[BucketId, bytes, str, str], Awaitable[None]] | None = None
+    """Receives the bucket, key, version or upload ID, and action of each rule that was carried out."""
 
     @property
     def is_active(self) -> bool:
@@ -220,6 +222,9 @@ class LifecycleJob(Job):
             await self._postpone(item, error)
         else:
             self.done += self._context.count(result)
+            on_action, entry = self._context.on_action, item.entry
+            if on_action is not None and isinstance(result, LifecycleApplied) and result.action:
+                await on_action(item.bucket_id, entry.key, entry.id, result.action)
 
     async def _postpone(self, item: DueItem, error: Exception) -> None:
         context, entry = self._context, item.entry

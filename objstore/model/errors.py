@@ -214,6 +214,22 @@ class InvalidTag(InvalidRequest):
     """A tag breaks the rules (`tag_key`, `tag_value`)."""
 
 
+class IdMismatch(InvalidRequest):
+    """The ID in a configuration document differs from the one in the query."""
+
+
+class InvalidS3DestinationBucket(InvalidRequest):
+    """The destination of an inventory configuration is unusable."""
+
+
+class InvalidTargetBucketForLogging(InvalidRequest):
+    """The target of an access log is missing or has another owner (`target_bucket`)."""
+
+
+class TooManyConfigurations(InvalidRequest):
+    """The bucket already has the maximum number of inventory configurations."""
+
+
 class InvalidStorageClass(InvalidRequest):
     """Unknown storage class (`storage_class_requested`)."""
 
@@ -327,6 +343,10 @@ class MissingSecurityHeader(InvalidRequest):
 
 class AccessDenied(Denied):
     """Refused (`headers_not_signed`, `expires`, `server_time` where they explain it)."""
+
+
+class CrossLocationLoggingProhibited(Denied):
+    """The target of an access log is in another region (`source_bucket_location`, `target_bucket_location`)."""
 
 
 class ObjectLocked(Denied):

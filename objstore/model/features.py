@@ -20,6 +20,7 @@ __all__ = [
     "BASE_LEVEL",
     "ENCRYPTION",
     "FEATURES",
+    "INVENTORY",
     "LIFECYCLE",
     "OBJECT_LOCK",
     "OUTBOUND_TARGETS",
@@ -81,6 +82,8 @@ LIFECYCLE: Final = Feature(
     ),
 )
 
+INVENTORY: Final = Feature("inventory reports", 2, ("?inventory",))
+
 ENCRYPTION: Final = Feature(
     "server-side encryption",
     2,
@@ -96,6 +99,8 @@ FEATURES: Final = (
     OBJECT_LOCK,
     POINT_IN_TIME_RESTORE,
     LIFECYCLE,
+    INVENTORY,
+    Feature("server access logs", 2, ("?logging",)),
     ENCRYPTION,
     Feature(
         "bucket settings in the catalog",

@@ -68,6 +68,7 @@ _KEYS: Final[Mapping[str, frozenset[str]]] = {
     **_keys("s3:RequestObjectTag/ s3:RequestObjectTagKeys", _OBJECT_TAGGING),
     **_keys("s3:if-match", actions_named("s3", "GetObject PutObject DeleteObject")),
     **_keys("s3:if-none-match", actions_named("s3", "GetObject PutObject")),
+    **_keys("aws:SourceAccount aws:SourceArn", _WRITES),  # of access logs and inventory reports
     **_keys("s3:LocationConstraint", actions_named("s3", "CreateBucket")),
     **_keys("s3:x-amz-object-ownership", actions_named("s3", "CreateBucket")),
     **_keys(

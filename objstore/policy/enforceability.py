@@ -99,8 +99,9 @@ def _principals(
     for kind, values in principals.items() if isinstance(principals, dict) else ():
         for value in listed(values):
             if kind == "Service":
-                # No AWS service sends requests here, so an Allow or an exemption is correctly never used.
-                is_supported = statement.is_allow or statement.excludes_principals
+                # No other AWS service sends requests here, so an Allow or an exemption is correctly never used.
+                is_ours = not is_trust and value in {"logging.s3.amazonaws.com", "s3.amazonaws.com"}
+                is_supported = is_ours or statement.is_allow or statement.excludes_principals
             elif kind == "Federated":
                 is_supported = is_trust and _OIDC_PROVIDER.fullmatch(value) is not None
             else:

@@ -148,6 +148,16 @@ _BAD_REQUESTS: Final[dict[type[ObjstoreError], tuple[str, str]]] = {
         "InvalidStorageClass",
         "The storage class you specified is not valid",
     ),
+    model.IdMismatch: ("IdMismatch", "Document ID does not match the specified configuration ID."),
+    model.InvalidS3DestinationBucket: ("InvalidS3DestinationBucket", "Invalid bucket ARN."),
+    model.InvalidTargetBucketForLogging: (
+        "InvalidTargetBucketForLogging",
+        "The target bucket for logging does not exist",
+    ),
+    model.TooManyConfigurations: (
+        "TooManyConfigurations",
+        "A bucket can have at most 1,000 inventory configurations.",
+    ),
     model.InvalidTag: ("InvalidTag", "The tag provided was not a valid tag."),
     model.InvalidToken: ("InvalidToken", "The provided token is malformed or otherwise invalid."),
     model.InvalidUri: ("InvalidURI", "Couldn't parse the specified URI."),
@@ -224,6 +234,11 @@ ERROR_CODES: Final[dict[type[ObjstoreError], S3ErrorCode]] = {
     # --- who may
     model.Denied: S3ErrorCode("AccessDenied", 403, "Access Denied"),
     model.AccessDenied: S3ErrorCode("AccessDenied", 403, "Access Denied"),
+    model.CrossLocationLoggingProhibited: S3ErrorCode(
+        "CrossLocationLoggingProhibitted",  # S3's spelling
+        403,
+        "The target bucket for logging must be in the region of the source bucket.",
+    ),
     model.ObjectLocked: S3ErrorCode(
         "AccessDenied", 403, "Access Denied because object protected by object lock."
     ),

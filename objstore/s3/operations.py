@@ -18,6 +18,7 @@ from objstore.s3.configurations import KINDS
 from objstore.s3.control import CONTROL_OPERATIONS
 from objstore.s3.decode import DECODERS
 from objstore.s3.encode import ENCODERS
+from objstore.s3.inventory import with_inventory
 from objstore.s3.listen import LISTEN
 from objstore.s3.operation import Access, BodyKind, Further, Operation, Scope, row
 from objstore.s3.operations_bucket import BUCKET_OPERATIONS
@@ -112,7 +113,6 @@ OPERATIONS_BESIDE_THE_MODEL: Final[tuple[Operation, ...]] = (
 
 _HANDLERS_OF_UNSET: Final[Mapping[str, str]] = {
     **dict.fromkeys((row.get for row in UNSET_SETTINGS), "get_unset_setting"),
-    **dict.fromkeys((row.put for row in UNSET_SETTINGS if row.put), "put_unset_setting"),
     **dict.fromkeys(DELETES_OF_NOTHING, "delete_unset_setting"),
 }
 
@@ -135,7 +135,7 @@ def _with_configuration(operation: Operation) -> Operation:
 
 def _wired(operation: Operation) -> Operation:
     """Complete a row with its decoder and encoder, and with a generic handler if one serves it."""
-    operation = _with_configuration(operation)
+    operation = with_inventory(_with_configuration(operation))
     name = operation.name
     of_unset = _HANDLERS_OF_UNSET.get(name)
     check(of_unset is None or operation.handler is None, f"{name}: built, and said to be unset")

@@ -122,6 +122,7 @@ class PutObjectOutput(msgspec.Struct, frozen=True, gc=False):
     checksum: Checksum | None
     version_id: VersionId | None
     encryption: Encryption | None = None
+    size: int = 0
 
 
 class PostObjectOutput(msgspec.Struct, frozen=True, gc=False):
@@ -197,6 +198,7 @@ class CopyObjectOutput(msgspec.Struct, frozen=True, gc=False):
     version_id: VersionId | None
     source_version_id: VersionId | None
     encryption: Encryption | None = None
+    size: int = 0
 
 
 class CopyPartOutput(msgspec.Struct, frozen=True, gc=False):
@@ -207,6 +209,7 @@ class CopyPartOutput(msgspec.Struct, frozen=True, gc=False):
     checksum: Checksum | None
     source_version_id: VersionId | None
     encryption: Encryption | None = None
+    size: int = 0
 
 
 class CreateMultipartUploadOutput(msgspec.Struct, frozen=True, gc=False):
@@ -226,6 +229,7 @@ class UploadPartOutput(msgspec.Struct, frozen=True, gc=False):
     etag: str
     checksum: Checksum | None
     encryption: Encryption | None = None
+    size: int = 0
 
 
 class CompleteMultipartUploadOutput(msgspec.Struct, frozen=True, gc=False):
@@ -238,6 +242,7 @@ class CompleteMultipartUploadOutput(msgspec.Struct, frozen=True, gc=False):
     version_id: VersionId | None
     location: str
     encryption: Encryption | None = None
+    size: int = 0
 
 
 class ListedMetadata(msgspec.Struct, frozen=True):

@@ -1,14 +1,14 @@
 """Responses for the bucket configurations that this store does not implement (s3 rule 6.1).
 
 Tools read every configuration of a bucket on each run, and stop at any error other than S3's own "not set". So Get responds like
-an unconfigured S3 bucket, and Delete succeeds. Put succeeds only if it asks for the state that is in force anyway.
+an unconfigured S3 bucket, and Delete succeeds. Put returns 501.
 
 A configuration leaves this table when it enters `objstore.s3.configurations`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import Final
 
 from msgspec import Struct
@@ -18,7 +18,6 @@ from objstore.model.errors import (
     NoSuchReplicationConfiguration,
     NotFound,
 )
-from objstore.s3.xml import Element
 
 __all__ = ["DELETES_OF_NOTHING", "EMPTY_DOCUMENTS", "MISSING", "UNSET_SETTINGS", "UnsetSetting"]
 
@@ -35,9 +34,6 @@ class UnsetSetting(Struct, frozen=True):
     """What a removal answers; None = 204 (s3 rule 6.1.1)."""
     root: str = ""
     inner: str = ""
-    put: str | None = None
-    """Name of the Put operation, if it accepts a document for which `is_in_force` is true."""
-    is_in_force: Callable[[Element], bool] = lambda document: not document.children
 
 
 def _by_id(get: str, delete: str) -> UnsetSetting:
@@ -61,9 +57,6 @@ UNSET_SETTINGS: Final[tuple[UnsetSetting, ...]] = (
         "ListBucketIntelligentTieringConfigurations",
         "ListBucketIntelligentTieringConfigurationsOutput",
     ),
-    _by_id("GetBucketInventoryConfiguration", "DeleteBucketInventoryConfiguration"),
-    _list("ListBucketInventoryConfigurations", "ListInventoryConfigurationsResult"),
-    UnsetSetting("GetBucketLogging", root="BucketLoggingStatus", put="PutBucketLogging"),
     _by_id("GetBucketMetricsConfiguration", "DeleteBucketMetricsConfiguration"),
     _list("ListBucketMetricsConfigurations", "ListMetricsConfigurationsResult"),
     UnsetSetting(

@@ -28,6 +28,7 @@ from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.model.instant import Instant
 from objstore.observability.metrics import Gauge
 from objstore.server.backends.interface import Backend
+from objstore.server.reports import inventory_job
 from objstore.server.request_path import RequestPath
 from objstore.server.restore import restore_jobs
 
@@ -91,6 +92,7 @@ def node_jobs(
         _change_log_job(backend, path, trusted_now),
         RewrapJob(control, registry, path.gateway.catalog, path.gateway.keys, ids, clock),
         *restore_jobs(path, trusted_now),
+        inventory_job(path.gateway),
         BucketRecovery(control, registry, clock),
         UsageSampler(control, registry, catalog, clock),
         ShareCounterJob(path.gateway.fetches),
@@ -125,6 +127,8 @@ def _lifecycle_jobs(
     backend: Backend, path: RequestPath, context: LifecycleContext
 ) -> Iterator[Job]:
     catalog = backend.job_catalog
+    if (recorder := path.gateway.pipeline.recorder) is not None:
+        context.on_action = recorder.lifecycle
     queues = (LifecycleJob(catalog, context), TransitionJob(catalog, path.data, context))
     for job in queues:  # Test setups shorten the day.
         job.interval_s = min(job.interval_s, max(0.1, backend.settings.s3.lifecycle_day_s / 10))

@@ -24,6 +24,7 @@ from objstore.replication.data_rings import DataRings
 from objstore.replication.locations import DamageReport, Drives
 from objstore.replication.store import DataStore
 from objstore.server.gateway.build import Gateway, GatewayParts, open_gateway
+from objstore.server.reports import attach_access_log
 from objstore.service.ports import Ids
 from objstore.tasks import Loop, background
 
@@ -111,4 +112,5 @@ async def open_request_path(
         process.metrics.sample_loop_lag, gateway.directory.follow, stores.rings.follow
     )
     await gateway.directory.loaded()
+    await process.stack.enter_async_context(attach_access_log(gateway).delivering())
     return RequestPath(data, parts, gateway)

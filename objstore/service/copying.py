@@ -229,6 +229,7 @@ class CopyService:
             version_id=result.version_id if is_shown else None,
             source_version_id=opened.version_id,
             encryption=version.encryption,
+            size=version.size,
         )
 
 

@@ -112,7 +112,7 @@ class MultipartService:
         if shown is None and claimed is not None:
             digests = await call.body.finish()
             shown = digests.full_object(claimed)
-        return UploadPartOutput(part.etag, shown, encryption=upload.encryption)
+        return UploadPartOutput(part.etag, shown, encryption=upload.encryption, size=part.size)
 
     async def upload_part_copy(self, call: Call, request: UploadPartCopyInput) -> CopyPartOutput:
         """Store a part with bytes of a stored object (s3 rule 4.10)."""
@@ -128,6 +128,7 @@ class MultipartService:
             part.checksum,
             opened.version_id,
             encryption=upload.encryption,
+            size=part.size,
         )
 
     async def complete_multipart_upload(
@@ -166,6 +167,7 @@ class MultipartService:
             version_id=written_id(done.versioning, done.version_id),
             location=f"{call.bucket_url}/{encode_key(request.key)}",
             encryption=encryption,
+            size=done.size,
         )
 
     async def abort_multipart_upload(

@@ -188,7 +188,9 @@ class ObjectService:
             call, request.key, request.new, call.body, algorithm, request.conditions
         )
         shown = written_id(result.versioning, result.version_id)
-        return PutObjectOutput(version.etag, version.checksum, shown, encryption=version.encryption)
+        return PutObjectOutput(
+            version.etag, version.checksum, shown, version.encryption, version.size
+        )
 
     async def post_object(self, call: Call, request: PostObjectInput) -> PostObjectOutput:
         """Store what a browser's form brings (s3 rule 2.6)."""

@@ -158,6 +158,18 @@ class Permits:
             raise AccessDenied
         await self.to_perform("s3:putobjecttagging")
 
+    def may_write(self, bucket: BucketRecord, key: bytes) -> bool:
+        """See `Permission`. The request's own `x-amz-` headers do not describe that object."""
+        request, put = self._asked.request, OPERATIONS_BY_NAME["PutObject"]
+        headers = {n: v for n, v in request.headers.items() if not n.startswith(("x-amz-", "if-"))}
+        request = replace(request, headers=headers)
+        write = replace(self._asked, operation=put, bucket=bucket, key=key, request=request)
+        try:
+            require(about(write, bucket, None), "s3:putobject")
+        except (AccessDenied, FactAway):
+            return False
+        return True
+
     def to_change_policy(self, bucket: BucketRecord) -> None:
         """See `Permission`."""
         require(replace(self._asked, bucket=bucket), "s3:putbucketpolicy")

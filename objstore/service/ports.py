@@ -234,6 +234,10 @@ class Permission(Protocol):
         """Authorize reading the tags of a copy's source and writing them to its target."""
         ...
 
+    def may_write(self, bucket: BucketRecord, key: bytes) -> bool:
+        """Return whether the caller may put an object into any bucket, such as the target of a configuration."""
+        ...
+
     def to_change_policy(self, bucket: BucketRecord) -> None:
         """Judge changing the policy of the bucket, were it this one."""
         ...

@@ -1,7 +1,6 @@
 """Handlers for S3 features that this store does not implement: unset bucket configurations and restores.
 
-Get and Delete respond as S3 does for a bucket that was never configured (s3 rule 6.1). A Put that reaches this module requests
-the state already in force, so it succeeds and stores nothing.
+Get and Delete respond as S3 does for a bucket that was never configured (s3 rule 6.1).
 """
 
 from __future__ import annotations
@@ -10,7 +9,7 @@ from objstore.metadata.catalog import Catalog
 from objstore.model.errors import (
     InvalidObjectState,
 )
-from objstore.s3.inputs import BucketInput, ObjectInput, UnsetSettingInput
+from objstore.s3.inputs import ObjectInput, UnsetSettingInput
 from objstore.s3.outputs import EmptyOutput, UnsetSettingOutput
 from objstore.s3.storage_class import ARCHIVES
 from objstore.s3.unset import MISSING
@@ -38,10 +37,6 @@ class UnsetService:
         missing = MISSING.get(request.operation)
         if missing is not None:
             raise missing(bucket_name=request.bucket)
-        return EmptyOutput()
-
-    async def put_unset_setting(self, _: Call, __: BucketInput) -> EmptyOutput:
-        """Leave everything as it is, as the request asks."""
         return EmptyOutput()
 
     # --- archives ------------------------------------------------------------------------------------

@@ -28,6 +28,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from tests.kit.clients.change_feed import check_change_feed
 from tests.kit.clients.notifications import check_notifications
 from tests.kit.clients.processes import scatter
+from tests.kit.clients.reports import check_reports
 from tests.kit.clients.website import DOMAIN, check_website
 from tests.kit.machines.corruptions import catalog_rows, damage_file, damage_row, flip, shard_files
 from tests.kit.machines.mixed_cluster import CURRENT, ROOT_KEYS, MixedCluster, http_get, wait_until
@@ -49,6 +50,7 @@ COORDINATOR_JOBS = {
     "rewrap",
     "restore",
     "restore-window",
+    "inventory",
 }
 TAGS = {"TagSet": [{"Key": "state", "Value": "recovered"}]}
 """A bucket that is marked for deletion rejects configuration changes."""
@@ -156,7 +158,7 @@ def test_backend(backend, workers, code):
     nodes, drives = BACKENDS[backend]
     options = ["--workers", str(workers), "--sweep-every-s", "1", "--trash-retention-s", "2"]
     options += ["--lifecycle-day-s", "5"]  # The jobs then poll twice a second.
-    options += ["--website-domain", DOMAIN]
+    options += ["--website-domain", DOMAIN, "--access-log-flush-s", "0.2"]
     with (
         tempfile.TemporaryDirectory(dir=TMPFS) as folder,
         MixedCluster(Path(folder), nodes=nodes, drives=drives) as store,
@@ -178,6 +180,7 @@ def test_backend(backend, workers, code):
         check_change_feed(store)
         check_restore(store)
         check_website(store)
+        check_reports([scatter(store.client(node, attempts=5)) for node in store.nodes])
         check_scrub(store, code, options, replaces_file=backend == "cluster" and workers == 1)
         if backend != "single":
             check_offline_drive(store)

@@ -93,8 +93,6 @@ def test_rule_22_a_removal_has_nothing_to_remove(place, name):
 WRITES = {
     "analytics&id=x": b"<AnalyticsConfiguration><Id>x</Id></AnalyticsConfiguration>",
     "intelligent-tiering&id=x": b"<IntelligentTieringConfiguration/>",
-    "inventory&id=x": b"<InventoryConfiguration/>",
-    "logging": b"<BucketLoggingStatus><LoggingEnabled/></BucketLoggingStatus>",
     "metrics&id=x": b"<MetricsConfiguration/>",
     "replication": b"<ReplicationConfiguration/>",
 }

@@ -96,6 +96,8 @@ async def call_everything(root, caller, named):
     documents["sts/AssumeRole"] = {name: named[name] for name in ("RoleArn", "RoleSessionName")}
     documents["lifecycle-preview"] = {"bucket": "box"}
     queries = {"explain": target, "search": {"bucket": "box"}, "bucket-access": {"bucket": "box"}}
+    queries |= {name: {"bucket": "box"} for name in ("access-log", "inventories")}
+    documents["inventories/run"] = {"bucket": "box", "id": "daily"}
     for path, methods in (await root.api("GET", "openapi.json"))[1]["paths"].items():
         name = path.strip("/")
         for method in map(str.upper, methods):

@@ -27,7 +27,15 @@ from objstore.service.targets import TARGETS
 
 __all__ = ["ControlExport", "write_control"]
 
-_SAVED_PREFIXES: Final = (IAM, MASTER_KEYS, TARGETS, "shares/", "console/ended/", "console/growth/")
+_SAVED_PREFIXES: Final = (
+    IAM,
+    MASTER_KEYS,
+    TARGETS,
+    "inventories/",
+    "shares/",
+    "console/ended/",
+    "console/growth/",
+)
 """Besides buckets and the feature level. All other items describe the cluster's nodes, drives and jobs."""
 _BUCKET: Final = RecordCodec(BucketRecord, version=1)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
+from objstore.s3.configurations.access_logging import ACCESS_LOGGING
 from objstore.s3.configurations.change_feed import CHANGE_FEED
 from objstore.s3.configurations.cors import CORS
 from objstore.s3.configurations.encryption import ENCRYPTION
@@ -23,6 +24,7 @@ __all__ = ["ADMIN_KINDS", "KINDS", "LOGGED"]
 KINDS: Final[Mapping[str, ConfigurationKind[Any]]] = {
     kind.subresource: kind
     for kind in (
+        ACCESS_LOGGING,
         CORS,
         ENCRYPTION,
         LIFECYCLE,

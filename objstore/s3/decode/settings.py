@@ -1,8 +1,4 @@
-"""Decoders of ACLs and of the bucket configurations that this store does not implement.
-
-A Put of such a configuration is accepted only if it requests the state already in force (s3 rule 6.1). Any other gets an error
-that names the operation.
-"""
+"""Decoders of ACLs and of the bucket configurations that this store does not implement."""
 
 from __future__ import annotations
 
@@ -14,16 +10,15 @@ from objstore.model.errors import (
     MalformedAcl,
     MalformedXml,
     MissingSecurityHeader,
-    NotImplementedByStore,
     UnexpectedContent,
 )
 from objstore.model.names import ObjectKey
 from objstore.s3.acl import FOR_OWNER_OF_BUCKET, GRANT_HEADERS, acl_of
 from objstore.s3.decode import unsupported as refusals
 from objstore.s3.decode.address import bucket_of, document_of, required, version_of
-from objstore.s3.inputs import AclInput, BucketInput, UnsetSettingInput
+from objstore.s3.inputs import AclInput, UnsetSettingInput
 from objstore.s3.request import S3Request
-from objstore.s3.unset import DELETES_OF_NOTHING, UNSET_SETTINGS, UnsetSetting
+from objstore.s3.unset import DELETES_OF_NOTHING, UNSET_SETTINGS
 from objstore.s3.xml import Element
 
 __all__ = ["UNSET_DECODERS", "put_acl"]
@@ -36,21 +31,9 @@ def _unset(request: S3Request, _document: Element | None, *, operation: str) -> 
     return UnsetSettingInput(bucket_of(request), operation)
 
 
-def _put_unset(request: S3Request, document: Element | None, *, row: UnsetSetting) -> BucketInput:
-    """Accept only a document that asks for the state that is in force (s3 rules 6.4.2, 6.4.4)."""
-    if not row.is_in_force(document_of(document, row.root)):
-        raise NotImplementedByStore(
-            f"The operation {row.put} is not implemented by this server.", operation=row.put or ""
-        )
-    return BucketInput(bucket_of(request))
-
-
-UNSET_DECODERS: Final[Mapping[str, Callable[[S3Request, Any], UnsetSettingInput | BucketInput]]] = {
-    **{
-        name: partial(_unset, operation=name)
-        for name in (*(row.get for row in UNSET_SETTINGS), *sorted(DELETES_OF_NOTHING))
-    },
-    **{row.put: partial(_put_unset, row=row) for row in UNSET_SETTINGS if row.put},
+UNSET_DECODERS: Final[Mapping[str, Callable[[S3Request, Any], UnsetSettingInput]]] = {
+    name: partial(_unset, operation=name)
+    for name in (*(row.get for row in UNSET_SETTINGS), *sorted(DELETES_OF_NOTHING))
 }
 """For every operation of `objstore.s3.unset`."""
 

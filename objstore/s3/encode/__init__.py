@@ -85,7 +85,6 @@ ENCODERS: Final[Mapping[str, Encoder]] = {
     "UploadPart": multipart.upload_part,
     "UploadPartCopy": multipart.upload_part_copy,
     **dict.fromkeys((row.get for row in UNSET_SETTINGS), settings.unset_setting),
-    **dict.fromkeys((row.put for row in UNSET_SETTINGS if row.put), objects.done),
     **dict.fromkeys(DELETES_OF_NOTHING, objects.done_without_content),
 }
 """By the name of the operation."""

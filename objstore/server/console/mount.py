@@ -28,6 +28,7 @@ from objstore.console.admin.iam import iam_operations
 from objstore.console.admin.lifecycle import LifecyclePreviews
 from objstore.console.admin.operation import Operation
 from objstore.console.admin.policies import PolicyViews
+from objstore.console.admin.reports import ReportsApi
 from objstore.console.admin.shares import (
     NewShare,
     ShareNamed,
@@ -61,7 +62,7 @@ __all__ = ["mount_console"]
 _COOKIE_KEY: Final = "web console: sessions"
 _STUB_HANDLERS: Final = frozenset(
     {
-        *("get_unset_setting", "delete_unset_setting", "put_unset_setting"),
+        *("get_unset_setting", "delete_unset_setting"),
         "refuse_without_object_lock",
     }
 )
@@ -165,6 +166,7 @@ def _operations(parts: GatewayParts, gateway: Gateway) -> Iterator[Operation]:
     )
     yield LifecyclePreviews(registry, parts.catalog, services.lifecycle).operation()
     yield from ChangeFeedApi(registry, parts.catalog, gateway.feed).operations()
+    yield from ReportsApi(registry, services.access_logs, services.inventories).operations()
     yield from PolicyViews(parts.control, registry, gateway.directory).operations()
     yield from _share_operations(parts, gateway)
     yield from iam_operations(gateway.actions, gateway.directory)

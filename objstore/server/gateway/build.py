@@ -253,6 +253,7 @@ def _pipeline(
     put = "set_bucket_configuration"
     handlers[put] = services.lifecycle.completing(handlers[put])
     handlers[put] = services.notifications.validating(handlers[put])
+    handlers[put] = services.access_logs.checking(handlers[put])
     pipeline = Pipeline(
         edge,
         handlers=handlers,

@@ -20,6 +20,7 @@ from objstore.observability.metrics import Metrics
 from objstore.s3.cors import default_configuration
 from objstore.s3.operations import OPERATIONS
 from objstore.s3.signature.outcome import RegionPolicy
+from objstore.service.access_log import AccessLogTargets
 from objstore.service.acl import AclService
 from objstore.service.attribute_updates import AttributeUpdater
 from objstore.service.bucket_access import BucketAccessService
@@ -31,6 +32,7 @@ from objstore.service.cors import CorsService
 from objstore.service.encryption import DataKeys
 from objstore.service.iam.principals import PrincipalIds
 from objstore.service.ingest import Ingest
+from objstore.service.inventory import InventoryService
 from objstore.service.lifecycle import LifecycleService
 from objstore.service.listing import ListingService
 from objstore.service.merge import MergeService
@@ -103,7 +105,10 @@ class Services:
         )
         self.uploads = MultipartService(catalog, ingest, sources, ids, data_keys)
         self._merges = MergeService(catalog, ingest, ids, data_keys, hash_pool)
+        self.access_logs = AccessLogTargets(registry, control, self.configurations)
+        self.inventories, self.hash_pool = InventoryService(registry, control), hash_pool
         self._all: tuple[object, ...] = (
+            self.inventories,
             self._merges,
             self.buckets,
             BucketAccessService(registry, principals),

@@ -22,25 +22,23 @@ from objstore.s3.operations import (
 
 UNSET = [
     "DeleteBucketAnalyticsConfiguration",
-    *("DeleteBucketIntelligentTieringConfiguration", "DeleteBucketInventoryConfiguration"),
+    "DeleteBucketIntelligentTieringConfiguration",
     "DeleteBucketMetricsConfiguration",
     "DeleteBucketReplication",
     "GetBucketAnalyticsConfiguration",
-    *("GetBucketIntelligentTieringConfiguration", "GetBucketInventoryConfiguration"),
-    *("GetBucketLogging", "GetBucketMetricsConfiguration"),
+    "GetBucketIntelligentTieringConfiguration",
+    "GetBucketMetricsConfiguration",
     "GetBucketReplication",
     *("ListBucketAnalyticsConfigurations", "ListBucketIntelligentTieringConfigurations"),
-    *("ListBucketInventoryConfigurations", "ListBucketMetricsConfigurations"),
+    "ListBucketMetricsConfigurations",
 ]
 """What is answered as by a bucket that nobody configured; one handler for the reads, one for the removals."""
-SHARED = {
-    "PutBucketLogging": "put_unset_setting",
-}
 CONFIGURATIONS = [
     *("DeleteBucketWebsite", "GetBucketWebsite", "PutBucketWebsite"),
     *("GetBucketRequestPayment", "PutBucketRequestPayment"),
     *("GetBucketAccelerateConfiguration", "PutBucketAccelerateConfiguration"),
     *("GetBucketNotificationConfiguration", "PutBucketNotificationConfiguration"),
+    *("GetBucketLogging", "PutBucketLogging"),
     *("DeleteBucketCors", "GetBucketCors", "PutBucketCors"),
     *("DeleteBucketEncryption", "GetBucketEncryption", "PutBucketEncryption"),
     *("GetObjectLockConfiguration", "PutObjectLockConfiguration"),
@@ -53,6 +51,10 @@ CONFIGURATIONS = [
     *("DeletePublicAccessBlock", "GetPublicAccessBlock", "PutPublicAccessBlock"),
 ]
 """Served by the generic handlers of `objstore.s3.configurations`."""
+INVENTORY = {
+    *(f"{verb}BucketInventoryConfiguration" for verb in ("Delete", "Get", "Put")),
+    "ListBucketInventoryConfigurations",
+}
 BUILT = [
     *("DeleteBucketPolicy", "GetBucketPolicy", "GetBucketPolicyStatus", "PutBucketPolicy"),
     *("GetBucketQuota", "PutBucketQuota"),
@@ -133,10 +135,11 @@ def test_nine_rows_catch_everything_without_discriminator() -> None:
 
 def test_what_is_built_has_handler_decoder_and_encoder() -> None:
     """A decoder without a row, or a row without a decoder, is a misspelt name."""
-    names = {*BUILT, *UNSET, *SHARED}
+    names = {*BUILT, *UNSET}
     assert {row.name for row in OPERATIONS if row.handler is not None} == names | {
         *CONFIGURATIONS,
         "ListenBucketNotification",
+        *INVENTORY,
     }
     assert set(DECODERS) == set(ENCODERS) == names
 
@@ -146,8 +149,6 @@ def test_handler_names_are_the_operation_names_in_snake_case() -> None:
     for name in BUILT:
         handler = OPERATIONS_BY_NAME[name].handler or ""
         assert handler.replace("_", "") == name.removesuffix("V2").lower()
-    for name, shared in SHARED.items():
-        assert OPERATIONS_BY_NAME[name].handler == shared
     for name in CONFIGURATIONS:
         verb = "get" if name.startswith("Get") else "set"
         assert OPERATIONS_BY_NAME[name].handler == f"{verb}_bucket_configuration"

@@ -7,10 +7,9 @@ from objstore.model.errors import (
     MalformedAcl,
     MalformedXml,
     MissingSecurityHeader,
-    NotImplementedByStore,
     UnexpectedContent,
 )
-from objstore.s3.inputs import AclInput, BucketInput, UnsetSettingInput
+from objstore.s3.inputs import AclInput, UnsetSettingInput
 
 ACL = (
     '<AccessControlPolicy xmlns="http://s3.amazonaws.com/doc/2006-03-01/"><Owner><ID>me</ID></Owner>'
@@ -24,23 +23,6 @@ def test_an_unset_setting_is_known_by_its_operation(decode):
     """One handler serves them all."""
     for name in ("GetBucketMetricsConfiguration", "DeleteBucketMetricsConfiguration"):
         assert decode(name, key=None) == UnsetSettingInput("bucket", name)
-
-
-IN_FORCE = {
-    "PutBucketLogging": ("<BucketLoggingStatus/>", "<BucketLoggingStatus><LoggingEnabled/></BucketLoggingStatus>"),
-}  # fmt: skip
-
-
-@pytest.mark.parametrize("operation", IN_FORCE)
-def test_only_what_is_in_force_can_be_put(decode, operation):
-    """Whatever asks for more is refused by its name, or it would be lost without a word (s3 rules 6.1, 1.4.5)."""
-    same, more = IN_FORCE[operation]
-    assert decode(operation, key=None, xml=same) == BucketInput("bucket")
-    with pytest.raises(NotImplementedByStore) as caught:
-        decode(operation, key=None, xml=more)
-    assert caught.value.detail == {"operation": operation}
-    with pytest.raises(MalformedXml):
-        decode(operation, key=None, xml="<a/>")
 
 
 def test_a_payer_of_another_name_is_malformed(decode):

@@ -9,7 +9,6 @@ from objstore.s3.unset import EMPTY_DOCUMENTS
 SEEN = {
     "ListBucketAnalyticsConfigurations": {"IsTruncated": False},
     "ListBucketIntelligentTieringConfigurations": {"IsTruncated": False},
-    "ListBucketInventoryConfigurations": {"IsTruncated": False},
     "ListBucketMetricsConfigurations": {"IsTruncated": False},
 }
 

@@ -1,0 +1,190 @@
+"""The access log records of finished requests and lifecycle actions."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from contextlib import suppress
+from typing import Any, Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from objstore.cluster.control.store import ControlStore
+from objstore.metadata.catalog import Catalog
+from objstore.model.errors import ObjstoreError
+from objstore.model.instant import MS_PER_SECOND, Clock, Instant
+from objstore.model.lifecycle_actions import Action
+from objstore.model.names import NULL_VERSION, BucketId
+from objstore.model.objects import BucketRecord, Versioning
+from objstore.s3.access_records import AccessRecord, format_record, operation_name
+from objstore.s3.auth_context import AuthorizationContext
+from objstore.s3.configurations.access_logging import ACCESS_LOGGING
+from objstore.s3.copy_source import parse_source
+from objstore.s3.outputs import DeleteObjectsOutput, ObjectHead, PostObjectOutput
+from objstore.s3.request import S3Request
+from objstore.service.access_log import AccessLogBuffer, AccessLogTargets
+from objstore.service.objects import ObjectStream
+from objstore.service.registry import BUCKETS_AT_ONCE, BucketRegistry
+
+__all__ = ["AccessRecorder", "Served"]
+
+_ACTIONS: Final = {
+    Action.TRANSITION.value: "S3.TRANSITION.OBJECT",
+    Action.ABORT_UPLOAD.value: "S3.DELETE.UPLOAD",
+}
+_STATUSES: Final = {"": 204, "AccessDenied": 403, "NoSuchVersion": 404, "PreconditionFailed": 412}
+"""Of one key of DeleteObjects, by its error code."""
+
+
+class Served(Struct, frozen=True, kw_only=True, gc=False):
+    """A finished request."""
+
+    request: S3Request
+    request_id: str
+    host_id: str
+    peer: str
+    operation: str
+    context: AuthorizationContext | None
+    """None if the request failed before authorization."""
+    output: Any
+    status: int
+    error: str
+    bytes_sent: int
+    seconds: float
+
+
+class AccessRecorder:
+    """Finds the logged buckets that an event concerns, and adds its records to the buffer."""
+
+    def __init__(
+        self,
+        buffer: AccessLogBuffer,
+        targets: AccessLogTargets,
+        *,
+        registry: BucketRegistry,
+        control: ControlStore,
+        catalog: Catalog,
+        clock: Clock,
+    ) -> None:
+        self._buffer = buffer
+        self._targets = targets
+        self._registry = registry
+        self._control = control
+        self._catalog = catalog
+        self._clock = clock
+        self._logged: dict[BucketId, BucketRecord] = {}
+        self._generation = -1
+        self._indexing = asyncio.Lock()
+
+    async def request(self, served: Served) -> None:
+        """Log a request. A copy is also logged in its source bucket."""
+        request, context = served.request, served.context
+        with suppress(ObjstoreError):  # The bucket is gone, or the copy source is malformed.
+            bucket = None if context is None else context.bucket
+            if bucket is None and request.bucket:
+                bucket = await self._registry.find(request.bucket)
+            if bucket is not None and _is_logged(bucket):
+                record = self._record(served)
+                await self._add(bucket, record, *_deleted_keys(record, served.output))
+            if context is not None and context.operation.of_source is not None:
+                name, key, version_id = parse_source(request.headers.get("x-amz-copy-source", ""))
+                if (source := await self._registry.find(name)) is not None and _is_logged(source):
+                    record = self._record(served)
+                    record = _part_of(record, f"{record.operation}_GET", key, version_id)
+                    await self._add(source, record)
+
+    async def lifecycle(self, bucket_id: BucketId, key: bytes, entry_id: str, action: str) -> None:
+        """Log a lifecycle action on a version or an upload."""
+        with suppress(ObjstoreError):
+            if (bucket := await self._find_logged(bucket_id)) is None:
+                return
+            name = _ACTIONS.get(action, "S3.EXPIRE.OBJECT")
+            is_current = action == Action.EXPIRE.value
+            if is_current and await self._catalog.versioning(bucket) is not Versioning.UNSET:
+                name = "S3.CREATE.DELETEMARKER"
+            has_version = action != Action.ABORT_UPLOAD.value and entry_id != NULL_VERSION
+            record = AccessRecord(
+                at=self._clock.now(),
+                operation=name,
+                requester="AmazonS3",
+                request_id=os.urandom(8).hex().upper(),
+                key=key,
+                version_id=entry_id if has_version else None,
+            )
+            await self._add(bucket, record)
+
+    async def _find_logged(self, bucket_id: BucketId) -> BucketRecord | None:
+        """The lifecycle job knows only the IDs of buckets. The index is rebuilt after a change of the control store."""
+        async with self._indexing:
+            if (generation := self._control.generation) != self._generation:
+                found: dict[BucketId, BucketRecord] = {}
+                after = ""
+                while page := await self._registry.list(
+                    prefix="", after=after, limit=BUCKETS_AT_ONCE
+                ):
+                    found |= {bucket.bucket_id: bucket for bucket in page if _is_logged(bucket)}
+                    after = page[-1].name
+                    await asyncio.sleep(0)
+                self._logged, self._generation = found, generation
+            return self._logged.get(bucket_id)
+
+    async def _add(self, bucket: BucketRecord, *records: AccessRecord) -> None:
+        if (logging := await self._targets.saved(bucket)) is not None:
+            for record in records:
+                self._buffer.add(bucket, logging, record.at, format_record(bucket, record))
+
+    def _record(self, served: Served) -> AccessRecord:
+        request, context = served.request, served.context
+        total_ms = round(served.seconds * MS_PER_SECOND)
+        record = AccessRecord(
+            at=Instant(self._clock.now() - total_ms),
+            operation=operation_name(served.operation, request),
+            requester="",
+            request_id=served.request_id,
+            key=request.key,
+            version_id=request.query.get("versionId"),
+            peer=served.peer,
+            request=request,
+            status=served.status,
+            error=served.error,
+            bytes_sent=served.bytes_sent,
+            size=_size(served.output),
+            total_ms=total_ms,
+            host_id=served.host_id,
+        )
+        if context is None or context.caller.identity.is_anonymous:
+            return record
+        caller = context.caller
+        requester = caller.identity.canonical_id if caller.principal.is_account else caller.arn
+        return replace(record, requester=requester, mechanism=context.signed.mechanism)
+
+
+def _is_logged(bucket: BucketRecord) -> bool:
+    return ACCESS_LOGGING.subresource in dict(bucket.configurations)
+
+
+def _size(output: Any) -> int | None:
+    """Return the size of the object or part that a request read or wrote."""
+    if isinstance(output, ObjectStream):
+        output = output.head
+    if isinstance(output, ObjectHead):
+        output = output.version
+    if isinstance(output, PostObjectOutput):
+        output = output.put
+    return getattr(output, "size", None)
+
+
+def _part_of(record: AccessRecord, name: str, key: bytes, version_id: str | None) -> AccessRecord:
+    """Return the record of a further object of a request. It has the same request ID."""
+    changed = replace(record, operation=name, key=key, version_id=version_id)
+    return replace(changed, request=None, bytes_sent=0, total_ms=None)
+
+
+def _deleted_keys(record: AccessRecord, output: Any) -> list[AccessRecord]:
+    records = []
+    for result in output.results if isinstance(output, DeleteObjectsOutput) else ():
+        error = "" if result.error is None else result.error[0]
+        part = _part_of(record, "BATCH.DELETE.OBJECT", result.key, result.version_id)
+        records.append(replace(part, status=_STATUSES.get(error, 0), error=error))
+    return records

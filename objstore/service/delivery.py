@@ -1,0 +1,136 @@
+"""Delivery of the objects that the server writes for a bucket: access logs and inventory reports.
+
+Every delivery is authorized as the AWS service principal, against the present policy of the destination. An explicit Deny stops
+it. Without an Allow, both buckets must have the same owner and the configuration must be *delegated*: saved by a caller that had
+permission to write there. The object then takes the path of PutObject, with its encryption, lock, versioning and quota rules.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from concurrent.futures import Executor
+from typing import Any, Final
+
+from msgspec import Struct
+
+from objstore.model.encryption import EncryptionMode, EncryptionRequest
+from objstore.model.errors import AccessDenied, NoSuchBucket, ObjstoreError
+from objstore.model.instant import Clock, Instant
+from objstore.model.names import ObjectKey
+from objstore.model.objects import BucketRecord, Identity, SystemMetadata
+from objstore.policy.caller import Caller
+from objstore.policy.statement import ANYBODY, Principal, Reach
+from objstore.s3.access import about, decision_on
+from objstore.s3.auth_context import AuthorizationContext
+from objstore.s3.encryption import ALGORITHMS, SSE_HEADER
+from objstore.s3.errors import error_code
+from objstore.s3.inputs import NewObject, PutObjectInput
+from objstore.s3.operations import OPERATIONS_BY_NAME
+from objstore.s3.request import Query, RawRequest, S3Request
+from objstore.service.copying import StoredSource
+from objstore.service.ports import Call
+from objstore.service.reading import one_piece
+from objstore.service.registry import BucketRegistry
+
+__all__ = ["INVENTORY_SERVICE", "LOGGING_SERVICE", "Delivery", "Route", "authorize", "cause_of"]
+
+LOGGING_SERVICE: Final = "logging.s3.amazonaws.com"
+INVENTORY_SERVICE: Final = "s3.amazonaws.com"
+
+
+class Route(Struct, frozen=True):
+    """The source and the destination of a delivery."""
+
+    service: str
+    source: BucketRecord
+    destination: str
+    is_delegated: bool
+    account_id: str | None = None
+    """The account that must own the destination."""
+    sse: EncryptionRequest | None = None
+
+
+class Delivery:
+    """Writes objects through the handler of PutObject."""
+
+    def __init__(
+        self,
+        registry: BucketRegistry,
+        put_object: Callable[[Call, PutObjectInput], Awaitable[Any]],
+        clock: Clock,
+        hash_pool: Executor,
+    ) -> None:
+        self._registry = registry
+        self._put_object = put_object
+        self._clock = clock
+        self._hash_pool = hash_pool
+
+    async def destination(self, route: Route, key: str) -> BucketRecord:
+        """Return the destination bucket if a key may be delivered to it."""
+        bucket = await self._registry.find(route.destination)
+        if bucket is None:
+            raise NoSuchBucket(f"The destination bucket {route.destination} does not exist.")
+        authorize(route, bucket, key, self._clock.now())
+        return bucket
+
+    async def deliver(self, route: Route, key: str, data: bytes, content_type: str) -> None:
+        bucket = await self.destination(route, key)
+        body = StoredSource(one_piece(data), len(data), self._hash_pool)
+        identity = _identity(route.service, bucket)
+        # Object lock asks clients for a checksum. These bytes never crossed a network.
+        call = Call(identity, self._clock.now(), bucket=bucket, body=body, has_content_md5=True)
+        new = NewObject(system=SystemMetadata(content_type), sse=route.sse)
+        await self._put_object(call, PutObjectInput(bucket.name, ObjectKey(key.encode()), new))
+
+
+def authorize(route: Route, bucket: BucketRecord, key: str, now: Instant) -> None:
+    """Raise `AccessDenied`, with the next step, unless the route may write a key to its destination."""
+    is_same_owner = bucket.owner == route.source.owner
+    if route.service == LOGGING_SERVICE and not is_same_owner:
+        raise AccessDenied(f"The bucket {bucket.name} belongs to another account than the source.")
+    if route.account_id not in {None, bucket.owner_account}:
+        raise AccessDenied(f"The bucket {bucket.name} does not belong to {route.account_id}.")
+    decision = decision_on(about(_context(route, bucket, key, now), bucket, None), "s3:putobject")
+    if decision.is_allowed:
+        return
+    if decision.statement is not None:
+        raise AccessDenied(f"The policy of {bucket.name} denies s3:PutObject to {route.service}.")
+    if not (route.is_delegated and is_same_owner):
+        raise AccessDenied(
+            f"Delivery to {bucket.name} is not permitted. Allow s3:PutObject to the service {route.service} in its bucket "
+            "policy. Within one account, you can instead save the configuration as a user who may write there."
+        )
+
+
+def cause_of(error: Exception) -> str:
+    """Describe a failure for the owner of a bucket. As in S3 responses, internal details are left to the server's log."""
+    if isinstance(error, TimeoutError):
+        return "The destination did not respond in time."
+    if not isinstance(error, ObjstoreError):
+        return "InternalError: see the server's log."
+    row = error_code(error)
+    return f"{row.code}: {row.message if row.is_internal else error.message or row.message}"
+
+
+def _identity(service: str, bucket: BucketRecord) -> Identity:
+    """Return an identity whose objects belong to the owner of the bucket."""
+    return Identity(service, service, bucket.owner, bucket.owner_account)
+
+
+def _context(route: Route, bucket: BucketRecord, key: str, now: Instant) -> AuthorizationContext:
+    """Describe a delivery with the condition keys that the bucket policies in AWS's documentation use."""
+    facts = {
+        "aws:sourcearn": (f"arn:aws:s3:::{route.source.name}",),
+        "aws:sourceaccount": (route.source.owner_account,),
+        "aws:principalisawsservice": ("true",),
+    }
+    principal = Principal("", {ANYBODY: Reach.ANYBODY, route.service: Reach.ITSELF})
+    caller = Caller(identity=_identity(route.service, bucket), principal=principal, facts=facts)
+    headers = {"x-amz-acl": "bucket-owner-full-control"}
+    if route.sse is not None and route.sse.mode is not None:
+        headers[SSE_HEADER] = ALGORITHMS[route.sse.mode]
+        if route.sse.mode is EncryptionMode.KMS:
+            headers[f"{SSE_HEADER}-aws-kms-key-id"] = route.sse.key_id
+    raw, name = RawRequest("PUT", b"/", b"", (), "https", "1.3"), ObjectKey(key.encode())
+    request = S3Request(raw, "PUT", bucket.name, name, Query((), {}), headers)
+    return AuthorizationContext(caller, OPERATIONS_BY_NAME["PutObject"], bucket, name, request, now)
