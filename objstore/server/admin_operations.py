@@ -9,6 +9,7 @@ from objstore.console.admin.capacity import capacity_operation
 from objstore.console.admin.clock import clock_operations
 from objstore.console.admin.explain import ExplainAsked, Explainer, Explanation
 from objstore.console.admin.history import history_operation
+from objstore.console.admin.imports import import_operations
 from objstore.console.admin.master_keys import MasterKeysApi
 from objstore.console.admin.operation import Operation
 from objstore.console.admin.restores import RestoreViews
@@ -21,6 +22,7 @@ from objstore.observability.health import Readiness
 from objstore.server.backends.interface import Backend
 from objstore.server.request_path import RequestPath
 from objstore.server.restore import restore_windows
+from objstore.service.imports import ImportReports
 
 __all__ = ["store_operations"]
 
@@ -60,6 +62,7 @@ def store_operations(
     yield from TargetsApi(
         path.gateway.targets, path.gateway.registry, path.parts.clock
     ).operations()
+    yield from import_operations(ImportReports(backend.control), path.parts.clock)
     yield activity_operation(activity)
     yield from clock_operations(guard)
     yield from RestoreViews(

@@ -12,6 +12,7 @@ from objstore.jobs.data_ring import DataRingJob
 from objstore.jobs.drive_gauges import DriveGauges
 from objstore.jobs.gc import GarbageCollector, TrashPurger
 from objstore.jobs.idle_uploads import IdleUploadJob
+from objstore.jobs.import_gauges import ImportGauges
 from objstore.jobs.job import Job
 from objstore.jobs.lifecycle import LifecycleContext, LifecycleJob, lifecycle_gauges
 from objstore.jobs.notifications import NotificationConsumer
@@ -31,6 +32,7 @@ from objstore.server.backends.interface import Backend
 from objstore.server.reports import inventory_job
 from objstore.server.request_path import RequestPath
 from objstore.server.restore import restore_jobs
+from objstore.service.imports import ImportReports
 
 __all__ = ["node_jobs"]
 
@@ -98,6 +100,7 @@ def node_jobs(
         ShareCounterJob(path.gateway.fetches),
         DriveGauges(local.drives),
         RepairGauges(catalog),
+        ImportGauges(ImportReports(control), clock),
         CapacityJob(control, local),
         DataRingJob(control),
         *backend.jobs,
