@@ -269,6 +269,7 @@ NEEDS = {
         "run `make clients-all` (needs micromamba)",
     ),
     "mc": Need("the MinIO client", _why_no_mc, GET_CONDA),
+    "minio": Need("a MinIO server as the source of imports", programs("minio"), GET_CONDA),
     "nats": Need("notifications to NATS", programs("nats-server"), f"{GET} as root"),
     "redis": Need("notifications to Redis", programs("redis-server"), f"{GET} as root"),
     "mqtt": Need("notifications over MQTT", programs("mosquitto"), f"{GET} as root"),

@@ -119,6 +119,7 @@ _ELSEWHERE = {
     "bench": "objstore.cli.bench.command",
     "clock": "objstore.cli.clock",
     "cluster": "objstore.cli.cluster.commands",
+    "import": "objstore.cli.importing",
     "lifecycle": "objstore.cli.admin.lifecycle",
     "master-keys": "objstore.cli.master_keys",
     "pitr": "objstore.cli.admin.pitr",
@@ -141,7 +142,8 @@ class _Commands(click.Group):
     def get_command(self, context: click.Context, name: str) -> click.Command | None:
         """Return the command of a name, None if there is none."""
         if name in _ELSEWHERE and name not in self.commands:
-            self.add_command(getattr(import_module(_ELSEWHERE[name]), name.replace("-", "_")))
+            attribute = "import_" if name == "import" else name.replace("-", "_")
+            self.add_command(getattr(import_module(_ELSEWHERE[name]), attribute))
         return super().get_command(context, name)
 
 

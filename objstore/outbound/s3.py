@@ -380,6 +380,10 @@ def _parse(body: bytes) -> xml.Element | None:
 def _s3_error(response: Response, host: str) -> OutboundError:
     document = _parse(response.body)
     fields = {child.name: child.text for child in document.children} if document else {}
+    if response.body.startswith(b"{"):  # The admin APIs report errors as JSON.
+        with suppress(msgspec.DecodeError, UnicodeError, RecursionError):
+            found = msgspec.json.decode(response.body)
+            fields = {name.capitalize(): str(value) for name, value in found.items()}
     status, code = response.status, fields.get("Code", "")[:100]
     cause = f"{host} responded with {status} {code}".rstrip()
     if message := " ".join(fields.get("Message", "").split())[:300].rstrip("."):

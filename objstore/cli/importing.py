@@ -1,0 +1,296 @@
+"""The command `objstore-node import`."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import sys
+from contextlib import suppress
+from datetime import timedelta
+from pathlib import Path
+from typing import Any, Final
+from urllib.parse import unquote_to_bytes
+
+import click
+
+from objstore.cli.bench.units import parse_duration, parse_size
+from objstore.cli.errors import print_startup_error
+from objstore.cli.output import echo, format_size
+from objstore.clock import SystemClock
+from objstore.importer.options import ImportOptions, Location
+from objstore.importer.report import Report
+from objstore.model.startup import StartupError
+from objstore.outbound.s3 import S3Endpoint
+
+__all__ = ["import_"]
+
+_FILE: Final = click.Path(dir_okay=False, path_type=Path)
+_EXISTING: Final = click.Path(exists=True, dir_okay=False, path_type=Path)
+_LOG_EVERY_TICKS: Final = 10
+_FLAGS: Final = {
+    "--dry-run": "Count what would be copied, and list known obstacles. Change nothing.",
+    "--watch": "Repeat the import until it is interrupted.",
+    "--verify": "Compare both sides instead of copying.",
+    "--deep": "With --verify, also compare bodies, metadata and locks. Otherwise, reread the tags and locks of all versions.",
+    "--overwrite": "Replace or hide what others wrote at the destination, instead of reporting a conflict.",
+    "--no-delete": "Keep imported versions that were deleted at the source.",
+    "--no-configuration": "Copy no bucket configurations besides versioning and the object lock switch.",
+    "--ignore-etags": "Do not treat the source's ETags as MD5 digests.",
+}
+
+
+def _with_flags(command: Any) -> Any:
+    for name, text in reversed(_FLAGS.items()):
+        command = click.option(name, is_flag=True, help=text)(command)
+    return command
+
+
+@click.command("import", short_help="Copy an S3 server, a bucket or a directory into objstore.")
+@click.argument("source")
+@click.option(
+    "--to",
+    required=True,
+    metavar="URL",
+    help="The destination's S3 endpoint, optionally with /BUCKET.",
+)
+@_with_flags
+@click.option(
+    "--iam", type=_EXISTING, help="Also import this file from `mc admin cluster iam export`."
+)
+@click.option(
+    "--include",
+    multiple=True,
+    metavar="PATTERN",
+    help="Only BUCKET/KEY like this, such as 'photos/2026/*'. Repeatable.",
+)
+@click.option(
+    "--bandwidth",
+    default="0",
+    metavar="SIZE",
+    help="Bytes per second, such as 200MB. Default: no limit.",
+)
+@click.option(
+    "--parallel",
+    type=click.IntRange(1, 256),
+    default=16,
+    show_default=True,
+    help="Keys to copy at once.",
+)
+@click.option(
+    "--retries",
+    type=click.IntRange(0),
+    default=6,
+    show_default=True,
+    help="Retries of a request in one pass.",
+)
+@click.option(
+    "--interval",
+    default="5s",
+    show_default=True,
+    metavar="TIME",
+    help="The pause between passes of --watch.",
+)
+@click.option(
+    "--journal", type=_FILE, help="The journal. Default: a file in ~/.local/state/objstore."
+)
+@click.option(
+    "--report", type=_FILE, help="Write all failures and a summary to this file, as JSON lines."
+)
+@click.option(
+    "--source-region", default="us-east-1", show_default=True, help="The region of the source."
+)
+@click.option(
+    "--region", default="us-east-1", show_default=True, help="The region of the destination."
+)
+@click.option(
+    "--ca",
+    type=_EXISTING,
+    multiple=True,
+    help="Also trust the CA certificates in this PEM file. Repeatable.",
+)
+def import_(
+    source: str, to: str, include: tuple[str, ...], report: Path | None, **given: Any
+) -> int:
+    """Copy SOURCE into objstore, with version IDs, dates, tags, locks and bucket configurations.
+
+    SOURCE is a directory, or an S3 endpoint such as http://minio:9000, optionally with /BUCKET or /BUCKET/PREFIX. Run the same
+    command again to resume, or to copy what has changed.
+
+    The source's keys are read from SOURCE_ACCESS_KEY, SOURCE_SECRET_KEY and SOURCE_SESSION_TOKEN. The destination's keys are read
+    from DESTINATION_ACCESS_KEY and DESTINATION_SECRET_KEY, or else OBJSTORE_ROOT_ACCESS_KEY and OBJSTORE_ROOT_SECRET_KEY.
+
+    The exit code is 0 if everything was imported, 1 after failures, 2 if the import cannot start, and 130 if it was interrupted.
+    """
+    options = _options(source, to, given)
+    display = _Display(options)
+    results = display.report = Report(report, include, display.show)
+    try:
+        _run(options, display)
+    except StartupError as error:
+        return print_startup_error(error, "objstore-node cannot import:")
+    except OSError as error:
+        raise click.ClickException(
+            f"cannot write {error.filename or 'the report'}: {error.strerror}"
+        ) from error
+    display.summarize(has_file=report is not None)
+    return {"finished": 0, "failed": 1}.get(results.state, 130)
+
+
+def _run(options: ImportOptions, display: _Display) -> None:
+    import uvloop  # noqa: PLC0415 - `--help` needs neither import
+
+    from objstore.importer.run import run_import  # noqa: PLC0415 - see above
+
+    async def main() -> None:
+        task = asyncio.current_task()
+        for number in (signal.SIGINT, signal.SIGTERM) if task else ():
+            asyncio.get_running_loop().add_signal_handler(number, task.cancel)  # type: ignore[union-attr] # checked above
+        with suppress(asyncio.CancelledError):
+            await run_import(options, display.report, SystemClock(), display.tick)
+
+    uvloop.run(main())
+
+
+def _options(source: str, to: str, given: dict[str, Any]) -> ImportOptions:
+    if given["verify"] and (given["watch"] or given["dry_run"] or given["iam"]):
+        raise click.UsageError("--verify cannot be combined with --watch, --dry-run or --iam")
+    if given["watch"] and given["dry_run"]:
+        raise click.UsageError("--watch cannot be combined with --dry-run")
+    try:
+        given["bandwidth"] = parse_size(given["bandwidth"].removesuffix("/s"))
+        given["interval"] = parse_duration(given["interval"])
+    except ValueError as error:
+        raise click.UsageError(str(error)) from error
+    ca_pem = "\n".join(_pem(path) for path in given.pop("ca"))
+    side = "DESTINATION" if os.environ.get("DESTINATION_ACCESS_KEY") else "OBJSTORE_ROOT"
+    destination = _location(to, side, given.pop("region"), ca_pem)
+    if not destination.endpoint.access_key:
+        raise click.UsageError(
+            "set DESTINATION_ACCESS_KEY and DESTINATION_SECRET_KEY to the destination's root keys"
+        )
+    region = given.pop("source_region")
+    if "://" not in source:
+        return ImportOptions(
+            source=_directory(source, destination), destination=_as_folder(destination), **given
+        )
+    origin = _location(source, "SOURCE", region, ca_pem)
+    if destination.prefix or (destination.bucket and not origin.bucket):
+        raise click.UsageError(
+            "objects keep their keys, so --to can only name a bucket, and only if SOURCE names one"
+        )
+    if origin.endpoint.url == destination.endpoint.url and destination.bucket in (
+        "",
+        origin.bucket,
+    ):
+        raise click.UsageError("SOURCE and --to are the same")
+    return ImportOptions(source=origin, destination=destination, **given)
+
+
+def _pem(path: Path) -> str:
+    content = path.read_bytes()
+    is_utf16 = content[:2] in (b"\xff\xfe", b"\xfe\xff")
+    return content.decode("utf-16" if is_utf16 else "ascii", errors="ignore")
+
+
+def _directory(source: str, destination: Location) -> Path:
+    if not source or not Path(source).is_dir():
+        raise click.UsageError("SOURCE must be a directory, or a URL such as http://minio:9000")
+    if (Path(source) / ".minio.sys").exists():
+        raise click.UsageError(
+            "this directory has MinIO's own data format; start MinIO on it, and import from its URL"
+        )
+    if not destination.bucket:
+        raise click.UsageError("name the bucket for the directory: --to URL/BUCKET")
+    return Path(source).resolve()
+
+
+def _as_folder(location: Location) -> Location:
+    prefix = location.prefix.removesuffix(b"/")
+    return Location(location.endpoint, location.bucket, prefix and prefix + b"/")
+
+
+def _location(url: str, side: str, region: str, ca_pem: str) -> Location:
+    scheme, _, rest = url.partition("://")
+    host, _, path = rest.partition("/")
+    if scheme not in ("http", "https") or "@" in host:
+        raise click.UsageError(
+            "a URL must look like https://HOST[:PORT][/BUCKET]; keys are read from the environment"
+        )
+    access_key, secret_key, token = (
+        os.environ.get(f"{side}_{name}", "").strip()
+        for name in ("ACCESS_KEY", "SECRET_KEY", "SESSION_TOKEN")
+    )
+    if bool(access_key) != bool(secret_key):
+        raise click.UsageError(f"set both {side}_ACCESS_KEY and {side}_SECRET_KEY")
+    bucket, _, prefix = path.partition("/")
+    if not bucket.isascii():
+        raise click.UsageError("a bucket name can have only ASCII characters")
+    endpoint = S3Endpoint(f"{scheme}://{host}", access_key, secret_key, region, token, ca_pem)
+    return Location(endpoint, bucket, unquote_to_bytes(os.fsencode(prefix)))
+
+
+class _Display:
+    """Progress on standard error: one line that is rewritten on a terminal, and otherwise a line every 10 seconds."""
+
+    report: Report
+
+    def __init__(self, options: ImportOptions) -> None:
+        self._options = options
+        self._is_terminal = sys.stderr.isatty()
+        self._ticks = 0
+
+    def show(self, line: str) -> None:
+        self._clear()
+        echo(line, err=True)
+
+    def tick(self) -> None:
+        self._ticks += 1
+        if self._is_terminal:
+            self._clear()
+            width = os.get_terminal_size(sys.stderr.fileno()).columns or 80
+            line = self._line()[: width - 1]
+            click.echo("".join(filter(str.isprintable, line)), err=True, nl=False)
+        elif self._ticks % _LOG_EVERY_TICKS == 0:
+            self.show(self._line())
+
+    def summarize(self, *, has_file: bool) -> None:
+        self._clear()
+        options, report, progress = self._options, self.report, self.report.progress
+        copied = f"{progress.versions_copied:,} versions ({format_size(progress.bytes_copied)})"
+        if options.verify:
+            echo(f"Verified {report.verified:,} versions.")
+        elif options.dry_run:
+            rate = options.bandwidth or 100_000_000
+            duration = timedelta(seconds=progress.bytes_copied // rate)
+            echo(f"Would copy {copied} and delete {progress.deleted:,}.")
+            echo(f"At {format_size(rate, is_decimal=True)}/s, the bodies take {duration}.")
+        else:
+            echo(f"Copied {copied}, updated {report.updated:,}, deleted {progress.deleted:,}.")
+        if report.size_only:
+            echo(
+                f"The source has no digest for {report.size_only:,} of them. Compare their bodies with --verify --deep."
+            )
+        if progress.failed or report.warnings:
+            more = "" if has_file else " --report FILE lists all of them."
+            echo(f"Failures: {progress.failed:,}. Warnings: {report.warnings:,}.{more}")
+        if report.state not in ("finished", "failed"):
+            echo("Interrupted. Run the same command to resume.")
+
+    def _line(self) -> str:
+        report, progress = self.report, self.report.progress
+        done = report.verified if self._options.verify else progress.versions_copied
+        left = f"{progress.versions_left:,} left ({format_size(progress.bytes_left)})"
+        parts = [f"{report.state}: {done:,} versions", left if progress.is_listed else "listing"]
+        parts.append(f"{format_size(progress.bytes_per_second)}/s")
+        if progress.lag_seconds is not None:
+            parts.append(f"{progress.lag_seconds} s behind")
+        if progress.failed:
+            parts.append(f"{progress.failed:,} failed")
+        if progress.error:
+            parts.append(f"retrying: {progress.error}")
+        return ", ".join(parts)
+
+    def _clear(self) -> None:
+        if self._is_terminal:
+            click.echo("\r\x1b[K", err=True, nl=False)

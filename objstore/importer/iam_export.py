@@ -1,0 +1,88 @@
+"""The ZIP file of `mc admin cluster iam export`."""
+
+from __future__ import annotations
+
+import zipfile
+import zlib
+from pathlib import Path
+from typing import Any, BinaryIO, Final
+
+import msgspec
+
+from objstore.model.startup import StartupError
+
+__all__ = ["IamExport", "ServiceAccount", "read_export"]
+
+_MEMBER_BYTES_MAX: Final = 64 * 1024 * 1024
+
+
+class _User(msgspec.Struct, rename="camel"):
+    secret_key: str
+    status: str = "enabled"
+
+
+class _Group(msgspec.Struct):
+    members: list[str] | None = None
+    status: str = "enabled"
+
+
+class _Mapping(msgspec.Struct):
+    policy: str = ""
+
+    @property
+    def names(self) -> list[str]:
+        return [name.strip() for name in self.policy.split(",") if name.strip()]
+
+
+class ServiceAccount(msgspec.Struct, rename="camel"):
+    """An access key that acts for its parent user."""
+
+    parent: str
+    secret_key: str
+    session_policy: dict[str, Any] | None = None
+    status: str = "on"
+    name: str = ""
+    description: str = ""
+    expiration: str | None = None
+
+
+class IamExport(msgspec.Struct):
+    """Each field is the JSON file of that name."""
+
+    policies: dict[str, dict[str, Any]] = {}
+    users: dict[str, _User] = {}
+    groups: dict[str, _Group] = {}
+    svcaccts: dict[str, ServiceAccount] = {}
+    user_mappings: dict[str, _Mapping] = {}
+    group_mappings: dict[str, _Mapping] = {}
+    stsuser_mappings: dict[str, _Mapping] = {}
+
+
+def read_export(file: Path | BinaryIO) -> IamExport:
+    """Raises `StartupError` if the file is not such an export."""
+    documents = {}
+    try:
+        with zipfile.ZipFile(file) as archive:
+            for member in archive.namelist():
+                name = member.rpartition("/")[2].removesuffix(".json")
+                if name in IamExport.__struct_fields__:
+                    with archive.open(member) as content:
+                        text = content.read(_MEMBER_BYTES_MAX).decode("utf-8-sig")
+                    documents[name] = msgspec.json.decode(text) or {}
+        if documents:
+            return msgspec.convert(documents, IamExport)
+        cause = "it has no iam-assets/users.json"
+    except (
+        OSError,
+        EOFError,
+        ValueError,
+        RuntimeError,
+        zipfile.BadZipFile,
+        zlib.error,
+        msgspec.MsgspecError,
+    ) as error:
+        cause = str(error)
+    raise StartupError(
+        f"the IAM export cannot be read: {cause}",
+        next_step="pass the ZIP file that `mc admin cluster iam export ALIAS` writes",
+    )

@@ -1,0 +1,66 @@
+"""The options of an import."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+from dataclasses import dataclass
+from pathlib import Path
+
+from objstore.outbound.s3 import S3Endpoint
+
+__all__ = ["ImportOptions", "Location"]
+
+
+@dataclass(frozen=True, slots=True)
+class Location:
+    """A whole server, a bucket, or a prefix in a bucket."""
+
+    endpoint: S3Endpoint
+    bucket: str = ""
+    prefix: bytes = b""
+
+    def __str__(self) -> str:
+        prefix = self.prefix.decode(errors="replace")
+        return "/".join(filter(None, (self.endpoint.url, self.bucket, prefix)))
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ImportOptions:
+    """See the help of `objstore-node import`."""
+
+    source: Location | Path
+    destination: Location
+    journal: Path | None = None
+    iam: Path | None = None
+    parallel: int = 16
+    retries: int = 6
+    bandwidth: int = 0
+    interval: float = 5.0
+    dry_run: bool = False
+    watch: bool = False
+    verify: bool = False
+    deep: bool = False
+    overwrite: bool = False
+    no_delete: bool = False
+    no_configuration: bool = False
+    ignore_etags: bool = False
+
+    @property
+    def source_name(self) -> str:
+        return str(self.source).encode(errors="backslashreplace").decode()
+
+    @property
+    def subject(self) -> str:
+        return f"{self.source_name} -> {self.destination}"
+
+    @property
+    def import_id(self) -> str:
+        return hashlib.sha256(self.subject.encode()).hexdigest()[:16]
+
+    @property
+    def journal_path(self) -> Path:
+        if self.journal is not None:
+            return self.journal
+        state = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state")
+        return state / "objstore" / f"import-{self.import_id}.db"

@@ -1,0 +1,198 @@
+"""Read access to one bucket of an S3 server: the source of an import, or its destination."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping
+from contextlib import aclosing, asynccontextmanager
+from functools import partial
+from typing import Final
+
+from objstore.importer.listing import (
+    ARCHIVED,
+    CUSTOMER_KEY,
+    Page,
+    etag_of,
+    lock_of,
+    parse_page,
+    tags_of,
+)
+from objstore.importer.records import Attributes, Content, ItemError, Piece, Version
+from objstore.importer.retry import Retry
+from objstore.model.limits import MIB
+from objstore.outbound.errors import OutboundError
+from objstore.outbound.s3 import Query, S3Client
+from objstore.s3.dates import parse_http_date
+
+__all__ = ["UNSUPPORTED", "RemoteBucket"]
+
+UNSUPPORTED: Final = (400, 405, 501)
+"""The statuses with which servers reject an API that they lack."""
+
+_MISSING: Final = ("NoSuchKey", "NoSuchVersion")
+_CHANGED: Final = "it changed at the source after it was listed; the next pass imports the change"
+
+
+class RemoteBucket:
+    """Implements `Source`. Only the listing retries by itself."""
+
+    def __init__(self, client: S3Client, name: str, prefix: bytes, retry: Retry) -> None:
+        self.client = client
+        self.name = name
+        self.prefix = prefix
+        self.versioning: str | None = None
+        """`Enabled`, `Suspended`, empty if it was never enabled, or None if that is unknown."""
+        self.is_locked = True
+        """False if the bucket is known to have no object lock."""
+        self.lists_attributes = False
+        self.lists_versions = True
+        self.listed_at = 0
+        """The server's time in milliseconds at the first page of the last listing, rounded down."""
+        self._retry = retry
+
+    async def pages(self) -> AsyncGenerator[list[Version], None]:
+        self.lists_versions = self.lists_attributes = True
+        self.listed_at = 0
+        base: dict[str, str | bytes] = {"prefix": self.prefix, "versions": ""}
+        try:
+            page = await self._retry(partial(self._page, base))
+        except OutboundError as error:
+            if self.versioning or error.status not in (*UNSUPPORTED, 403):
+                raise
+            self.lists_versions = False
+            base = {"prefix": self.prefix, "list-type": "2"}
+            page = await self._retry(partial(self._page, base))
+        async for versions in self._following(base, page):
+            if any(not one.is_marker and None in (one.tags, one.lock) for one in versions):
+                self.lists_attributes = False
+            yield versions
+
+    async def history(self, key: bytes) -> list[Version]:
+        """Return the versions of one key at a server that lists keys in order."""
+        base: Query = {"prefix": key, "versions": "", "max-keys": "100"}
+        found: list[Version] = []
+        first = await self._retry(partial(self._page, base))
+        async with aclosing(self._following(base, first)) as pages:
+            async for versions in pages:
+                found += [version for version in versions if version.key == key]
+                if versions and versions[-1].key != key:
+                    break
+        return found
+
+    @asynccontextmanager
+    async def open(self, version: Version, piece: Piece | None = None) -> AsyncIterator[Content]:
+        query, headers, size = self.selector(version), {}, None
+        if piece is None:
+            headers["x-amz-checksum-mode"], size = "ENABLED", version.size
+        elif piece.size is None:
+            query["partNumber"] = str(piece.number)
+        else:
+            size = piece.size
+            headers["range"] = f"bytes={piece.start}-{piece.start + size - 1}"
+        is_open = False
+        try:
+            async with self.client.download(
+                self.name, version.key, query=query, headers=headers
+            ) as download:
+                is_open = True
+                _require_same(version, download.headers)
+                length = download.headers.get("content-length", str(size))
+                if not length.isdecimal() or size not in (None, int(length)):
+                    raise ItemError(f"the source sent {length} bytes instead of {size}")
+                yield Content(download.headers, int(length), download.chunks())
+        except OutboundError as error:
+            if is_open:
+                raise
+            raise _explained(error) from None
+
+    async def describe(self, version: Version) -> tuple[Mapping[str, str], int]:
+        count = int(version.etag.partition("-")[2] or 0)
+        try:
+            headers = await self._head(version, {"partNumber": "1"} if count else {})
+        except OutboundError as error:
+            if error.retryable:
+                raise
+            # A GET tells the reason, and also works without support for part numbers.
+            async with self.open(version) as content:
+                return content.headers, 0
+        _require_same(version, headers)
+        length = headers.get("content-length", "")
+        is_valid = count == 1 or (length.isdecimal() and 5 * MIB <= int(length) < version.size)
+        has_parts = is_valid and headers.get("x-amz-mp-parts-count") == str(count)
+        return headers, count if has_parts else 0
+
+    async def tags(self, version: Version) -> str:
+        query = {**self.selector(version), "tagging": ""}
+        try:
+            response = await self.client.request("GET", self.name, version.key, query=query)
+        except OutboundError as error:
+            if error.status in (405, 501):
+                return ""
+            raise _explained(error) from None
+        found = [tag for tags in response.document("Tagging").children for tag in tags.children]
+        pairs = [{child.name: child.text for child in tag.children} for tag in found]
+        return tags_of((pair.get("Key", ""), pair.get("Value", "")) for pair in pairs)
+
+    async def attributes(self, version: Version) -> Attributes:
+        lock = lock_of(await self._head(version, {})) if self.is_locked else ""
+        return Attributes(await self.tags(version), lock)
+
+    async def is_deleted(self, version: Version) -> bool:
+        query, first_byte = self.selector(version), {"range": "bytes=0-0"}
+        try:
+            async with self.client.download(
+                self.name, version.key, query=query, headers=first_byte
+            ):
+                return False
+        except OutboundError as error:
+            if error.retryable:
+                raise
+            return error.status == 404 and error.code in _MISSING
+
+    def selector(self, version: Version) -> dict[str, str]:
+        """Return the query that addresses a version."""
+        is_plain = version.source_id == "null" and (
+            self.versioning == "" or not self.lists_versions
+        )
+        return {} if is_plain else {"versionId": version.source_id}
+
+    async def _head(self, version: Version, query: Query) -> dict[str, str]:
+        query = {**self.selector(version), **query}
+        return (await self.client.request("HEAD", self.name, version.key, query=query)).headers
+
+    async def _following(self, base: Query, page: Page) -> AsyncGenerator[list[Version], None]:
+        yield page.versions
+        while page.following:
+            marker = page.following
+            page = await self._retry(partial(self._page, {**base, **marker}))
+            if page.following == marker:
+                raise OutboundError("the listing repeats the same page", retryable=True)
+            yield page.versions
+
+    async def _page(self, query: Query) -> Page:
+        # `metadata` is an extension of MinIO and objstore. Other servers ignore it.
+        query = {**query, "encoding-type": "url", "metadata": "true"}
+        response = await self.client.request("GET", self.name, query=query)
+        if "versions" in query and b"<ListBucketResult" in response.body[:200]:
+            raise OutboundError("the server cannot list versions", retryable=False, status=501)
+        document = response.document(
+            "ListVersionsResult" if "versions" in query else "ListBucketResult"
+        )
+        if not self.listed_at:
+            self.listed_at = 1000 * (parse_http_date(response.headers.get("date", "")) or 0)
+        is_minio = response.headers.get("server", "").startswith("MinIO")
+        return parse_page(document, has_locks=is_minio or not self.is_locked)
+
+
+def _require_same(version: Version, headers: Mapping[str, str]) -> None:
+    if etag_of(headers.get("etag", "")) != version.etag:
+        raise ItemError(_CHANGED if not version.obstacle else version.obstacle)
+
+
+def _explained(error: OutboundError) -> Exception:
+    if error.code in _MISSING:
+        return ItemError("the source lists it, but no longer has it; the next pass checks again")
+    if error.code == "InvalidObjectState":
+        return ItemError(ARCHIVED)
+    if error.status == 400 and "encrypt" in str(error).lower():
+        return ItemError(f"{CUSTOMER_KEY} ({error})")
+    return error

@@ -1,0 +1,118 @@
+"""The results of an import: counters, failures and warnings, and the report file."""
+
+from __future__ import annotations
+
+import fnmatch
+import re
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import BinaryIO
+
+import msgspec
+
+from objstore.model.import_progress import (
+    FAILURES_MAX,
+    TEXT_MAX,
+    ImportFailure,
+    ImportProgress,
+    ImportState,
+)
+
+__all__ = ["Report"]
+
+
+class Report:
+    """Collects what happens to the included keys. Memory is bounded: only the file has all failures.
+
+    `patterns` are shell patterns for `BUCKET/KEY`. `show` prints one line.
+    """
+
+    def __init__(
+        self, path: Path | None, patterns: Sequence[str], show: Callable[[str], None]
+    ) -> None:
+        self.progress = ImportProgress()
+        self.state: ImportState = "copying"
+        self.warnings = 0
+        self.updated = 0
+        """Versions whose tags or lock were changed."""
+        self.verified = 0
+        self.size_only = 0
+        """Copied versions for which the source had no digest."""
+        self.show = show
+        self._path = path
+        self._file: BinaryIO | None = None
+        self._shown: set[str] = set()
+        self._shown_before: set[str] = set()
+        self._patterns = patterns
+        self._included = re.compile("|".join(map(fnmatch.translate, patterns)))
+
+    def includes(self, bucket: str, key: bytes) -> bool:
+        return not self._patterns or bool(self._included.match(f"{bucket}/{_text(key)}"))
+
+    def includes_bucket(self, bucket: str) -> bool:
+        heads = [pattern.partition("/")[0] for pattern in self._patterns]
+        return not heads or any(
+            fnmatch.fnmatchcase(bucket, head) or head.startswith("*") for head in heads
+        )
+
+    @contextmanager
+    def new_pass(self) -> Iterator[None]:
+        """Count failures from zero. The report file is replaced when the pass ends, for whatever reason."""
+        self.progress.failed, self.progress.failures, self.warnings = 0, [], 0
+        self._shown_before, self._shown = self._shown, set()
+        if self._path is None:
+            yield
+            return
+        unfinished = self._path.with_name(f"{self._path.name}.partial")
+        with unfinished.open("wb") as file:
+            self._file = file
+            try:
+                yield
+            finally:
+                summary = msgspec.structs.asdict(self.progress)
+                del summary["failures"]
+                more = {
+                    "updated": self.updated,
+                    "verified": self.verified,
+                    "size_only": self.size_only,
+                }
+                self._write({"type": "summary", **summary, **more, "warnings": self.warnings})
+                file.flush()
+                self._file = None
+                unfinished.replace(self._path)
+
+    def fail(self, bucket: str, key: bytes, reason: str, version_id: str = "") -> None:
+        texts = (text[:TEXT_MAX] for text in (bucket, _text(key), version_id, _valid(reason)))
+        failure = ImportFailure(*texts)
+        self.progress.failed += 1
+        if self.progress.failed <= FAILURES_MAX:
+            self.progress.failures.append(failure)
+        self._note("failure", failure, self.progress.failed)
+
+    def warn(self, bucket: str, key: bytes, reason: str) -> None:
+        self.warnings += 1
+        self._note("warning", ImportFailure(bucket, _text(key), "", _valid(reason)), self.warnings)
+
+    def _note(self, kind: str, item: ImportFailure, number: int) -> None:
+        self._write({"type": kind, **msgspec.structs.asdict(item)})
+        if number > FAILURES_MAX:
+            return
+        name = "/".join(filter(None, (item.bucket, item.key)))
+        version = f" (version {item.version_id})" if item.version_id not in ("", "null") else ""
+        line = f"{kind}: {name}{version}: {item.reason}" if name else f"{kind}: {item.reason}"
+        self._shown.add(line)
+        if line not in self._shown_before:
+            self.show(line)
+
+    def _write(self, record: dict[str, object]) -> None:
+        if self._file is not None:
+            self._file.write(msgspec.json.encode(record) + b"\n")
+
+
+def _text(key: bytes) -> str:
+    return key.decode(errors="backslashreplace")
+
+
+def _valid(text: str) -> str:
+    return text.encode(errors="backslashreplace").decode()

@@ -1,0 +1,266 @@
+"""The importer's main loop: passes over all buckets, and progress reports to the destination."""
+
+from __future__ import annotations
+
+import asyncio
+import tempfile
+from collections.abc import Awaitable, Callable
+from contextlib import AsyncExitStack, suppress
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from objstore.importer.bucket_pass import BucketPass, Context
+from objstore.importer.directory import DirectorySource
+from objstore.importer.iam import IamImport
+from objstore.importer.iam_export import read_export
+from objstore.importer.journal import open_journal
+from objstore.importer.options import ImportOptions, Location
+from objstore.importer.records import ItemError, Source
+from objstore.importer.remote import RemoteBucket
+from objstore.importer.report import Report
+from objstore.importer.retry import Retry, Throttle, is_outage
+from objstore.importer.transfer import PARTS_AT_ONCE
+from objstore.model.import_progress import TEXT_MAX
+from objstore.model.instant import Clock
+from objstore.model.startup import StartupError
+from objstore.outbound.errors import OutboundError
+from objstore.outbound.s3 import S3Client
+from objstore.tasks import background
+
+__all__ = ["run_import"]
+
+_PUBLISH_EVERY_S: Final = 5.0
+_RECHECK_FACTOR: Final = 10
+"""A watch spends at most a tenth of its time on reading attributes that the source does not list."""
+
+
+async def run_import(
+    options: ImportOptions, report: Report, clock: Clock, tick: Callable[[], None]
+) -> None:
+    """Import until done, or with `watch` until cancelled. `tick` is called every second.
+
+    The outcome is in `report`. Raises `StartupError` if the import cannot start.
+    """
+    export = read_export(options.iam) if options.iam else None
+    retry = Retry(options.retries, report.progress)
+    async with AsyncExitStack() as stack:
+
+        async def connect(location: Location) -> S3Client:
+            connections = 2 * options.parallel * PARTS_AT_ONCE
+            return await stack.enter_async_context(
+                S3Client(location.endpoint, clock, connections=connections)
+            )
+
+        try:
+            source = await connect(options.source) if isinstance(options.source, Location) else None
+            destination = await connect(options.destination)
+            await _require_objstore(destination, Retry(min(options.retries, 2), report.progress))
+        except OutboundError as error:
+            raise StartupError(
+                str(error), next_step="check SOURCE, --to and the destination's keys"
+            ) from error
+        path = options.journal_path
+        if (options.dry_run or options.verify) and not path.exists():
+            path = Path(stack.enter_context(tempfile.TemporaryDirectory())) / "journal.db"
+        journal = stack.enter_context(open_journal(path, options.subject))
+        context = Context(
+            options, journal, report, retry, Throttle(options.bandwidth, clock), clock
+        )
+        iam = export and IamImport(context, destination, export)
+        await _Importer(context, source, destination, iam).run(tick)
+
+
+async def _require_objstore(client: S3Client, retry: Retry) -> None:
+    """Another server would ignore the merge headers, and so store duplicates with new IDs."""
+    body = b""
+    try:
+        body = (await retry(partial(client.request, "GET", "_", b"api/v1/openapi.json"))).body
+    except OutboundError as error:
+        if error.status not in (400, 404, 405, 501):
+            raise
+    if b'"/imports"' not in body:
+        raise StartupError(
+            f"{client.host} is not the S3 endpoint of an objstore release that supports imports",
+            next_step="correct --to, or upgrade the destination",
+        )
+
+
+class _Importer:
+    def __init__(
+        self,
+        context: Context,
+        source: S3Client | None,
+        destination: S3Client,
+        iam: IamImport | None,
+    ) -> None:
+        self._context = context
+        self._options, self._report, self._clock = context.options, context.report, context.clock
+        self._source, self._destination, self._iam = source, destination, iam
+        self._settled: set[str] = set()
+        """Buckets that have had a complete pass, after which few keys need work."""
+        self._complete_at_s: float | None = None
+
+    async def run(self, tick: Callable[[], None]) -> None:
+        report = self._report
+        report.state = "verifying" if self._options.verify else "copying"
+        try:
+            async with background(partial(self._measure, tick), self._keep_publishing):
+                await self._passes()
+            report.state = "failed" if report.progress.failed else "finished"
+        finally:
+            if report.state not in ("failed", "finished"):
+                report.state = "stopped"
+            report.progress.bytes_per_second = 0
+            await self._publish()
+
+    async def _passes(self) -> None:
+        options, recheck_at_s = self._options, None
+        while True:
+            started_s = self._clock.monotonic_s()
+            recheck = options.deep if recheck_at_s is None else started_s >= recheck_at_s
+            with self._report.new_pass():
+                try:
+                    if await self._pass(recheck=recheck):
+                        self._complete_at_s = started_s
+                    self._report.progress.error = ""
+                except OutboundError as error:
+                    self._report.progress.error = str(error)[:TEXT_MAX]
+                    self._report.fail("", b"", f"the pass ended early: {error}")
+            if not options.watch:
+                return
+            now_s = self._clock.monotonic_s()
+            if recheck or recheck_at_s is None:
+                recheck_at_s = now_s + _RECHECK_FACTOR * max(now_s - started_s, options.interval)
+            if self._complete_at_s is not None:
+                self._report.state = "watching"
+            await asyncio.sleep(options.interval)
+
+    async def _pass(self, *, recheck: bool) -> bool:
+        """Return whether every bucket was listed completely and processed."""
+        context, progress = self._context, self._report.progress
+        context.journal.clear_listings()
+        if not self._options.dry_run and not self._options.verify:
+            await self._abort_uploads()
+        if self._iam is not None and await self._iam.run():
+            self._iam = None
+        passes = [
+            BucketPass(
+                context,
+                source,
+                target,
+                has_snapshot=target.name not in self._settled,
+                recheck=recheck,
+            )
+            for source, target in await self._buckets()
+        ]
+        scanned = [one for one in passes if await self._attempt(one, one.scan)]
+        progress.versions_left, progress.bytes_left = context.journal.backlog()
+        progress.is_listed = True
+        done = [
+            one.name for one in scanned if await self._attempt(one, one.run) and one.is_complete
+        ]
+        self._settled = set(done)
+        return len(done) == len(passes)
+
+    async def _attempt(self, bucket: BucketPass, action: Callable[[], Awaitable[None]]) -> bool:
+        try:
+            await action()
+        except (OutboundError, ItemError) as error:
+            if is_outage(error) and not await self._are_reachable():
+                raise
+            self._report.fail(bucket.name, b"", str(error))
+            return False
+        return True
+
+    async def _are_reachable(self) -> bool:
+        """Return whether both servers respond, so that one broken bucket does not hold up the others."""
+        for client in filter(None, (self._source, self._destination)):
+            try:
+                await client.request("GET")
+            except OutboundError as error:
+                if is_outage(error):
+                    return False
+        return True
+
+    async def _buckets(self) -> list[tuple[Source, RemoteBucket]]:
+        source, to, retry = self._options.source, self._options.destination, self._context.retry
+        if isinstance(source, Path) or self._source is None:
+            journal = self._options.journal_path
+            directory = DirectorySource(
+                Path(str(source)), to.bucket, to.prefix, self._report, journal
+            )
+            return [(directory, RemoteBucket(self._destination, to.bucket, to.prefix, retry))]
+        names = [source.bucket] if source.bucket else await _bucket_names(self._source, retry)
+        included = list(filter(self._report.includes_bucket, names))
+        if not included:
+            self._report.warn("", b"", "the source has no bucket that matches")
+        return [
+            (
+                RemoteBucket(self._source, name, source.prefix, retry),
+                RemoteBucket(self._destination, to.bucket or name, source.prefix, retry),
+            )
+            for name in included
+        ]
+
+    async def _abort_uploads(self) -> None:
+        journal = self._context.journal
+        for bucket, key, upload_id in journal.uploads():
+            try:
+                await self._destination.abort_upload(bucket, key, upload_id)
+            except OutboundError as error:
+                if error.status != 404:
+                    continue
+            journal.remove_upload(upload_id)
+
+    async def _measure(self, tick: Callable[[], None]) -> None:
+        progress, throttle = self._report.progress, self._context.throttle
+        while True:
+            total, before_s = throttle.total, self._clock.monotonic_s()
+            await asyncio.sleep(1)
+            now_s = self._clock.monotonic_s()
+            rate = (throttle.total - total) / (now_s - before_s)
+            progress.bytes_per_second = int((rate + 3 * (progress.bytes_per_second or rate)) / 4)
+            if self._complete_at_s is not None:
+                progress.lag_seconds = int(now_s - self._complete_at_s)
+            self._context.journal.commit()
+            tick()
+
+    async def _keep_publishing(self) -> None:
+        while True:
+            await self._publish()
+            await asyncio.sleep(_PUBLISH_EVERY_S)
+
+    async def _publish(self) -> None:
+        options, report = self._options, self._report
+        if options.dry_run:
+            return
+        source = options.source_name[:TEXT_MAX]
+        body = msgspec.json.encode(
+            {"source": source, "state": report.state, "progress": report.progress}
+        )
+        path, headers = f"api/v1/imports/{options.import_id}", {"content-type": "application/json"}
+        with suppress(OutboundError, TimeoutError):  # The import does not depend on its report.
+            async with asyncio.timeout(_PUBLISH_EVERY_S):
+                await self._destination.request(
+                    "PUT", "_", path.encode(), headers=headers, body=body
+                )
+
+
+async def _bucket_names(client: S3Client, retry: Retry) -> list[str]:
+    async def page(token: str) -> tuple[list[str], str]:
+        response = await client.request("GET", query={"continuation-token": token} if token else {})
+        fields = {one.name: one for one in response.document("ListAllMyBucketsResult").children}
+        buckets = fields["Buckets"].children if "Buckets" in fields else ()
+        found = [one.text for bucket in buckets for one in bucket.children_named("Name")]
+        return found, fields["ContinuationToken"].text if "ContinuationToken" in fields else ""
+
+    names, token = await retry(partial(page, ""))
+    while token:
+        more, token = await retry(partial(page, token))
+        if not set(more) - set(names):
+            break
+        names += more
+    return list(dict.fromkeys(names))

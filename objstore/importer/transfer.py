@@ -1,0 +1,219 @@
+"""The transfer of one version. A body is verified before the destination commits it."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import math
+from collections.abc import AsyncIterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Final
+
+from objstore.importer.journal import Journal
+from objstore.importer.listing import lock_of
+from objstore.importer.records import Attributes, Claim, Content, ItemError, Piece, Source, Version
+from objstore.importer.report import Report
+from objstore.importer.retry import Retry, Throttle, run_all
+from objstore.model.instant import Instant
+from objstore.model.limits import GIB, MIB
+from objstore.model.merge import Provenance
+from objstore.model.names import VersionId
+from objstore.outbound.errors import OutboundError
+from objstore.outbound.s3 import Body, S3Client, Stream
+from objstore.s3.merge import merge_headers
+
+__all__ = ["PARTS_AT_ONCE", "Transfer", "metadata_of"]
+
+PARTS_AT_ONCE: Final = 4
+_BUFFERED_MAX: Final = MIB
+_PART_BYTES: Final = 64 * MIB
+_SSE: Final = "x-amz-server-side-encryption"
+_METADATA: Final = (
+    *("cache-control", "content-disposition", "content-encoding", "content-language"),
+    *("content-type", "expires", "x-amz-website-redirect-location"),
+)
+_LOCK: Final = ("x-amz-object-lock-mode", "x-amz-object-lock-retain-until-date")
+_CHECKSUMS: Final = tuple(
+    f"x-amz-checksum-{name}" for name in ("crc32", "crc32c", "crc64nvme", "sha1", "sha256")
+)
+_MISMATCH: Final = "the body does not match its ETag or checksum; if the source's ETags are not MD5 digests, use --ignore-etags"
+
+
+def metadata_of(headers: Mapping[str, str]) -> dict[str, str]:
+    """Return the headers that are an object's metadata."""
+    return {
+        name: value
+        for name, value in headers.items()
+        if name in _METADATA or name.startswith("x-amz-meta-")
+    }
+
+
+@dataclass(slots=True)
+class Transfer:
+    """Copies versions from a source into one bucket."""
+
+    source: Source
+    client: S3Client
+    bucket: str
+    journal: Journal
+    report: Report
+    retry: Retry
+    throttle: Throttle
+    trusts_etags: bool
+
+    async def copy(self, claim: Claim) -> Claim:
+        """Store a version, with retries, and return the finished claim."""
+        version = claim.version
+        merge = merge_headers(
+            Provenance(VersionId(version.version_id), Instant(claim.stored_mtime), version.etag)
+        )
+        if version.is_marker:
+            request = partial(
+                self.client.request, "DELETE", self.bucket, version.key, headers=merge
+            )
+            await self.retry(request)
+            return claim._replace(is_done=True)
+        has_parts = "-" in version.etag and version.size > 0
+        result = None
+        try:
+            if not has_parts and version.size <= (5 * GIB if version.etag else _PART_BYTES):
+                result = await self.retry(partial(self._put, version, merge))
+            etag, attributes = result or await self._put_parts(version, merge)
+        except OutboundError as error:
+            if error.code == "BadDigest":
+                raise ItemError(_MISMATCH) from error
+            raise
+        return Claim(version, claim.stored_mtime, version.etag or etag, attributes, is_done=True)
+
+    async def _put(self, version: Version, merge: dict[str, str]) -> tuple[str, Attributes] | None:
+        """Copy with one request. Return None if the body is large and no digest of it is known in advance."""
+        async with self.source.open(version) as content:
+            digests = {
+                name: content.headers[name]
+                for name in _CHECKSUMS
+                if "-" not in content.headers.get(name, "-")
+            }
+            etag = version.etag or content.headers.get("etag", "")
+            if len(etag) == 32 and (not version.etag or self._is_md5(content.headers)):
+                digests["content-md5"] = base64.b64encode(bytes.fromhex(etag)).decode()
+            is_size_only = not digests and bool(version.etag)
+            body: Body = Stream(self._chunks(content), content.size)
+            if content.size <= _BUFFERED_MAX:
+                body = b"".join([chunk async for chunk in self._chunks(content)])
+                if "content-md5" not in digests:
+                    digests["content-md5"] = base64.b64encode(_md5(body).digest()).decode()
+            elif not digests:
+                return None
+            headers, attributes = await self._headers(version, content.headers)
+            response = await self.client.request(
+                "PUT", self.bucket, version.key, headers=headers | digests | merge, body=body
+            )
+        self.report.size_only += is_size_only
+        return response.headers.get("etag", "").strip('"'), attributes
+
+    async def _put_parts(self, version: Version, merge: dict[str, str]) -> tuple[str, Attributes]:
+        """Copy as a multipart upload, which is completed only after all parts have been verified."""
+        described, count = await self.retry(partial(self.source.describe, version))
+        headers, attributes = await self.retry(partial(self._headers, version, described))
+        pieces = [Piece(number + 1) for number in range(count)] or _ranges(version.size)
+        target = self.bucket, version.key
+        upload = await self.retry(partial(self.client.create_upload, *target, headers))
+        self.journal.add_upload(*target, upload)
+        waiting, parts = iter(pieces), dict[int, tuple[str, bytes, int]]()
+
+        async def work() -> None:
+            for piece in waiting:
+                parts[piece.number] = await self.retry(partial(self._part, version, upload, piece))
+
+        try:
+            await run_all(work() for _ in range(PARTS_AT_ONCE))
+            etags, digests, sizes = zip(*(parts[piece.number] for piece in pieces), strict=True)
+            is_checked = count > 0 and self._is_md5(described)
+            computed = f"{_md5(b''.join(digests)).hexdigest()}-{count}"
+            if sum(sizes) != version.size or (is_checked and computed != version.etag):
+                raise ItemError(_MISMATCH)  # noqa: TRY301 - the upload must be aborted
+            listed = list(enumerate(etags, 1))
+            complete = partial(self.client.complete_upload, *target, upload, listed, merge)
+            response = await self.retry(complete)
+        except (ItemError, OutboundError):
+            with suppress(OutboundError):  # The next pass tries again.
+                await self.client.abort_upload(*target, upload)
+                self.journal.remove_upload(upload)
+            raise
+        self.journal.remove_upload(upload)
+        self.report.size_only += not is_checked and bool(version.etag)
+        return response.headers["etag"].strip('"'), attributes
+
+    async def _part(self, version: Version, upload: str, piece: Piece) -> tuple[str, bytes, int]:
+        """Return the part's ETag, MD5 digest and size."""
+        digest = _md5(b"")
+        query = {"partNumber": str(piece.number), "uploadId": upload}
+        async with self.source.open(version, piece) as content:
+            body = Stream(self._chunks(content, digest), content.size)
+            response = await self.client.request(
+                "PUT", self.bucket, version.key, query=query, body=body
+            )
+        etag = response.headers.get("etag", "")
+        if _has_md5_etag(response.headers) and etag.strip('"') != digest.hexdigest():
+            raise OutboundError(
+                f"part {piece.number} was damaged in transit", retryable=True, status=400
+            )
+        return etag, digest.digest(), content.size
+
+    async def _chunks(self, content: Content, digest: Any = None) -> AsyncIterator[bytes]:
+        size = 0
+        async for chunk in content.chunks:
+            size += len(chunk)
+            if size > content.size:
+                break
+            if digest is not None:
+                digest.update(chunk)
+            await self.throttle.take(len(chunk))
+            yield chunk
+        if size != content.size:
+            raise ItemError(f"the source did not send the {content.size} bytes that it announced")
+
+    async def _headers(
+        self, version: Version, read: Mapping[str, str]
+    ) -> tuple[dict[str, str], Attributes]:
+        """Return the headers that recreate a version, and its attributes."""
+        headers, tags = metadata_of(read), version.tags or ""
+        count = read.get("x-amz-tagging-count")
+        if count not in (None, "0") and not tags:
+            tags = await self.source.tags(version)
+        elif version.tags is None and version.etag and "-" in version.etag:
+            tags = await self.source.tags(
+                version
+            )  # Not every server counts tags in a HEAD response.
+        if tags:
+            headers["x-amz-tagging"] = tags
+        lock = lock_of(read)
+        if lock and not lock.startswith("/"):
+            headers |= {name: read[name] for name in _LOCK}
+        if lock.endswith("/ON"):
+            headers["x-amz-object-lock-legal-hold"] = "ON"
+        if _SSE in read:
+            headers[_SSE] = "AES256"  # The source's master keys do not exist here.
+        if read.get("x-amz-storage-class") == "REDUCED_REDUNDANCY":
+            headers["x-amz-storage-class"] = "REDUCED_REDUNDANCY"
+        return headers, Attributes(tags, lock)
+
+    def _is_md5(self, headers: Mapping[str, str]) -> bool:
+        # MinIO's ETags are not always MD5 digests under SSE-S3 either.
+        return self.trusts_etags and _SSE not in headers
+
+
+def _has_md5_etag(headers: Mapping[str, str]) -> bool:
+    return not headers.get(_SSE, "").startswith("aws:kms")
+
+
+def _md5(data: bytes) -> Any:
+    return hashlib.md5(data, usedforsecurity=False)
+
+
+def _ranges(size: int) -> list[Piece]:
+    step = max(_PART_BYTES, math.ceil(size / 10_000))
+    starts = range(0, size, step)
+    return [Piece(n, start, min(step, size - start)) for n, start in enumerate(starts, 1)]

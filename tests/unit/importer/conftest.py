@@ -1,0 +1,55 @@
+"""Runs the import command in the test's process."""
+
+from __future__ import annotations
+
+import json
+import uuid
+from typing import NamedTuple
+
+import pytest
+from click.testing import CliRunner
+
+from objstore.cli.main import cli
+from tests.kit.clients.importing import import_environment
+
+
+class Outcome(NamedTuple):
+    code: int
+    output: str
+    failures: dict[str, str]
+    """Reasons by key."""
+    summary: dict
+
+
+@pytest.fixture
+def target():
+    """The name of a bucket that does not exist yet."""
+    return f"copy-{uuid.uuid4().hex[:12]}"
+
+
+@pytest.fixture
+def run_import(server, target, tmp_path):
+    def run(source, *options, to=None, **variables):
+        report = tmp_path / "report.jsonl"
+        report.unlink(missing_ok=True)
+        to = to or f"{server.endpoint_url}/{target}"
+        arguments = ["import", source, "--to", to, "--report", report, "--retries", 1, *options]
+        result = CliRunner().invoke(
+            cli,
+            list(map(str, arguments)),
+            env=import_environment(server, server, tmp_path / "state") | variables,
+            standalone_mode=False,
+        )
+        if getattr(result.exception, "exit_code", None):
+            return Outcome(result.exception.exit_code, str(result.exception), {}, {})
+        if result.exception:
+            raise result.exception
+        rows = (
+            [json.loads(line) for line in report.read_text().splitlines()]
+            if report.exists()
+            else [{}]
+        )
+        failures = {row["key"]: row["reason"] for row in rows if row.get("type") == "failure"}
+        return Outcome(result.return_value, result.output, failures, rows[-1])
+
+    return run
