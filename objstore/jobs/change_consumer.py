@@ -77,7 +77,7 @@ class ChangeConsumer(ABC):
     batch_size = 500
     backoff_s_max = 15.0
     has_own_work = False
-    """Whether `deliver` is also called without changes: when this node takes over a cursor, and after a gap."""
+    """Whether `deliver` is also called without changes: when this node takes over a cursor, after a gap, and on new settings."""
 
     @abstractmethod
     async def deliver(self, batch: ChangeBatch) -> None:
@@ -119,6 +119,7 @@ class ConsumerTask:
         self._bucket_id = log.bucket_id
         self._partition = log.partition
         self._context = context
+        self._revision = log.state.revision
         self._again_s: float | None = 0.0 if consumer.has_own_work else None
 
     async def run(self) -> None:
@@ -152,6 +153,8 @@ class ConsumerTask:
         if stored is None or stored.revision != self.cursor.revision:
             self._again_s = None
             return False  # The job is about to cancel this task.
+        if self.consumer.has_own_work and page.state.revision != self._revision:
+            self._revision, self._again_s = page.state.revision, 0.0
         lost = max(0, page.state.trimmed - self.cursor.position) or damaged
         if not (lost or page.changes or self._again_s is not None):
             self._update(error="")

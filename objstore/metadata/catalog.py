@@ -205,6 +205,25 @@ class Catalog(Protocol):
         """Return a page of a change log that this node leads. It may lack the newest changes if the leader has just changed."""
         ...
 
+    async def local_versions(
+        self,
+        bucket_id: BucketId,
+        partition: PartitionId,
+        names: Sequence[tuple[ObjectKey, VersionId]],
+    ) -> Sequence[ObjectVersion | None]:
+        """Return versions with their inline bytes from a partition that this node leads, as current as `local_changes`."""
+        ...
+
+    async def local_version_names(
+        self,
+        bucket_id: BucketId,
+        partition: PartitionId,
+        after: tuple[bytes, int] | None,
+        limit: int,
+    ) -> Sequence[tuple[ObjectKey, VersionId, int]]:
+        """Return (key, version ID, sequence) of the versions in such a partition after a key and sequence, in listing order."""
+        ...
+
     async def change_logs(self) -> Sequence[LogPage]:
         """Return an empty page of each change log that this node leads, unless it is disabled and empty."""
         ...

@@ -24,7 +24,7 @@ from objstore.metadata.catalog import (
     VersionsPage,
     VersionState,
 )
-from objstore.metadata.listing import Page, Position, Row, Steps, start_after, walk
+from objstore.metadata.listing import KEY_END, Page, Position, Row, Steps, start_after, walk
 from objstore.metadata.pages import (
     CURRENT_PAGES,
     UPLOAD_PAGES,
@@ -52,7 +52,15 @@ from objstore.model.errors import (
 )
 from objstore.model.instant import Instant
 from objstore.model.names import BucketId, DataId, ObjectKey, OpId, PartitionId, UploadId, VersionId
-from objstore.model.objects import BucketRecord, Extent, Part, Upload, Usage, Versioning
+from objstore.model.objects import (
+    BucketRecord,
+    Extent,
+    ObjectVersion,
+    Part,
+    Upload,
+    Usage,
+    Versioning,
+)
 from objstore.observability.catalog_stats import CatalogStats
 
 __all__ = ["CatalogStore", "SqlCatalog", "Store", "Stores", "Writer", "sum_usages"]
@@ -429,6 +437,29 @@ class SqlCatalog:
     ) -> LogPage:
         """See `Catalog`."""
         return self._stores.at(partition).reader.changes(bucket_id, partition, after, limit)
+
+    async def local_versions(
+        self,
+        bucket_id: BucketId,
+        partition: PartitionId,
+        names: Sequence[tuple[ObjectKey, VersionId]],
+    ) -> Sequence[ObjectVersion | None]:
+        """See `Catalog`."""
+        find = self._stores.at(partition).reader.find
+        return [find(bucket_id, partition, key, version_id)[1] for key, version_id in names]
+
+    async def local_version_names(
+        self,
+        bucket_id: BucketId,
+        partition: PartitionId,
+        after: tuple[bytes, int] | None,
+        limit: int,
+    ) -> Sequence[tuple[ObjectKey, VersionId, int]]:
+        """See `Catalog`."""
+        reader = self._stores.at(partition).reader
+        shards = [reader.shard(bucket_id, partition).number]
+        rows = reader.scan_versions(shards, Position(*(after or (b"",))), KEY_END, limit)
+        return [(row[0], row[8], row[-1]) for row in rows]
 
     async def change_logs(self) -> Sequence[LogPage]:
         """See `Catalog`."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
+from objstore.model.bucket_replication import Replication
 from objstore.model.changes import FeedSettings
 from objstore.model.encryption import DefaultEncryption
 from objstore.model.lifecycle import Lifecycle
@@ -24,3 +25,4 @@ class BucketSettings(msgspec.Struct, frozen=True, array_like=True):
     """The names of the change log's cursors, sorted."""
     feed: FeedSettings | None = None
     restore_window: RestoreWindow | None = None
+    replication: Replication | None = None

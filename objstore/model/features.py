@@ -121,6 +121,9 @@ FEATURES: Final = (
         ),
     ),
     Feature("bucket notifications", 2, ("?notification",)),
+    Feature(
+        "bucket replication", 2, ("?replication", "BucketSettings.replication", "MarkReplication")
+    ),
     Feature("key rotation", 2, ("RewrapKey",)),
     Feature("object attribute updates", 2, ("UpdateAttributes",)),
     Feature("separately stored bucket configurations", 2, ("BucketRecord.configurations",)),

@@ -14,7 +14,18 @@ from objstore.model.instant import Instant
 from objstore.model.names import VersionId
 from objstore.model.object_lock import Retention, RetentionMode
 
-__all__ = ["NO_ORIGIN", "NO_STAMPS", "Origin", "Provenance", "Stamps", "retention_rank"]
+__all__ = [
+    "NO_ORIGIN",
+    "NO_STAMPS",
+    "REPLICA_ORIGIN",
+    "Origin",
+    "Provenance",
+    "Stamps",
+    "retention_rank",
+]
+
+REPLICA_ORIGIN: Final = "replica"
+"""The origin, in the change log, of a change that another site has sent."""
 
 
 class Stamps(msgspec.Struct, frozen=True, array_like=True):
@@ -35,6 +46,10 @@ class Origin(msgspec.Struct, frozen=True, array_like=True):
     stamps: Stamps = NO_STAMPS
     change: int = 0
     """The number of its last row in the change log that a replication rule covers; 0 for none."""
+    revision: int = 0
+    """The revision of the bucket settings at that change."""
+    destinations: tuple[str, ...] = ()
+    """Where the rules send it."""
     failed: tuple[str, ...] = ()
     """The destinations that rejected it."""
 

@@ -15,7 +15,6 @@ from msgspec import Struct
 
 from objstore.model.errors import (
     NoSuchConfiguration,
-    NoSuchReplicationConfiguration,
     NotFound,
 )
 
@@ -59,9 +58,6 @@ UNSET_SETTINGS: Final[tuple[UnsetSetting, ...]] = (
     ),
     _by_id("GetBucketMetricsConfiguration", "DeleteBucketMetricsConfiguration"),
     _list("ListBucketMetricsConfigurations", "ListMetricsConfigurationsResult"),
-    UnsetSetting(
-        "GetBucketReplication", "DeleteBucketReplication", missing=NoSuchReplicationConfiguration
-    ),
 )
 
 EMPTY_DOCUMENTS: Final[Mapping[str, tuple[str, str]]] = {

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 
 from objstore.drives.capacity import CapacityJob
 from objstore.jobs.bucket_recovery import BucketRecovery
+from objstore.jobs.bucket_replication.consumer import BucketReplicationConsumer, ReplicationParts
 from objstore.jobs.change_consumer import ChangeConsumer
 from objstore.jobs.change_log import ChangeLogJob, ChangeLogParts
 from objstore.jobs.data_ring import DataRingJob
@@ -123,7 +124,17 @@ def _change_log_job(backend: Backend, path: RequestPath, trusted_now: Callable[[
         age_s=int(storage.change_log_age_s),
         bytes_max=storage.change_log_bytes,
     )
-    return ChangeLogJob(parts, _change_consumers(path))
+    services = path.gateway.services
+    sending = ReplicationParts(
+        backend.job_catalog,
+        path.data,
+        services.data_keys,
+        services.configurations,
+        services.targets,
+        parts.ids,
+        parts.clock,
+    )
+    return ChangeLogJob(parts, [*_change_consumers(path), BucketReplicationConsumer(sending)])
 
 
 def _lifecycle_jobs(

@@ -21,6 +21,7 @@ from objstore.model.instant import Clock
 from objstore.model.names import BucketId, CanonicalId
 from objstore.model.objects import BucketRecord, Quota
 from objstore.s3.inputs import CopyObjectInput, UploadPartCopyInput
+from objstore.s3.merge_batch import MergeBatch
 from objstore.service.ports import Call
 from objstore.service.registry import BucketRegistry
 from objstore.service.writes_in_flight import InFlight, WritesInFlight
@@ -29,7 +30,7 @@ __all__ = ["GROWING", "AccountQuotas"]
 
 GROWING: Final = (
     *("put_object", "post_object", "copy_object"),
-    *("upload_part", "upload_part_copy", "complete_multipart_upload"),
+    *("upload_part", "upload_part_copy", "complete_multipart_upload", "merge_versions"),
 )
 """The use cases after which there is more."""
 _SENT: Final = ("put_object", "post_object", "upload_part")
@@ -108,6 +109,8 @@ class AccountQuotas:
 
     async def _copied(self, request: Any) -> int:
         """Return how much a copy brings; nothing where there is no source, which refuses it."""
+        if isinstance(request, MergeBatch):
+            return sum(len(entry.body) for entry in request.entries)
         if not isinstance(request, CopyObjectInput | UploadPartCopyInput):
             return 0
         source = request.source

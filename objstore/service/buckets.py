@@ -213,6 +213,12 @@ class BucketService:
         """Enable or suspend versioning; in force for every write that begins after the answer."""
         if request.versioning is not Versioning.ENABLED and has_object_lock(call.bucket):
             raise InvalidBucketState
+        if request.versioning is not Versioning.ENABLED and "replication" in dict(
+            call.bucket.configurations
+        ):
+            raise InvalidBucketState(
+                "Delete the bucket's replication configuration before you suspend versioning."
+            )
         await self._registry.versioning.put(call.bucket, request.versioning, call.now)
         return EmptyOutput()
 

@@ -12,6 +12,7 @@ from msgspec.structs import astuple, replace
 
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.state_machine.commands import DeleteVersion, MergeVersion, Written
+from objstore.model.changes import Actor
 from objstore.model.checksum import Checksum, ChecksumAlgorithm
 from objstore.model.errors import (
     AccessDenied,
@@ -21,7 +22,7 @@ from objstore.model.errors import (
     ObjstoreError,
 )
 from objstore.model.instant import MS_PER_DAY
-from objstore.model.merge import NO_STAMPS, Origin, Provenance, Stamps
+from objstore.model.merge import NO_STAMPS, REPLICA_ORIGIN, Origin, Provenance, Stamps
 from objstore.model.names import ObjectKey
 from objstore.model.objects import ObjectVersion, new_version, with_provenance
 from objstore.s3.decode import unsupported
@@ -139,6 +140,9 @@ class MergeService:
                 bucket_id=call.bucket.bucket_id,
                 key=key,
                 version_id=provenance.version_id,
+                actor=replace(
+                    call.actor() or Actor(), origin=REPLICA_ORIGIN if provenance.is_replica else ""
+                ),
             )
             await self._catalog.submit(call.bucket, key, command)
         else:
@@ -227,6 +231,7 @@ class MergeService:
             quota=None if is_update or version.is_delete_marker else call.bucket.quota,
             is_update=is_update,
             bypass_governance=bypasses,
+            actor=call.actor(),
         )
         result = await self._catalog.submit(call.bucket, version.key, command)
         if not isinstance(result, Written):

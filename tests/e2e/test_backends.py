@@ -25,6 +25,7 @@ from botocore.credentials import Credentials
 from botocore.exceptions import BotoCoreError, ClientError
 from prometheus_client.parser import text_string_to_metric_families
 
+from tests.kit.clients.bucket_replication import check_bucket_replication
 from tests.kit.clients.change_feed import check_change_feed
 from tests.kit.clients.notifications import check_notifications
 from tests.kit.clients.processes import scatter
@@ -177,6 +178,7 @@ def test_backend(backend, workers, code):
         check_object_lock(store, code / "jump")
         check_encryption(store, Path(folder))
         check_key_rotation(store)
+        check_bucket_replication(store)
         check_change_feed(store)
         check_restore(store)
         check_website(store)

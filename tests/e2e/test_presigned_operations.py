@@ -174,6 +174,7 @@ def test_no_operation_is_missing():
     served = {row.name for row in OPERATIONS if row.handler and row.handler not in without}
     not_of_s3 = {"GetBucketQuota", "PutBucketQuota", *(row.name for row in CONTROL_OPERATIONS)}
     not_of_s3.add("MergeVersions")
+    linked |= {name for name in served if name.endswith("Replication")}  # These need a target.
     of_lock = {
         name for name in served if name.endswith(("Retention", "LegalHold", "LockConfiguration"))
     }

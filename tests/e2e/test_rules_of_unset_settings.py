@@ -94,7 +94,6 @@ WRITES = {
     "analytics&id=x": b"<AnalyticsConfiguration><Id>x</Id></AnalyticsConfiguration>",
     "intelligent-tiering&id=x": b"<IntelligentTieringConfiguration/>",
     "metrics&id=x": b"<MetricsConfiguration/>",
-    "replication": b"<ReplicationConfiguration/>",
 }
 
 

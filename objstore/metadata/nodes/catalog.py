@@ -58,7 +58,15 @@ from objstore.model.changes import LogPage
 from objstore.model.errors import NotLeader, SlowDown, StorageFull, Unavailable
 from objstore.model.instant import Instant
 from objstore.model.names import BucketId, ObjectKey, PartitionId, UploadId, VersionId
-from objstore.model.objects import BucketRecord, Extent, Part, Upload, Usage, Versioning
+from objstore.model.objects import (
+    BucketRecord,
+    Extent,
+    ObjectVersion,
+    Part,
+    Upload,
+    Usage,
+    Versioning,
+)
 from objstore.rpc.client import RemoteNode
 
 __all__ = ["ClusterCatalog"]
@@ -241,6 +249,29 @@ class ClusterCatalog:
         if not self._map.is_local(partition):
             raise NotLeader("another node leads the partition", partition=partition)
         return await self._led.catalog.local_changes(bucket_id, partition, after, limit)
+
+    async def local_versions(
+        self,
+        bucket_id: BucketId,
+        partition: PartitionId,
+        names: Sequence[tuple[ObjectKey, VersionId]],
+    ) -> Sequence[ObjectVersion | None]:
+        """See `Catalog`."""
+        if not self._map.is_local(partition):
+            raise NotLeader("another node leads the partition", partition=partition)
+        return await self._led.catalog.local_versions(bucket_id, partition, names)
+
+    async def local_version_names(
+        self,
+        bucket_id: BucketId,
+        partition: PartitionId,
+        after: tuple[bytes, int] | None,
+        limit: int,
+    ) -> Sequence[tuple[ObjectKey, VersionId, int]]:
+        """See `Catalog`."""
+        if not self._map.is_local(partition):
+            raise NotLeader("another node leads the partition", partition=partition)
+        return await self._led.catalog.local_version_names(bucket_id, partition, after, limit)
 
     async def change_logs(self) -> Sequence[LogPage]:
         """See `Catalog`."""

@@ -44,7 +44,15 @@ from objstore.model.errors import (
 )
 from objstore.model.instant import Instant
 from objstore.model.names import BucketId, ObjectKey, PartitionId, UploadId, VersionId
-from objstore.model.objects import BucketRecord, Extent, Part, Upload, Usage, Versioning
+from objstore.model.objects import (
+    BucketRecord,
+    Extent,
+    ObjectVersion,
+    Part,
+    Upload,
+    Usage,
+    Versioning,
+)
 
 __all__ = ["Replicas", "ReplicatedCatalog", "given_up", "turned_away"]
 
@@ -271,6 +279,27 @@ class ReplicatedCatalog:
     ) -> LogPage:
         """See `Catalog`."""
         call = partial(self._reads.local_changes, bucket_id, partition, after, limit)
+        return await self._read((partition,), call)
+
+    async def local_versions(
+        self,
+        bucket_id: BucketId,
+        partition: PartitionId,
+        names: Sequence[tuple[ObjectKey, VersionId]],
+    ) -> Sequence[ObjectVersion | None]:
+        """See `Catalog`."""
+        call = partial(self._reads.local_versions, bucket_id, partition, names)
+        return await self._read((partition,), call)
+
+    async def local_version_names(
+        self,
+        bucket_id: BucketId,
+        partition: PartitionId,
+        after: tuple[bytes, int] | None,
+        limit: int,
+    ) -> Sequence[tuple[ObjectKey, VersionId, int]]:
+        """See `Catalog`."""
+        call = partial(self._reads.local_version_names, bucket_id, partition, after, limit)
         return await self._read((partition,), call)
 
     async def change_logs(self) -> Sequence[LogPage]:

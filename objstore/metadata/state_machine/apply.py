@@ -23,6 +23,7 @@ from objstore.metadata.state_machine.bucket_partitions import (
     set_versioning,
     unfence_shard,
 )
+from objstore.metadata.state_machine.bucket_replication import mark_replication
 from objstore.metadata.state_machine.changes import advance_log
 from objstore.metadata.state_machine.commands import (
     AbortIdleUpload,
@@ -42,6 +43,7 @@ from objstore.metadata.state_machine.commands import (
     DropShard,
     FenceShard,
     ForgetGarbage,
+    MarkReplication,
     MergeVersion,
     MoveShards,
     OpenShard,
@@ -124,6 +126,7 @@ _ON_SHARD: Final[
     UnfenceShard: unfence_shard,
     PutVersion: put_version,
     MergeVersion: merge_version,
+    MarkReplication: mark_replication,
     DeleteKey: delete_key,
     DeleteVersion: delete_version,
     SetTags: set_tags,

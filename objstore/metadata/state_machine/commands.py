@@ -62,6 +62,7 @@ __all__ = [
     "ForgetGarbage",
     "Garbage",
     "LifecycleApplied",
+    "MarkReplication",
     "MergeVersion",
     "MoveShards",
     "OpenShard",
@@ -432,6 +433,14 @@ class AdvanceLog(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     """Changes beyond this size or `age_s` are removed even if a consumer still needs them."""
 
 
+class MarkReplication(Command, frozen=True, array_like=True, tag=True, kw_only=True):
+    """Record results of bucket replication that the destination's cursor does not show. -> `Done`."""
+
+    destination: str
+    versions: tuple[tuple[ObjectKey, VersionId, bool | None], ...]
+    """Each with whether it failed, or None if it will not be sent."""
+
+
 class Done(msgspec.Struct, frozen=True, array_like=True, tag=True):
     """It holds now."""
 
@@ -497,6 +506,7 @@ FREEING: Final = (
     DropFencedShard,
     ApplyLifecycle,
     PostponeDue,
+    MarkReplication,
     AdvanceLog,
     AbortIdleUpload,
 )
@@ -535,6 +545,7 @@ AnyCommand: TypeAlias = (
     | AdvanceLog
     | RewrapKey
     | MergeVersion
+    | MarkReplication
 )
 """Every command there is: what a proposal may hold."""
 GROWING: Final = (PutVersion, MergeVersion, PutPart, CreateUpload, SetTags, UpdateAttributes)

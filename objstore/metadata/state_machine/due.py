@@ -186,6 +186,13 @@ class KeySchedule:
             entry = entry._replace(lane=REWRITE_LANE)
         self._store(entry, due)
 
+    def postpone_version(self, row: VersionRow) -> None:
+        """Evaluate a version again in 5 minutes, or sooner if a test setup has shortened the day."""
+        lifecycle = _lifecycle(self._shard.settings)
+        at = Instant(self._now + max(500, 0 if lifecycle is None else lifecycle.day_ms // 288))
+        entry = DueEntry(self._key, VERSION, row.version_id, METADATA_LANE, at, row.sequence)
+        self._state.put_due(self._shard, entry)
+
     def schedule_upload(self, upload_id: UploadId) -> None:
         entry = DueEntry(self._key, UPLOAD, upload_id, METADATA_LANE, self._now)
         try:

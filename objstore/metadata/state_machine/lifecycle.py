@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from objstore.metadata.state_machine.bucket_replication import awaits_replication
 from objstore.metadata.state_machine.commands import (
     AbortIdleUpload,
     AbortUpload,
@@ -82,6 +83,9 @@ def _apply_rules(
         due = schedule.due_expiration(row) or due
     if due is None or due.at > command.now:
         schedule.schedule_version(row)
+        return _NOTHING
+    if due.action is not Action.TRANSITION and awaits_replication(shard, row):
+        schedule.postpone_version(row)
         return _NOTHING
     if due.action is not Action.TRANSITION:
         _remove(state, shard, command, row, due.action)

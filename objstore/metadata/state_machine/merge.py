@@ -14,6 +14,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from objstore.metadata.state_machine.changes import record_change
 from objstore.metadata.state_machine.commands import MergeVersion, Written
 from objstore.metadata.state_machine.due import KeySchedule
 from objstore.metadata.state_machine.encryption import check_encryption
@@ -28,6 +29,7 @@ from objstore.metadata.state_machine.objects import (
     judge_quota,
     key_text,
 )
+from objstore.metadata.state_machine.origin import with_destinations
 from objstore.metadata.state_machine.records import (
     EMPTY_INLINE,
     RepairItem,
@@ -36,9 +38,10 @@ from objstore.metadata.state_machine.records import (
     version_row,
 )
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
+from objstore.model.changes import Actor, Cause
 from objstore.model.errors import BadRequestError, NoSuchVersion, ObjectLocked
 from objstore.model.instant import MS_PER_DAY, Instant
-from objstore.model.merge import NO_ORIGIN, Stamps, retention_rank
+from objstore.model.merge import NO_ORIGIN, REPLICA_ORIGIN, Stamps, retention_rank
 from objstore.model.names import NULL_VERSION, ObjectKey, VersionId
 from objstore.model.object_lock import ObjectLock, may_replace
 from objstore.model.objects import ExtentBody, InlineBody, ObjectVersion, PartsBody, Versioning
@@ -136,14 +139,42 @@ def _merge_attributes(
         check_lockable(shard)
     origin = replace(origin, stamps=Stamps(tags_at, retention_at, hold_at))
     merged = replace(stored, tags=tags, lock=new_lock, origin=origin)
-    if merged != stored:
-        store_row(state, shard, version_row(merged, row.inline_id))
+    if merged == stored:
+        return
+    if not (other.origin or NO_ORIGIN).is_replica:
+        merged = with_destinations(shard, merged)
+    cause = Cause.LEGAL_HOLD if hold_at != ours.legal_hold else Cause.RETENTION
+    if tags != stored.tags or new_lock == stored.lock:
+        cause = Cause.TAGS if tags else Cause.TAGS_DELETE
+    changed = version_row(merged, row.inline_id)
+    store_row(state, shard, changed)
+    is_current = state.current(shard, other.key) == changed
+    _record(state, shard, command, cause, changed, is_current=is_current)
+
+
+def _record(
+    state: CatalogState,
+    shard: BucketPartition,
+    command: MergeVersion,
+    cause: Cause,
+    row: VersionRow,
+    *,
+    is_current: bool,
+) -> None:
+    """Log a change. That of a replica is marked even if the gateway did not know of the log, so that it is never sent back."""
+    if shard.log is None:
+        return
+    if (command.version.origin or NO_ORIGIN).is_replica:
+        command = replace(command, actor=replace(command.actor or Actor(), origin=REPLICA_ORIGIN))
+    record_change(state, shard, command, cause, row, is_current=is_current)
 
 
 def _insert(
     state: CatalogState, shard: BucketPartition, command: MergeVersion, replaced: VersionRow | None
 ) -> VersionRow:
     version = _admitted(state, shard, command, replaced)
+    if not (version.origin or NO_ORIGIN).is_replica:
+        version = with_destinations(shard, version)
     key, body = version.key, version.body
     lost = None if replaced is None else _released_body(shard, replaced, command.trusted_at)
     newer, older = _neighbors(state, shard, version)
@@ -171,6 +202,9 @@ def _insert(
     row = version_row(final, state.add_inline(inline) if inline else None)
     _add(state, shard, row, is_latest=newer is None)
     _finish(state, shard, key)
+    cause = Cause.COMPLETE if type(body) is PartsBody else Cause.PUT
+    cause = Cause.MARKER if row.is_delete_marker else cause
+    _record(state, shard, command, cause, row, is_current=newer is None)
     if type(body) is ExtentBody and has_lost_shards(body.extent):
         item = RepairItem(command.at, shard.bucket_id, key, version.version_id, None, body.extent)
         state.put_repair(shard, item)

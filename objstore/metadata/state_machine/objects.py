@@ -36,7 +36,7 @@ from objstore.metadata.state_machine.object_lock import (
     check_removable,
     with_default_retention,
 )
-from objstore.metadata.state_machine.origin import with_stamps
+from objstore.metadata.state_machine.origin import with_destinations, with_stamps
 from objstore.metadata.state_machine.records import (
     EMPTY_INLINE,
     RepairItem,
@@ -174,6 +174,7 @@ def install(
     """Make a version the current one; the versioning state says what happens to the one before."""
     if shard.settings is not None or version.lock is not None:
         version = with_default_retention(shard, version, max(at, trusted_at or at))
+        version = with_destinations(shard, version)
     key = version.key
     version_id = version.version_id if shard.versioning is Versioning.ENABLED else NULL_VERSION
     latest = current or _newest_hidden(state, shard, key)
@@ -258,7 +259,7 @@ def _leave_marker(
         _forget(state, shard, replaced, body_lost, command.at)
         if replaced is not current:
             state.remove_noncurrent(shard, replaced)
-    row = version_row(marker, None)
+    row = version_row(with_destinations(shard, marker), None)
     state.put_noncurrent(shard, row)
     record_change(state, shard, command, Cause.MARKER, row, is_current=True)
     shard.usage.delete_markers += 1

@@ -6,11 +6,11 @@ from msgspec.structs import replace
 
 from objstore.metadata.state_machine.state import BucketPartition
 from objstore.model.instant import Instant
-from objstore.model.merge import NO_ORIGIN, retention_rank
+from objstore.model.merge import NO_ORIGIN, Origin, retention_rank
 from objstore.model.object_lock import ObjectLock, RetentionMode
 from objstore.model.objects import ObjectVersion
 
-__all__ = ["with_stamps"]
+__all__ = ["with_destinations", "with_stamps"]
 
 
 def with_stamps(
@@ -31,4 +31,34 @@ def with_stamps(
         if after.retention is None or after.retention.mode is not RetentionMode.COMPLIANCE:
             last = retention_rank(before.retention, last)[0]
         stamps = replace(stamps, retention=max(at, last + 1))
-    return new if stamps == origin.stamps else replace(new, origin=replace(origin, stamps=stamps))
+    if stamps == origin.stamps:
+        return new
+    return with_destinations(shard, replace(new, origin=replace(origin, stamps=stamps)))
+
+
+def with_destinations(shard: BucketPartition, version: ObjectVersion) -> ObjectVersion:
+    """Make a version pending for the destinations whose rules cover it. The log's next change must be that of the version."""
+    settings, log = shard.settings, shard.log
+    if settings is None or settings.replication is None or log is None:
+        return version
+    origin, replication = version.origin or NO_ORIGIN, settings.replication
+    names = []
+    for name in replication.by_destination:
+        rule = replication.rule_for(name, version)
+        if origin.is_replica:
+            is_covered = rule is not None and bool(rule.replica_changes)
+        else:
+            is_covered = rule is not None or name in origin.destinations
+        if is_covered:
+            names.append(name)
+    if not names:
+        return version
+    pending = Origin(
+        origin.is_replica,
+        origin.stamps,
+        log.end + 1,
+        settings.revision,
+        tuple(names),
+        origin.failed,
+    )
+    return replace(version, origin=pending)

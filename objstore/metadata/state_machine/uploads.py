@@ -154,7 +154,11 @@ def complete_upload(
     if command.provenance is not None:
         version = with_provenance(version, command.provenance)
         merge = MergeVersion(
-            op_id=command.op_id, at=command.at, bucket_id=command.bucket_id, version=version
+            op_id=command.op_id,
+            at=command.at,
+            bucket_id=command.bucket_id,
+            version=version,
+            actor=command.actor,
         )
         written = merge_version(state, shard, merge)
         state.save_shard(shard)

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from objstore.s3.configurations.access_logging import ACCESS_LOGGING
+from objstore.s3.configurations.bucket_replication import REPLICATION
 from objstore.s3.configurations.change_feed import CHANGE_FEED
 from objstore.s3.configurations.cors import CORS
 from objstore.s3.configurations.encryption import ENCRYPTION
@@ -32,6 +33,7 @@ KINDS: Final[Mapping[str, ConfigurationKind[Any]]] = {
         OBJECT_LOCK,
         OWNERSHIP_CONTROLS,
         PUBLIC_ACCESS_BLOCK,
+        REPLICATION,
         ACCELERATE,
         REQUEST_PAYMENT,
         WEBSITE,

@@ -16,6 +16,7 @@ from objstore.api.pipeline import CALLER
 from objstore.config.addresses import Address, parse_address
 from objstore.config.settings import Settings
 from objstore.console.admin.api import AdminApi
+from objstore.console.admin.bucket_replication import BucketReplicationApi
 from objstore.console.admin.buckets import (
     Buckets,
     BucketsAsked,
@@ -167,6 +168,9 @@ def _operations(parts: GatewayParts, gateway: Gateway) -> Iterator[Operation]:
     yield LifecyclePreviews(registry, parts.catalog, services.lifecycle).operation()
     yield from ChangeFeedApi(registry, parts.catalog, gateway.feed).operations()
     yield from ReportsApi(registry, services.access_logs, services.inventories).operations()
+    yield from BucketReplicationApi(
+        registry, parts.catalog, services.configurations, gateway.targets
+    ).operations()
     yield from PolicyViews(parts.control, registry, gateway.directory).operations()
     yield from _share_operations(parts, gateway)
     yield from iam_operations(gateway.actions, gateway.directory)

@@ -254,6 +254,7 @@ def _pipeline(
     handlers[put] = services.lifecycle.completing(handlers[put])
     handlers[put] = services.notifications.validating(handlers[put])
     handlers[put] = services.access_logs.checking(handlers[put])
+    handlers[put] = services.bucket_replication.validating(handlers[put])
     pipeline = Pipeline(
         edge,
         handlers=handlers,
@@ -263,7 +264,7 @@ def _pipeline(
         host_id=parts.host_id,
         public_url=parts.settings.listen.public_url,
     )
-    pipeline.extra_headers = services.lifecycle.headers
+    pipeline.extra_headers = services.bucket_replication.with_status(services.lifecycle.headers)
     return pipeline
 
 

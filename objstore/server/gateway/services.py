@@ -24,6 +24,7 @@ from objstore.service.access_log import AccessLogTargets
 from objstore.service.acl import AclService
 from objstore.service.attribute_updates import AttributeUpdater
 from objstore.service.bucket_access import BucketAccessService
+from objstore.service.bucket_replication import BucketReplicationService
 from objstore.service.buckets import BucketService
 from objstore.service.change_feed import ChangeFeed
 from objstore.service.configurations import ConfigurationService
@@ -104,6 +105,10 @@ class Services:
             transition_bytes_min=settings.s3.lifecycle_min_transition_bytes,
         )
         self.uploads = MultipartService(catalog, ingest, sources, ids, data_keys)
+        self.data_keys = data_keys
+        self.bucket_replication = BucketReplicationService(
+            registry, catalog, self.configurations, targets
+        )
         self._merges = MergeService(catalog, ingest, ids, data_keys, hash_pool)
         self.access_logs = AccessLogTargets(registry, control, self.configurations)
         self.inventories, self.hash_pool = InventoryService(registry, control), hash_pool

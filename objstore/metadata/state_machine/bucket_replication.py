@@ -1,0 +1,49 @@
+"""Bucket replication in the catalog: the command that records results, and the hold on lifecycle actions. Pure."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from objstore.metadata.state_machine.commands import Done, MarkReplication
+from objstore.metadata.state_machine.merge import find_row, store_row
+from objstore.metadata.state_machine.records import VersionRow, version_of, version_row
+from objstore.metadata.state_machine.state import BucketPartition, CatalogState
+from objstore.model.bucket_replication import ReplicationStatus, status_of
+from objstore.model.errors import Corrupt
+from objstore.model.merge import NO_ORIGIN
+
+__all__ = ["awaits_replication", "mark_replication"]
+
+
+def mark_replication(state: CatalogState, shard: BucketPartition, command: MarkReplication) -> Done:
+    """Record the result for one destination in each version. Missing and damaged versions are skipped."""
+    name, revision = command.destination, 0 if shard.settings is None else shard.settings.revision
+    for key, version_id, is_failed in command.versions:
+        row = find_row(state, shard, key, version_id)
+        if row is None:
+            continue
+        with suppress(Corrupt):
+            version = version_of(row)
+            origin = version.origin or NO_ORIGIN
+            origin = replace(
+                origin,
+                revision=revision,
+                destinations=_with(origin.destinations, name, is_member=is_failed is not None),
+                failed=_with(origin.failed, name, is_member=bool(is_failed)),
+            )
+            store_row(state, shard, version_row(replace(version, origin=origin), row.inline_id))
+    return Done()
+
+
+def awaits_replication(shard: BucketPartition, row: VersionRow) -> bool:
+    """Return whether a destination lacks a version. As in S3, lifecycle rules then leave it alone."""
+    if shard.settings is None or shard.settings.replication is None or shard.log is None:
+        return False
+    status = status_of(version_of(row), shard.settings.replication, shard.log.state.cursors)
+    return status in {ReplicationStatus.PENDING, ReplicationStatus.FAILED}
+
+
+def _with(names: tuple[str, ...], name: str, *, is_member: bool) -> tuple[str, ...]:
+    return tuple(sorted({*names, name} if is_member else {*names} - {name}))

@@ -1,0 +1,204 @@
+"""Bucket replication: its rules, the progress of a destination, and the status of a version. Pure.
+
+A *destination* is a bucket behind an outbound target, named `TARGET/BUCKET`. Each has its own cursor in the change log. A write
+records its destinations and its change number in the version, so the status follows from the cursors without a second command.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from enum import IntFlag, StrEnum
+from functools import cached_property
+from typing import Final
+
+import xxhash
+from msgspec import Struct, msgpack
+
+from objstore.model.changes import Cursor
+from objstore.model.encryption import EncryptionMode
+from objstore.model.instant import Instant
+from objstore.model.lifecycle import Filter, FilterForm
+from objstore.model.merge import NO_ORIGIN
+from objstore.model.names import ObjectKey, VersionId
+from objstore.model.objects import ObjectVersion
+
+__all__ = [
+    "CONSUMER_KIND",
+    "Failure",
+    "Progress",
+    "Replication",
+    "ReplicationRule",
+    "ReplicationStatus",
+    "Scan",
+    "consumer_name",
+    "progress_of",
+    "status_of",
+]
+
+CONSUMER_KIND: Final = "bucket-replication"
+
+
+class ReplicationStatus(StrEnum):
+    """The values of `x-amz-replication-status`."""
+
+    PENDING = "PENDING"
+    COMPLETED = "COMPLETED"
+    FAILED = "FAILED"
+    REPLICA = "REPLICA"
+
+
+class ReplicationRule(Struct, frozen=True, array_like=True):
+    """One rule. None stands for an element that the document did not have."""
+
+    rule_id: str
+    is_enabled: bool
+    filter: Filter
+    destination: str
+    bucket_arn: str
+    priority: int | None = None
+    markers: bool | None = None
+    deletes: bool | None = None
+    existing: bool | None = None
+    replica_changes: bool | None = None
+    kms_objects: bool | None = None
+    storage_class: str = ""
+    kms_key_id: str = ""
+
+    def matches(self, version: ObjectVersion) -> bool:
+        wanted = self.filter
+        return version.key.startswith((wanted.prefix or "").encode()) and (
+            not wanted.tags or all(tag in version.tags for tag in wanted.tags)
+        )
+
+    def covers(self, version: ObjectVersion) -> bool:
+        """Return whether the rule replicates a version that it matches. The older rule format always replicates markers."""
+        if version.is_delete_marker:
+            return self.filter.form is FilterForm.RULE if self.markers is None else self.markers
+        is_kms = version.encryption is not None and version.encryption.mode is EncryptionMode.KMS
+        return not is_kms or self.kms_objects is not False
+
+
+class Replication(Struct, frozen=True, array_like=True, dict=True):
+    """The replication configuration of a bucket."""
+
+    role: str
+    rules: tuple[ReplicationRule, ...]
+    resyncs: tuple[tuple[str, int], ...] = ()
+    """The time of the last resync request for each destination."""
+
+    @cached_property
+    def by_destination(self) -> Mapping[str, list[ReplicationRule]]:
+        """The enabled rules of each destination, highest priority first."""
+        found: dict[str, list[ReplicationRule]] = {}
+        for rule in sorted(self.rules, key=lambda rule: -(rule.priority or 0)):
+            if rule.is_enabled:
+                found.setdefault(rule.destination, []).append(rule)
+        return found
+
+    @cached_property
+    def existing_digests(self) -> Mapping[str, int]:
+        """A digest of each destination's rules if one of them replicates existing objects. A new digest starts a scan."""
+        return {
+            name: xxhash.xxh3_64_intdigest(msgpack.encode(rules))
+            for name, rules in self.by_destination.items()
+            if any(rule.existing for rule in rules)
+        }
+
+    def matching_rule(self, destination: str, version: ObjectVersion) -> ReplicationRule | None:
+        for rule in self.by_destination.get(destination, ()):
+            if rule.matches(version):
+                return rule
+        return None
+
+    def rule_for(self, destination: str, version: ObjectVersion) -> ReplicationRule | None:
+        """Return the rule that replicates a version to a destination, if any."""
+        rule = self.matching_rule(destination, version)
+        return rule if rule is not None and rule.covers(version) else None
+
+    def due_scan(self, destination: str, progress: Progress) -> Scan:
+        """Return the scan that new rules or a resync request call for and that has not started yet."""
+        wanted = Scan(0)
+        if self.existing_digests.get(destination, 0) not in {0, progress.existing_digest}:
+            wanted |= Scan.EXISTING
+        if dict(self.resyncs).get(destination, 0) not in {0, progress.resync}:
+            wanted |= Scan.ALL
+        return wanted
+
+
+class Scan(IntFlag):
+    """The versions that a scan of a bucket partition sends. The values are stored."""
+
+    FAILED = 1
+    MISSED = 2
+    """Those that a rule covered when they were written, after a gap in the change log."""
+    EXISTING = 4
+    ALL = 8
+    """All that a rule covers, including replicas."""
+
+
+class Failure(Struct, frozen=True, array_like=True):
+    """A change that the destination rejected, or whose data cannot be read."""
+
+    key: ObjectKey
+    version_id: VersionId
+    is_delete: bool
+    cause: str
+    since: Instant
+    attempts: int
+    retry_at: Instant
+
+
+class Progress(Struct, array_like=True):
+    """The state that one destination keeps in its cursor in one bucket partition."""
+
+    scan: int = 0
+    """The `Scan` flags of the running scan."""
+    after: tuple[bytes, int] | None = None
+    """The key and sequence number at which it continues."""
+    scanned: int = 0
+    existing_digest: int = 0
+    resync: int = 0
+    failures: list[Failure] = []
+    unlisted: int = 0
+    """The number of further failures. Only their versions record them, and a scan retries them."""
+    rescan_at: Instant = Instant(0)
+
+    def start_scan(self, wanted: Scan) -> None:
+        """Start a scan, or start the running one over. Every scan retries the unlisted failures, and counts them anew."""
+        self.scan = int(self.scan | wanted)
+        self.after, self.scanned, self.unlisted = None, 0, 0
+
+
+_PROGRESS: Final = msgpack.Decoder(Progress)
+
+
+def progress_of(state: bytes) -> Progress:
+    return _PROGRESS.decode(state) if state else Progress()
+
+
+def consumer_name(destination: str) -> str:
+    return f"{CONSUMER_KIND}:{destination}"
+
+
+def status_of(
+    version: ObjectVersion, replication: Replication | None, cursors: Mapping[str, Cursor]
+) -> ReplicationStatus | None:
+    """Return the worst status over all destinations, ignoring that a version may be a replica. None if no rule concerns it."""
+    origin, found = version.origin or NO_ORIGIN, None
+    for destination in () if replication is None else replication.by_destination:
+        cursor = cursors.get(consumer_name(destination))
+        if cursor is None or replication is None:
+            continue
+        progress = progress_of(cursor.state)
+        # A destination that was removed and added again has not seen the changes in between.
+        if destination in origin.destinations and cursor.revision <= origin.revision:
+            if destination in origin.failed:
+                return ReplicationStatus.FAILED
+            if origin.change > cursor.position or progress.scan & Scan.MISSED:
+                found = ReplicationStatus.PENDING
+            found = found or ReplicationStatus.COMPLETED
+        elif not origin.is_replica and (rule := replication.rule_for(destination, version)):
+            scan = progress.scan | replication.due_scan(destination, progress)
+            if rule.existing and scan & Scan.EXISTING:
+                found = ReplicationStatus.PENDING
+    return found

@@ -1,0 +1,112 @@
+"""The request side of bucket replication: checks of a new configuration, and the status header."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Any, Final, TypeAlias
+
+from objstore.metadata.catalog import Catalog
+from objstore.metadata.partitioning import partition_of
+from objstore.model.bucket_replication import Replication, ReplicationStatus, status_of
+from objstore.model.changes import FROM_END, Cursor
+from objstore.model.errors import BadRequestError, ObjstoreError
+from objstore.model.names import BucketId, PartitionId
+from objstore.model.objects import BucketRecord, ObjectVersion, Versioning
+from objstore.s3.configurations.bucket_replication import REPLICATION
+from objstore.s3.configurations.kind import Configuration
+from objstore.s3.merge import STATUS_HEADER
+from objstore.s3.reply import HeaderPairs
+from objstore.service.configurations import ConfigurationService
+from objstore.service.ports import Call
+from objstore.service.registry import BucketRegistry
+from objstore.service.targets import TargetRegistry
+
+__all__ = ["BucketReplicationService"]
+
+_SetConfiguration: TypeAlias = Callable[[Call, Configuration], Awaitable[Any]]
+_Headers: TypeAlias = Callable[[str, Call, Any, Any], Awaitable[HeaderPairs]]
+_CACHED_MAX: Final = 1024
+
+
+class BucketReplicationService:
+    """Completes the generic configuration handlers and the responses of GetObject and HeadObject."""
+
+    def __init__(
+        self,
+        registry: BucketRegistry,
+        catalog: Catalog,
+        configurations: ConfigurationService,
+        targets: TargetRegistry,
+    ) -> None:
+        self._registry = registry
+        self._catalog = catalog
+        self._configurations = configurations
+        self._targets = targets
+        self._cursors: dict[tuple[BucketId, int, PartitionId], dict[str, Cursor]] = {}
+
+    def validating(self, handler: _SetConfiguration) -> _SetConfiguration:
+        """Wrap the generic Put of bucket configurations with the checks that need other state."""
+
+        async def put(call: Call, request: Configuration) -> Any:
+            if isinstance(request.value, Replication):
+                await self._validate(call, request.value)
+            return await handler(call, request)
+
+        return put
+
+    async def _validate(self, call: Call, replication: Replication) -> None:
+        if await self._registry.versioning.get(call.bucket, call.now) is not Versioning.ENABLED:
+            raise BadRequestError(
+                "Versioning must be 'Enabled' on the bucket to apply a replication configuration"
+            )
+        for name in sorted({name.partition("/")[0] for name in replication.by_destination}):
+            target = await self._targets.find(name)
+            if target is None or target.kind != "s3" or not target.allows(call.bucket.name):
+                raise BadRequestError(
+                    f"The bucket has no S3 target {name}. An administrator adds one with "
+                    f"`objstore-node target add {name} s3 URL`."
+                )
+
+    def with_status(self, others: _Headers) -> _Headers:
+        """Wrap the source of extra response headers. Buckets without configurations get no further coroutine."""
+
+        def headers(
+            operation: str, call: Call, request: Any, output: Any
+        ) -> Awaitable[HeaderPairs]:
+            if operation in {"GetObject", "HeadObject"}:
+                version = (output.head if operation == "GetObject" else output).version
+                if version.origin is not None or call.bucket.configurations:
+                    return added(version, operation, call, request, output)
+            return others(operation, call, request, output)
+
+        async def added(version: ObjectVersion, name: str, call: Call, *rest: Any) -> HeaderPairs:
+            pairs = await others(name, call, *rest)
+            with suppress(ObjstoreError):  # The read has succeeded.
+                if status := await self.status(call.bucket, version):
+                    return [*pairs, (STATUS_HEADER.encode(), status.encode())]
+            return pairs
+
+        return headers
+
+    async def status(
+        self, bucket: BucketRecord, version: ObjectVersion
+    ) -> ReplicationStatus | None:
+        if version.origin is not None and version.origin.is_replica:
+            return ReplicationStatus.REPLICA
+        replication = await self._configurations.read(bucket, REPLICATION)
+        if replication is None:
+            return None
+        partition = partition_of(bucket.bucket_id, bucket.spread, version.key)
+        place = (bucket.bucket_id, bucket.settings_revision, partition)
+        # Cursors only advance, so older ones suffice unless they leave the version pending.
+        if cursors := self._cursors.get(place):
+            status = status_of(version, replication, cursors)
+            if status is not ReplicationStatus.PENDING:
+                return status
+        (page,) = await self._catalog.changes(bucket, {partition: FROM_END}, 0)
+        if len(self._cursors) >= _CACHED_MAX:
+            self._cursors.clear()
+        if page.state.revision >= bucket.settings_revision:
+            self._cursors[place] = page.state.cursors
+        return status_of(version, replication, page.state.cursors)
