@@ -38,7 +38,7 @@ class RestoreClient:
         path = f"/box/{quote(key)}" if key else "/box"
         return await self.web.ask(method, path, query.items(), dict(headers).items(), body)
 
-    async def ok(self, *arguments: Any, **query: str) -> Any:
+    async def ok(self, *arguments: Any, **query: Any) -> Any:
         response = await self.s3(*arguments, **query)
         assert response.status < 300, response.body
         return response
