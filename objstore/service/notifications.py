@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, TypeAlias
 
 import structlog
 
-from objstore.model.errors import InvalidArgument
+from objstore.model.errors import InvalidArgument, Unavailable
 from objstore.model.notifications import NotificationRule, Notifications
 from objstore.model.objects import BucketRecord
 from objstore.model.targets import Target
@@ -43,7 +44,11 @@ class EventStream:
 
     async def read(self, bucket: BucketRecord) -> bytes:
         """Return the next JSON lines, or nothing after about a second."""
-        page = await self._feed.read(bucket, self._token, limit=1000, wait_s=_WAIT_S)
+        try:
+            page = await self._feed.read(bucket, self._token, limit=1000, wait_s=_WAIT_S)
+        except Unavailable:  # A client that reconnected would miss the events in between.
+            await asyncio.sleep(_WAIT_S)
+            return b""
         self._token = page.token
         events = filter(None, map(self._encoder.encode, page.changes))
         lines = b"".join([b'{"Records":[%b]}\n' % event.record for event in events])

@@ -35,6 +35,7 @@ _NOT_LOCKED = (
     *_GONE,
 )
 _NO_HOLD = b"<LegalHold><Status>OFF</Status></LegalHold>"
+_NO_RULES = b"<NotificationConfiguration/>"
 _UNTIL = re.compile(r"<RetainUntilDate>(.*?)</RetainUntilDate>")
 _IN_THE_WAY = ("BucketNotEmpty", "AccessDenied")
 
@@ -71,6 +72,9 @@ def remove_bucket(client: OwnClient, name: str) -> None:
         return
     # It may keep even its owner from what follows, but not from this.
     client.ask(RawCall("DELETE", f"/{name}", (("policy", ""),)), refusals=_GONE)
+    # Changes that wait for a target would keep the bucket.
+    client.ask(RawCall("PUT", f"/{name}", (("notification", ""),), body=_NO_RULES), refusals=_GONE)
+    client.ask(RawCall("DELETE", f"/{name}", (("replication", ""),)), refusals=_GONE)
     tried: set[tuple[str, str]] = set()
     while client.ask(remove, refusals=("BucketNotEmpty", *_GONE)).code == "BucketNotEmpty":
         for key, upload in _listed(client, name, "uploads", _UPLOAD):

@@ -62,4 +62,3 @@ def test_kit_exposes_events(store):
         assert [record["s3"]["object"]["key"] for record in own.wait()] == ["b"]
         with pytest.raises(TimeoutError, match="1 of 2"):
             own.wait(2, timeout_s=0)
-        subscribe(s3, bucket)

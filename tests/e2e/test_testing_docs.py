@@ -45,6 +45,7 @@ COMMANDS = {
     "own_server": ((*PYTEST, "-n", "2"), "2 passed"),
     "trouble": (PYTEST, "4 passed"),
     "lifecycle": (PYTEST, "2 passed"),
+    "events": (PYTEST, "1 passed"),
     "unittest": (("-m", "unittest", "test_example"), "Ran 1 test"),
     "django": (
         ("-m", "django", "test", "--parallel", "2", "--settings", "settings"),

@@ -6,6 +6,8 @@ import asyncio
 import base64
 import hashlib
 import json
+import ssl
+import sys
 from contextlib import asynccontextmanager
 
 import pytest
@@ -15,6 +17,7 @@ from objstore.service import notifications
 from objstore.testing.events import EventReceiver
 from objstore.testing.ports import free_port
 from tests.kit.clients.browser import Browser
+from tests.kit.clients.certificates import make_certificates
 
 RULES = (("notification", ""),)
 SKIP = (("x-amz-skip-destination-validation", "true"),)
@@ -256,7 +259,7 @@ def test_events_wait_through_an_outage_a_restart_and_a_removed_target(opener, re
 
 
 @asynccontextmanager
-async def scripted_webhook(responses):
+async def scripted_webhook(responses, tls=None):
     """Yield the URL of a server that sends each response and then closes, and the request heads that it has received."""
     heads = []
 
@@ -267,12 +270,12 @@ async def scripted_webhook(responses):
             if (response := responses.pop(0)) is None:
                 await reader.read()
             writer.write(response or b"")
-        except EOFError:
+        except (EOFError, OSError):
             pass
         finally:
             writer.close()
 
-    async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
+    async with await asyncio.start_server(serve, "127.0.0.1", 0, ssl=tls) as server:
         yield f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}/in?a=1", heads
 
 
@@ -295,6 +298,33 @@ def test_unusual_webhook_responses(run, response, error):
         assert (result["is_ok"], error in result["error"]) == (not error, True), result
         assert heads[0].startswith(b"POST /in?a=1 HTTP/1.1\r\n")
         assert b"\r\nAuthorization: Bearer abc\r\n" in heads[0]
+
+    run(story)
+
+
+def test_webhook_over_tls_needs_a_trusted_certificate(run, tmp_path):
+    files = make_certificates(tmp_path)
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    context.load_cert_chain(files.cert, files.key)
+
+    async def story(web):
+        async with scripted_webhook([b"HTTP/1.1 204 OK\r\n\r\n"], context) as (plain, heads):
+            url = plain.replace("http://", "https://user:p%40ss@")
+            assert "is not trusted" in (await add(web, url))[1]["error"]
+            await add(web, url, ca=files.authority.read_text())
+            assert (await api(web, "POST", "targets/hook/test", {}))[1]["is_ok"]
+        assert b"Authorization: Basic " + base64.b64encode(b"user:p@ss") in heads[0]
+
+    run(story)
+
+
+def test_missing_client_library_is_named(run, receiver, monkeypatch):
+    monkeypatch.setitem(sys.modules, "aiomqtt", None)
+    monkeypatch.delitem(sys.modules, "objstore.outbound.senders.mqtt", raising=False)
+
+    async def story(web):
+        _, added = await add(web, receiver.url.replace("http", "mqtt"), kind="mqtt", topic="t")
+        assert "pip install 'objstore[mqtt]'" in added["error"]
 
     run(story)
 

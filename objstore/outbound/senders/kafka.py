@@ -57,6 +57,7 @@ class KafkaSender(Sender):
         try:
             await self._producer.stop()
         finally:  # `stop` waits for unsent messages, and is cancelled if the broker is down.
+            await self._producer._sender.close()  # noqa: SLF001 - no public call abandons them
             await self._producer.client.close()
 
 

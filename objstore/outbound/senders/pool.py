@@ -32,8 +32,11 @@ class SenderPool:
         sender = self._senders.get(target.name)
         if sender is not None and sender.target == target:
             # The target may have dropped an idle connection, which is no reason to report a failure.
-            with suppress(OutboundError):
+            try:
                 return await self._send(sender, messages)
+            except OutboundError as error:
+                if error.status:
+                    raise
             messages = [message for message in messages if not message.is_sent]
         return await self._send(await self._connected(target), messages)
 

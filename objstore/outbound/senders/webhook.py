@@ -27,7 +27,12 @@ _RESPONSE_BYTES_MAX: Final = 1024 * 1024
 class _Connection(asyncio.Protocol):
     """One HTTP/1.1 connection, with one request at a time."""
 
-    def __init__(self) -> None:
+    def __init__(self, timeout_s: float) -> None:
+        self._timeout_s = timeout_s
+        self._loop = asyncio.get_running_loop()
+        self._deadline_s = 0.0
+        self._timer: asyncio.TimerHandle | None = None
+        """One timer serves many requests, which is cheaper than one for each."""
         self._parser = httptools.HttpResponseParser(self)
         self._response: asyncio.Future[int] | None = None
         self._status = self._received = 0
@@ -36,20 +41,29 @@ class _Connection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)
 
-    async def post(self, request: bytes, timeout_s: float) -> int:
+    async def post(self, request: bytes) -> int:
         """Return the response status, or 0 if the connection ended without one."""
-        loop = asyncio.get_running_loop()
-        response = self._response = loop.create_future()
+        response: asyncio.Future[int] = self._loop.create_future()
+        self._response = response
         self._status = self._received = 0
         self._transport.write(request)
-        timer = loop.call_later(timeout_s, self.close, TimeoutError())
+        self._deadline_s = self._loop.time() + self._timeout_s
+        if self._timer is None:
+            self._check_deadline()
         try:
             return await response
         except BaseException:
             self.close()
             raise
-        finally:
-            timer.cancel()
+
+    def _check_deadline(self) -> None:
+        self._timer = None
+        if self._response is None:
+            return
+        if self._loop.time() < self._deadline_s:
+            self._timer = self._loop.call_at(self._deadline_s, self._check_deadline)
+        else:
+            self.close(TimeoutError())
 
     def data_received(self, data: bytes) -> None:
         self._received += len(data)
@@ -78,6 +92,8 @@ class _Connection(asyncio.Protocol):
         if self.is_open:
             self.is_open = False
             self._transport.abort()
+            if self._timer is not None:
+                self._timer.cancel()
         self._finish(error)
 
     def _finish(self, error: Exception | None = None) -> None:
@@ -161,7 +177,7 @@ class WebhookSender(Sender):
         return await self._post_on(await self._open(), request)
 
     async def _post_on(self, connection: _Connection, request: bytes) -> int:
-        status = await connection.post(request, self.timeout_s)
+        status = await connection.post(request)
         if self._is_closed:
             connection.close()
         elif connection.is_open:
@@ -172,7 +188,7 @@ class WebhookSender(Sender):
         port = self.url.port or (80 if self._tls is None else 443)
         async with asyncio.timeout(self.timeout_s):
             _, connection = await asyncio.get_running_loop().create_connection(
-                _Connection, self.url.hostname or "", port, ssl=self._tls
+                lambda: _Connection(self.timeout_s), self.url.hostname or "", port, ssl=self._tls
             )
         return connection
 

@@ -39,4 +39,4 @@ def check_notifications(store: MixedCluster) -> None:
         assert sorted(events, key=lambda event: event[0]) == [
             (key, name) for key in "abcdef" for name in names
         ]
-        first.delete_bucket(Bucket="events")
+        subscribe(first, "events")
