@@ -98,7 +98,10 @@ _STS_ACTIONS: Final = actions_named(
 )
 _OWN_ACTIONS: Final = actions_named(
     "objstore",
-    "ChangeCluster ExplainObject GetActivity GetBucketQuota GetCluster GetMetrics PutBucketQuota",
+    """
+    ChangeCluster CreateMasterKey CreateShare ExplainObject GetActivity GetBucketQuota GetCluster GetMetrics ListImports
+    ListMasterKeys ListTargets ManageChangeFeed ManageTargets PutBucketQuota ReportImport RotateMasterKey
+    """,
 ) | actions_named(
     "iam",
     """

@@ -1,0 +1,16 @@
+"""A policy can name every `objstore:` action that the server authorizes. Any other name is rejected as a typing error."""
+
+import re
+from pathlib import Path
+
+import objstore
+from objstore.policy.vocabulary import SERVED_ACTIONS
+
+
+def test_the_vocabulary_has_exactly_the_actions_in_the_source():
+    used = {
+        action.lower()
+        for path in Path(objstore.__file__).parent.rglob("*.py")
+        for action in re.findall(r'"(objstore:\w+)"', path.read_text())
+    }
+    assert used == {action for action in SERVED_ACTIONS if action.startswith("objstore:")}
