@@ -99,7 +99,7 @@ _STS_ACTIONS: Final = actions_named(
 _OWN_ACTIONS: Final = actions_named(
     "objstore",
     """
-    ChangeCluster CreateMasterKey CreateShare ExplainObject GetActivity GetBucketQuota GetCluster GetMetrics ListImports
+    ChangeCluster CreateMasterKey ExplainObject GetActivity GetBucketQuota GetCluster GetMetrics ListImports
     ListMasterKeys ListTargets ManageChangeFeed ManageTargets PutBucketQuota ReportImport RotateMasterKey
     """,
 ) | actions_named(

@@ -17,7 +17,7 @@ import pytest
 HERE = Path(__file__).resolve().parent
 CORPUS = HERE / "corpus"
 PARSERS = (
-    "authorization", "aws_chunked", "checksums", "ciphertext", "copy_source", "dates", "document", "form", "forwarded",
+    "authorization", "aws_chunked", "checksums", "ciphertext", "copy_source", "dates", "document", "feed_token", "form", "forwarded",
     "headers", "key_file", "lifecycle", "metadata",
     "minio_body", "minio_policy", "notification", "object_lock", "presigned", "ranges", "tagging", "target", "tokens", "xml",
 )  # fmt: skip

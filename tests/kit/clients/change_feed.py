@@ -38,4 +38,3 @@ def check_change_feed(store: MixedCluster) -> None:
     assert len(changes) == 2 * len(keys) + 1
     for key in keys:
         assert [change["cause"] for change in changes if change["key"] == key] == ["put", "delete"]
-    s3.delete_bucket(Bucket="feed")

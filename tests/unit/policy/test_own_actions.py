@@ -13,4 +13,5 @@ def test_the_vocabulary_has_exactly_the_actions_in_the_source():
         for path in Path(objstore.__file__).parent.rglob("*.py")
         for action in re.findall(r'"(objstore:\w+)"', path.read_text())
     }
+    used.remove("objstore:createshare")  # only a name in the audit log
     assert used == {action for action in SERVED_ACTIONS if action.startswith("objstore:")}
