@@ -27,7 +27,7 @@ from objstore.service.access_log import AccessLogBuffer, AccessLogTargets
 from objstore.service.objects import ObjectStream
 from objstore.service.registry import BUCKETS_AT_ONCE, BucketRegistry
 
-__all__ = ["AccessRecorder", "Served"]
+__all__ = ["AccessRecorder", "Served", "is_logged"]
 
 _ACTIONS: Final = {
     Action.TRANSITION.value: "S3.TRANSITION.OBJECT",
@@ -82,14 +82,14 @@ class AccessRecorder:
         request, context = served.request, served.context
         with suppress(ObjstoreError):  # The bucket is gone, or the copy source is malformed.
             bucket = None if context is None else context.bucket
-            if bucket is None and request.bucket:
+            if bucket is None and request.bucket and served.error != "NoSuchBucket":
                 bucket = await self._registry.find(request.bucket)
-            if bucket is not None and _is_logged(bucket):
+            if bucket is not None and is_logged(bucket):
                 record = self._record(served)
                 await self._add(bucket, record, *_deleted_keys(record, served.output))
             if context is not None and context.operation.of_source is not None:
                 name, key, version_id = parse_source(request.headers.get("x-amz-copy-source", ""))
-                if (source := await self._registry.find(name)) is not None and _is_logged(source):
+                if (source := await self._registry.find(name)) is not None and is_logged(source):
                     record = self._record(served)
                     record = _part_of(record, f"{record.operation}_GET", key, version_id)
                     await self._add(source, record)
@@ -123,7 +123,7 @@ class AccessRecorder:
                 while page := await self._registry.list(
                     prefix="", after=after, limit=BUCKETS_AT_ONCE
                 ):
-                    found |= {bucket.bucket_id: bucket for bucket in page if _is_logged(bucket)}
+                    found |= {bucket.bucket_id: bucket for bucket in page if is_logged(bucket)}
                     after = page[-1].name
                     await asyncio.sleep(0)
                 self._logged, self._generation = found, generation
@@ -160,7 +160,7 @@ class AccessRecorder:
         return replace(record, requester=requester, mechanism=context.signed.mechanism)
 
 
-def _is_logged(bucket: BucketRecord) -> bool:
+def is_logged(bucket: BucketRecord) -> bool:
     return ACCESS_LOGGING.subresource in dict(bucket.configurations)
 
 

@@ -22,7 +22,7 @@ from typing import Any, Final
 
 import msgspec
 
-from objstore.api.access_recorder import AccessRecorder, Served
+from objstore.api.access_recorder import AccessRecorder, Served, is_logged
 from objstore.api.accessible_buckets import is_filtered_listing, list_accessible
 from objstore.api.audited_permits import AuditedPermits, unauthorized_access
 from objstore.api.body import Receive, RequestBody
@@ -393,8 +393,8 @@ class Exchange:
     def _permits(self, context: AuthorizationContext) -> Permits:
         app = self._app
         self._authorization, bucket = context, context.bucket
-        if bucket is not None and not bucket.configurations and not context.operation.of_source:
-            self.may_be_logged = False
+        if bucket is not None and not context.operation.of_source:
+            self.may_be_logged = bool(bucket.configurations) and is_logged(bucket)
         if self.record is None:
             return Permits(context, app._find_version, app._find_upload)
         self._audited = AuditedPermits(context, app._find_version, app._find_upload, self.record)

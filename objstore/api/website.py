@@ -229,7 +229,7 @@ class _WebsiteExchange(Exchange):
             error = InvariantError("internal error")
         if self.record is not None:
             self._error = error
-        status = error_code(error).status
+        status, self._code = error_code(error).status, error_code(error).code
         observer.request_refused(self.operation_name, self.request_id, status, error)
         return error
 

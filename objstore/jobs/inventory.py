@@ -21,7 +21,7 @@ from msgspec.structs import replace
 from objstore.cluster.control.store import ControlStore, Item
 from objstore.jobs.job import Job, JobState, JobStatus, Scope
 from objstore.metadata.catalog import Catalog
-from objstore.model.errors import ObjstoreError
+from objstore.model.errors import HistoryForgotten, ObjstoreError
 from objstore.model.instant import MS_PER_DAY, MS_PER_SECOND, Clock, Instant
 from objstore.model.names import ObjectKey
 from objstore.model.objects import BucketRecord
@@ -38,7 +38,7 @@ from objstore.service.inventory import (
     route_of,
 )
 from objstore.service.inventory_files import manifests, open_data_file
-from objstore.service.inventory_rows import InventoryRows
+from objstore.service.inventory_rows import InventoryRows, ReadReplicationStatus
 from objstore.service.lifecycle import LifecycleService
 from objstore.service.registry import BucketRegistry
 
@@ -64,6 +64,7 @@ class InventorySources(NamedTuple):
     lifecycle: LifecycleService
     delivery: Delivery
     clock: Clock
+    replication_status: ReadReplicationStatus
 
 
 class InventoryJob(Job):
@@ -93,7 +94,7 @@ class InventoryJob(Job):
     async def wait_for_work(self) -> None:
         changes = self._control.watch(INVENTORIES, after_revision=self._revision)
         try:
-            with suppress(TimeoutError):
+            with suppress(TimeoutError, HistoryForgotten):
                 async with asyncio.timeout(self._wait_s):
                     async for _ in changes:
                         return
@@ -186,7 +187,9 @@ class InventoryJob(Job):
     async def _write_file(self, bucket: BucketRecord, state: InventoryState, run: Run) -> Run:
         sources, inventory, monotonic_s = self._sources, state.inventory, self._clock.monotonic_s
         lifecycle = await sources.lifecycle.saved(bucket)
-        rows = InventoryRows(sources.catalog, bucket, inventory, lifecycle)
+        rows = InventoryRows(
+            sources.catalog, bucket, inventory, lifecycle, sources.replication_status
+        )
         buffer, after, count = io.BytesIO(), run.after, 0
         writer = await asyncio.to_thread(open_data_file, inventory, buffer)
         while after is not None and count < FILE_ROWS_MAX and buffer.tell() < _FILE_BYTES_MAX:

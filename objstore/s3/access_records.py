@@ -21,9 +21,10 @@ from objstore.s3.signature import Mechanism
 __all__ = ["AccessRecord", "format_record", "operation_name"]
 
 _PLAIN: Final = bytes(byte for byte in range(0x21, 0x7F) if byte not in b'"\\')
+_IS_PLAIN: Final = re.compile(r"[!#-\[\]-~]{1,1024}").fullmatch
 _HEADER_CHARS_MAX: Final = 1024
 _URI_CHARS_MAX: Final = 8192
-_PARAMETER: Final = re.compile(r"(?<=[?&])([^=&?]*)=[^&]*")
+_PARAMETER: Final = re.compile(r"(?<=[?&])([^=&?]*)=[^&?]*")
 _SECRET: Final = re.compile(r"signature|security-token|customer-key|^policy$", re.IGNORECASE)
 _AUTHENTICATION: Final = {
     Mechanism.V4_HEADER: "SigV4 - AuthHeader",
@@ -94,7 +95,7 @@ def format_record(bucket: BucketRecord, record: AccessRecord) -> str:
         line = f'"{_word(request.method)} {target} HTTP/1.1"'
         referer = _quoted(_redacted(headers.get("referer", "")))
         agent = _quoted(headers.get("user-agent", ""))
-        host = _word(headers.get("host"))
+        host = _word(headers.get("host") or request.host)
         tls = f"TLSv{raw.tls_version}" if raw.tls_version else "-"
     return (
         f"{bucket.owner} {bucket.name} [{day}/{month}/{year}:{time} +0000] {_word(record.peer)} "
@@ -114,7 +115,9 @@ def _redacted(url: str) -> str:
 
 
 def _word(text: str | None, safe: bytes = _PLAIN) -> str:
-    return quote(text[:_HEADER_CHARS_MAX], safe=safe, errors="replace") if text else "-"
+    if not text or _IS_PLAIN(text):
+        return text or "-"
+    return quote(text[:_HEADER_CHARS_MAX], safe=safe, errors="replace")
 
 
 def _quoted(text: str) -> str:

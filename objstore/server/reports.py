@@ -31,7 +31,13 @@ def inventory_job(gateway: Gateway) -> InventoryJob:
     parts, lifecycle, delivery = gateway.parts, gateway.services.lifecycle, _delivery(gateway)
     return InventoryJob(
         InventorySources(
-            parts.control, gateway.registry, gateway.catalog, lifecycle, delivery, parts.clock
+            parts.control,
+            gateway.registry,
+            gateway.catalog,
+            lifecycle,
+            delivery,
+            parts.clock,
+            gateway.services.bucket_replication.status,
         )
     )
 

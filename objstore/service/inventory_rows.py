@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import json
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, NamedTuple
 
 from objstore.metadata.catalog import Catalog
@@ -22,9 +22,10 @@ from objstore.s3.acl import grants_of, takes_acls
 from objstore.s3.inventory import OPTIONAL_FIELDS, Inventory
 from objstore.s3.object_lock import status_text
 
-__all__ = ["InventoryRows", "Marker", "columns_of"]
+__all__ = ["InventoryRows", "Marker", "ReadReplicationStatus", "columns_of"]
 
 Marker = tuple[bytes, VersionId | None]
+ReadReplicationStatus = Callable[[BucketRecord, ObjectVersion], Awaitable[str | None]]
 
 _PAGE: Final = 1000
 _CONCURRENT_LOOKUPS: Final = 32
@@ -81,11 +82,13 @@ class InventoryRows:
         bucket: BucketRecord,
         inventory: Inventory,
         lifecycle: Lifecycle | None,
+        replication_status: ReadReplicationStatus,
     ) -> None:
         self._catalog = catalog
         self._bucket = bucket
         self._inventory = inventory
         self._lifecycle = lifecycle
+        self._replication_status = replication_status
         self._columns = columns_of(inventory)
 
     async def page(self, after: Marker) -> tuple[list[list[Any]], Marker | None]:
@@ -139,7 +142,11 @@ class InventoryRows:
         encryption, lock = version.encryption, version.lock or ObjectLock()
         retention, hold = lock.retention, lock.legal_hold
         has_acl = "ObjectAccessControlList" in self._columns
+        replication = None
+        if "ReplicationStatus" in self._columns:
+            replication = await self._replication_status(self._bucket, version)
         return {
+            "ReplicationStatus": replication and str(replication),
             "EncryptionStatus": "NOT-SSE" if encryption is None else encryption.mode.value,
             "BucketKeyStatus": "ENABLED" if encryption and encryption.bucket_key else "DISABLED",
             "ObjectLockRetainUntilDate": retention and retention.until,

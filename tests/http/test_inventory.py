@@ -15,7 +15,9 @@ import pytest
 
 from objstore.jobs import inventory as job_module
 from objstore.model.instant import MS_PER_DAY
+from objstore.model.merge import Provenance
 from objstore.s3.inventory import OPTIONAL_FIELDS
+from objstore.s3.merge import merge_headers
 from objstore.service import inventory, inventory_rows
 from objstore.service.delivery import Delivery
 from tests.http.test_access_logs import keys, send, set_policy, until, user_with
@@ -349,5 +351,18 @@ def test_a_destination_must_be_writable_by_the_caller_or_granted_to_the_service(
         await ann.ask("DELETE", "/anns", (("policy", ""),))
         await run_now(eve)
         assert "Allow s3:PutObject to the service s3.amazonaws.com" in (await settled(web))["error"]
+
+    run(story, buckets=BUCKETS)
+
+
+def test_a_report_shows_the_replication_status(run):
+    async def story(web):
+        await send(web, "versioning", VERSIONED)
+        headers = merge_headers(Provenance("a" * 32, web.clock.at, is_replica=True))
+        assert (await web.ask("PUT", "/box/copy", (), headers.items(), b"x")).status == 200
+        await web.ask("PUT", "/box/local", body=b"x")
+        await configure(web, ("ReplicationStatus",))
+        _, (data,) = await report(web)
+        assert csv_rows(data) == [["box", "copy", "REPLICA"], ["box", "local", ""]]
 
     run(story, buckets=BUCKETS)
