@@ -457,3 +457,23 @@ def test_command_line(server, s3, bucket):
     assert command("status", run["id"]).endswith(f"To undo it, restore to {run['started']}\n")
     assert "(done)" in command("cancel", run["id"])
     assert command("window", "off").startswith("The restore window is off.")
+
+
+def test_a_quota_limits_restores_and_reserves_longer_windows_for_root(play):
+    async def story(client):
+        ann = RestoreClient(client.web.as_user("ann-key", "ann-secret-0123"))
+        await set_policy(client, ("Allow", "s3:PutBucketVersioning", ""))
+        assert (await ann.window(HOUR_S))["seconds"] == HOUR_S
+        await client.ok("PUT", "single", LARGE)
+        await client.upload("parts", [LARGE])
+        at = client.mark()
+        for key in ("single", "parts"):
+            await client.ok("DELETE", key)
+        quota = b"<QuotaConfiguration><Bytes>1000</Bytes></QuotaConfiguration>"
+        await client.ok("PUT", "", quota, quota="")
+        run = await client.restore(at)
+        assert [failure["code"] for failure in run["failures"]] == ["QuotaExceeded"] * 2
+        assert (await ann.window(2 * HOUR_S))["code"] == "AccessDenied"
+        assert (await ann.window(60))["seconds"] == 60
+
+    play(story)
