@@ -316,7 +316,8 @@ def test_a_restore_ends_early(play, before, monkeypatch, cause):
                 (run,) = (await client.api("GET", "restores"))["restores"]
                 await client.api("DELETE", f"restores/{run['id']}")
             elif cause == "window":
-                await client.window(0)
+                assert "uses the window" in str(await client.window(0))
+                client.web.clock.at += 2 * HOUR_S * 1000
             else:
                 await set_policy(client, ("Deny", "s3:ListBucketVersions", ""), principal="*")
                 denied.set()

@@ -309,8 +309,17 @@ class RestoreViews:
         if is_longer and has_quota and not principal.caller.principal.is_administrator:
             message = "Quotas do not count the restore window, so only root can extend it here."
             raise ConsoleError(403, "AccessDenied", message)
+        if old is not None and request.seconds < old.seconds:
+            await self._require_no_restore(bucket)
         window = await self._windows.write(bucket, request.seconds)
         return await self._status(bucket, window, principal.now)
+
+    async def _require_no_restore(self, bucket: BucketRecord) -> None:
+        """The coordinator may see a shorter window late, and would take a released version for a key that did not exist."""
+        for run, _ in await self._records.running():
+            if run.bucket_id == bucket.bucket_id and run.is_exact and run.ended is None:
+                message = f"Restore {run.id} uses the window. Wait for it or cancel it, then shorten the window."
+                raise ConsoleError(409, "OperationAborted", message)
 
     async def _status(
         self, bucket: BucketRecord, window: RestoreWindow | None, now: Instant
