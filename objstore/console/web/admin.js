@@ -24,7 +24,7 @@ import { ask } from "./request.js";
 /** @typedef {{key: string, key_encoded: string, size: number, modified: string, etag: string}} FoundObject */
 
 /** @param {Record<string, string | number | undefined>} query */
-const asked = (query) =>
+export const asked = (query) =>
   new URLSearchParams(
     Object.entries(query).flatMap(([name, value]) => (value === undefined || value === "" ? [] : [[name, String(value)]])),
   );

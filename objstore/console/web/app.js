@@ -39,6 +39,8 @@ const PAGES = {
   activity: () => import("./pages/activity.js"),
   scrub: () => import("./pages/scrub.js"),
   "master-keys": () => import("./pages/master_keys.js"),
+  targets: () => import("./pages/targets.js"),
+  imports: () => import("./pages/imports.js"),
   metrics: () => import("./pages/metrics.js"),
   transfers: () => import("./pages/transfers.js"),
 };
@@ -57,6 +59,8 @@ const MENU = [
   { page: "policies", icon: "policy", text: "nav.policies", action: "iam:ListPolicies" },
   { page: "refused", icon: "deny", text: "nav.refused", action: "iam:ListRefusedRequests" },
   { page: "master-keys", icon: "lock", text: "nav.master-keys", action: "objstore:ListMasterKeys" },
+  { page: "targets", icon: "link", text: "nav.targets", action: "objstore:ListTargets" },
+  { page: "imports", icon: "download", text: "nav.imports", action: "objstore:ListImports" },
   { page: "cluster", icon: "cluster", text: "nav.cluster", ofSeveral: "nav.nodes", action: "objstore:GetCluster" },
   { page: "activity", icon: "activity", text: "nav.activity", action: "objstore:GetActivity" },
   { page: "scrub", icon: "search", text: "nav.scrub", action: "objstore:GetActivity" },

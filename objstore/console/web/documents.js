@@ -42,6 +42,26 @@ export function withChild(parent, name, content) {
 }
 
 /**
+ * Like `withChild`, at a path. Missing ancestors are created, and those that a removal leaves empty are removed.
+ *
+ * @param {Node} parent
+ * @param {string[]} path
+ * @param {string | Node[]} [content]
+ * @returns {Node}
+ */
+export function withPath(parent, [name, ...rest], content) {
+  if (!rest.length) return withChild(parent, name, content);
+  const { children } = withPath(childOf(parent, name) ?? node(name), rest, content);
+  return withChild(parent, name, children.length ? children : undefined);
+}
+
+/**
+ * @param {Node | undefined} parent
+ * @param {string} name
+ */
+export const childrenOf = (parent, name) => parent?.children.filter((child) => child.name === name) ?? [];
+
+/**
  * @param {unknown} one
  * @param {unknown} other
  */
@@ -65,7 +85,7 @@ export const toXml = ({ name, text, children }, attributes = ` xmlns="${XML_SPAC
  * Read a document.
  *
  * @param {string} path
- * @param {{needs: string, absent: string, signal?: AbortSignal}} how `absent` is the error code for "not configured"
+ * @param {{needs: string, absent?: string, signal?: AbortSignal}} how `absent` is the error code for "not configured"
  * @returns {Promise<{root?: Node, response?: XMLHttpRequest}>}
  */
 export async function readDocument(path, { needs, absent, signal }) {

@@ -1,16 +1,14 @@
 // The lifecycle section of the bucket settings: each rule in sentences, with its actions.
 
 import { textOf, withChild } from "../documents.js";
-import { formatBytes, formatDeadline, quoted, visible } from "../format.js";
+import { formatBytes, formatDeadline, quoted } from "../format.js";
 import { actionsOf, filterOf, isEnabled, kindOf, readLifecycle, timeOf, writeLifecycle } from "../lifecycle.js";
 import { Button } from "../parts/button.js";
-import { Dialog, openDialog } from "../parts/dialog.js";
-import { explain } from "../parts/failure.js";
-import { Menu } from "../parts/menu.js";
-import { Name } from "../parts/name.js";
+import { openDialog } from "../parts/dialog.js";
 import { showCurrent } from "../parts/page.js";
+import { confirm, enabledState, Item, ItemList, reportFailure } from "../parts/settings.js";
 import { say } from "../parts/toast.js";
-import { h, useState } from "../preact.js";
+import { h } from "../preact.js";
 import { useLoaded } from "../state/loading.js";
 import { t } from "../texts.js";
 import { openDryRun } from "./lifecycle_dry_run.js";
@@ -24,12 +22,9 @@ import { RuleEditor } from "./lifecycle_editor.js";
  * @property {(rules: Node[]) => Promise<void>} save
  */
 
-const PAGE_ROWS = 20;
-
 /** @param {{bucket: string}} props */
 export function Lifecycle({ bucket }) {
   const loaded = useLoaded((signal) => readLifecycle(bucket, signal), [bucket]);
-  const [limit, setLimit] = useState(PAGE_ROWS);
   return showCurrent(loaded, (configuration) => {
     const { rules } = configuration;
     const save = async (/** @type {Node[]} */ next) => {
@@ -38,22 +33,12 @@ export function Lifecycle({ bucket }) {
     };
     const store = { bucket, configuration, save };
     const create = () => openDialog((close) => h(RuleEditor, { store, close }));
-    return [
-      rules.length
-        ? h(
-            "ul",
-            { class: "lines rules" },
-            rules.slice(0, limit).map((rule) => h(Rule, { store, rule, key: textOf(rule, "ID") })),
-          )
-        : h("p", null, t("lifecycle.none")),
-      h(
-        "div",
-        { class: "actions" },
-        rules.length > limit && h(Button, { onClick: () => setLimit(limit * 5) }, t("more")),
-        h(Button, { icon: "plus", onClick: create }, t("rule.create")),
-        rules.some(isEnabled) && h(Button, { onClick: () => openDryRun(store) }, t("dry-run")),
-      ),
-    ];
+    return h(
+      ItemList,
+      { items: rules.map((rule) => h(Rule, { store, rule, key: textOf(rule, "ID") })), none: t("lifecycle.none") },
+      h(Button, { icon: "plus", onClick: create }, t("rule.create")),
+      rules.some(isEnabled) && h(Button, { onClick: () => openDryRun(store) }, t("dry-run")),
+    );
   });
 }
 
@@ -63,26 +48,15 @@ function Rule({ store, rule }) {
   const name = textOf(rule, "ID");
   const isOn = isEnabled(rule);
   const toggled = rules.with(rules.indexOf(rule), withChild(rule, "Status", isOn ? "Disabled" : "Enabled"));
-  const disable = () => void store.save(toggled).catch((error) => say(explain(error), { isError: true }));
+  const disable = () => reportFailure(store.save(toggled));
   const run = () => store.save(rules.filter((one) => one !== rule));
   const title = t("rule.delete.title", { name: quoted(name) });
-  const remove = () =>
-    openDialog((close) =>
-      h(Dialog, { title, action: t("delete"), isDanger: true, close, run }, h("p", null, t("rule.delete.about"))),
-    );
+  const remove = () => confirm({ title, about: t("rule.delete.about"), action: t("delete"), run });
   return h(
-    "li",
-    null,
-    h(
-      "div",
-      null,
-      h("strong", null, h(Name, null, name)),
-      h("span", { class: `state ${isOn ? "good" : ""}` }, t(isOn ? "rule.enabled" : "rule.disabled")),
-      h("p", { class: "quiet" }, filterText(rule)),
-      actionsOf(rule).map((action) => h("p", null, actionText(action))),
-    ),
-    h(Menu, {
-      label: t("actions-for", { name: visible(name) }),
+    Item,
+    {
+      name,
+      state: enabledState(isOn),
       actions: [
         { text: t("rule.edit"), icon: "settings", run: () => openDialog((close) => h(RuleEditor, { store, rule, close })) },
         isOn
@@ -90,7 +64,9 @@ function Rule({ store, rule }) {
           : { text: t("rule.enable"), icon: "play", run: () => openDryRun(store, toggled) },
         { text: t("rule.delete"), icon: "trash", isDanger: true, run: remove },
       ],
-    }),
+    },
+    h("p", { class: "quiet" }, filterText(rule)),
+    actionsOf(rule).map((action) => h("p", null, actionText(action))),
   );
 }
 

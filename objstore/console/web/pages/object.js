@@ -14,7 +14,7 @@ import { address, headObject, needsCustomerKey, readTags } from "../s3.js";
 import { useLoaded } from "../state/loading.js";
 import { may, session } from "../state/session.js";
 import { useRights } from "../state/rights.js";
-import { t } from "../texts.js";
+import { t, textOr } from "../texts.js";
 import { openRename } from "./move.js";
 import { removeObjects } from "./object_deletion.js";
 import { Path } from "./path.js";
@@ -117,7 +117,7 @@ function aboutOf(headers) {
 }
 
 /**
- * Return the rows for an object's encryption and its expiration.
+ * Return the rows for an object's encryption, replication and expiration.
  *
  * @param {Headers} headers
  * @returns {[string, string][]}
@@ -128,6 +128,8 @@ function managementRows(headers) {
   /** @type {[string, string][]} */
   const rows = [[t("fact.encryption"), kind]];
   if (key) rows.push([t("master-key"), key]);
+  const replication = headers.get("x-amz-replication-status");
+  if (replication) rows.push([t("replication.status"), textOr(`replication.${replication}`, replication)]);
   const [, date, rule] = headers.get("x-amz-expiration")?.match(/expiry-date="([^"]*)", rule-id="([^"]*)"/) ?? [];
   if (date) rows.push([t("fact.expiration"), formatDeadline(new Date(date))], [t("fact.rule"), decodeURIComponent(rule)]);
   return rows;

@@ -9,14 +9,15 @@ import { fileIcon } from "../parts/file_icon.js";
 import { Icon } from "../parts/icon.js";
 import { Menu } from "../parts/menu.js";
 import { Name } from "../parts/name.js";
+import { reportFailure } from "../parts/settings.js";
 import { say } from "../parts/toast.js";
 import { h, useState } from "../preact.js";
 import { go, href } from "../router.js";
-import { versioningOf } from "../s3.js";
 import { t } from "../texts.js";
-import { restoreFolder, restoreVersion } from "../past.js";
+import { restoreVersion } from "../past.js";
 import { downloadAction } from "./download.js";
-import { confirmRestore, RestoreEffect } from "./restore.js";
+import { confirmRestore } from "./restore.js";
+import { reviewRestore } from "./restore_job.js";
 
 /** @typedef {import("../s3.js").Entry} Entry */
 /** @typedef {import("../router.js").Place} Place */
@@ -54,29 +55,19 @@ export function Past({ place, listing, mayWrite, reload }) {
     }
     await reload();
   };
-  const all = () => act(async () => t("undone", { count: await restoreFolder(bucket, folder, at) }));
   const one = (/** @type {Entry} */ entry) =>
     confirmRestore(bucket, entry.key, () =>
       act(() => restoreVersion(bucket, entry).then(() => t("restored", { name: quoted(baseName(entry.key)) }))),
     );
-  const askFirst = async () => {
-    const versioning = await versioningOf(bucket);
-    openDialog((close) =>
-      h(
-        Dialog,
-        { title: t("past.restore"), action: t("restore"), isDanger: versioning !== "Enabled", close, run: () => void all() },
-        h("p", null, t("past.question", { name: quoted(folder || bucket), time: formatFullTime(at) })),
-        h(RestoreEffect, { versioning }),
-      ),
-    );
-  };
+  // This view shows the versions that remain, so the restore may rely on them too.
+  const all = () => reportFailure(reviewRestore({ bucket, prefix: folder, at: at.toISOString(), allow_incomplete: true }, reload));
   return [
     h(
       "div",
       { class: "note past", key: "note" },
       h("p", null, t("past.shown", { time: formatFullTime(at) })),
       h("a", { class: "button plain", href: href("browse", bucket, folder) }, t("past.now")),
-      mayWrite && h(Button, { icon: "restore", onClick: () => void askFirst() }, `${t("past.restore")}…`),
+      mayWrite && h(Button, { icon: "restore", onClick: all }, `${t("past.restore")}…`),
     ),
     h(
       "table",

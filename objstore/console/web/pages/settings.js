@@ -11,49 +11,76 @@ import { explain } from "../parts/failure.js";
 import { Field } from "../parts/field.js";
 import { Name } from "../parts/name.js";
 import { Heading, showCurrent } from "../parts/page.js";
+import { Section } from "../parts/settings.js";
 import { say } from "../parts/toast.js";
 import { h, useState } from "../preact.js";
 import { go, href } from "../router.js";
 import { readVersioning } from "../s3.js";
 import { useLoaded } from "../state/loading.js";
 import { useSession } from "../state/session.js";
-import { t } from "../texts.js";
+import { t, textOr } from "../texts.js";
 import { Access } from "./bucket_access.js";
 import { openBucketDeletion } from "./bucket_deletion.js";
 import { BucketEncryption } from "./bucket_encryption.js";
 import { BucketLock } from "./bucket_lock.js";
+import { Restores, RestoreWindow } from "./bucket_restore.js";
+import { Deliveries, FeedRetention, LiveChanges } from "./change_feed.js";
 import { CorsEditor } from "./cors.js";
 import { Lifecycle } from "./lifecycle.js";
+import { Notifications } from "./notifications.js";
 import { removeObjects } from "./object_deletion.js";
 import { OpenUploads } from "./open_uploads.js";
 import { Path } from "./path.js";
+import { Replication, ReplicationStatus } from "./replication.js";
+import { Inventory, Logging } from "./reports.js";
+import { Website } from "./website.js";
 
 const GIB = 2 ** 30;
 
+/** @typedef {[import("../texts.js").TextKey, (props: {bucket: string}) => import("../preact.js").ComponentChildren][]} Sections */
+
+/** @type {Record<string, Sections>} The sections of each tab but the first. */
+const TABS = {
+  events: [["notification", Notifications], ["delivery", Deliveries]],
+  changes: [["feed.live", LiveChanges], ["feed-retention", FeedRetention]],
+  replication: [["replication", Replication], ["replication.status", ReplicationStatus]],
+  restore: [["window", RestoreWindow], ["pitr", Restores]],
+  website: [["website", Website]],
+  reports: [["logging", Logging], ["inventory", Inventory]],
+};
+
 /** @param {{place: import("../router.js").Place}} props */
-export function Page({ place: { bucket } }) {
-  const { user } = useSession() ?? {};
+export function Page({ place: { bucket, query } }) {
+  const tab = Object.hasOwn(TABS, query.tab) ? query.tab : "";
+  const link = (/** @type {string} */ name) =>
+    h("a", { class: "tab", href: href("settings", bucket, "", { tab: name }), "aria-current": name === tab ? "page" : undefined }, textOr(`tab.${name || "general"}`, name));
   return h(
     "div",
     { class: "page" },
     h(Path, { bucket, folder: "", isComplete: true }),
     h(Heading, { title: t("settings"), name: `${t("settings")}: ${bucket}` }),
+    h("nav", { class: "tabs bucket-tabs", "aria-label": t("settings") }, ["", ...Object.keys(TABS)].map(link)),
     h(
       "div",
-      { class: "settings" },
-      h(Section, { title: t("access") }, h(Access, { bucket })),
-      h(VersionsAndLock, { bucket }),
-      h(Section, { title: t("lifecycle") }, h(Lifecycle, { bucket })),
-      h(Section, { title: t("encryption") }, h(BucketEncryption, { bucket })),
-      h(QuotaSection, { bucket, mayChange: user?.is_root ?? false }),
-      h(Cors, { bucket }),
-      h(Contents, { bucket }),
+      { class: "settings", key: `${bucket}/${tab}` },
+      tab ? TABS[tab].map(([title, content]) => h(Section, { title: t(title) }, h(content, { bucket }))) : h(General, { bucket }),
     ),
   );
 }
 
-/** @param {{title: string, children?: import("../preact.js").ComponentChildren}} props */
-const Section = ({ title, children }) => h("section", null, h("h2", null, title), h("div", null, children));
+/** @param {{bucket: string}} props */
+function General({ bucket }) {
+  const { user } = useSession() ?? {};
+  return [
+    h(Section, { title: t("access") }, h(Access, { bucket })),
+    h(VersionsAndLock, { bucket }),
+    h(Section, { title: t("lifecycle") }, h(Lifecycle, { bucket })),
+    h(Section, { title: t("encryption") }, h(BucketEncryption, { bucket })),
+    h(QuotaSection, { bucket, mayChange: user?.is_root ?? false }),
+    h(Cors, { bucket }),
+    h(Contents, { bucket }),
+  ];
+}
 
 /**
  * Do something, say what holds now, and read it back.

@@ -20,6 +20,7 @@ import { createStore, useStore } from "./store.js";
  * @property {boolean} is_dev
  * @property {string} [region]
  * @property {string} [s3_url]
+ * @property {string[]} [website_domains]
  * @property {string[]} [operations] of S3, those that are built
  * @property {boolean} [is_cluster] absent from older nodes, which this page can reach only in a cluster
  */

@@ -1,0 +1,2 @@
+export const Replication = () => null;
+export const ReplicationStatus = () => null;

@@ -1,0 +1,121 @@
+// The dialogs of a server-side point-in-time restore: its dry run, then its progress.
+
+import { cancelRestore, readRestore, startRestore } from "../data_services.js";
+import { formatBytes, formatFullTime, formatNumber, quoted } from "../format.js";
+import { Button } from "../parts/button.js";
+import { Dialog, openDialog } from "../parts/dialog.js";
+import { Switch } from "../parts/field.js";
+import { showLoaded } from "../parts/page.js";
+import { Properties, reportFailure } from "../parts/settings.js";
+import { KeyTable } from "../parts/table.js";
+import { h, useEffect, useState } from "../preact.js";
+import { versioningOf } from "../s3.js";
+import { useLoaded } from "../state/loading.js";
+import { usePolling } from "../state/repeated.js";
+import { t } from "../texts.js";
+import { RestoreEffect } from "./restore.js";
+
+/** @typedef {import("../data_services.js").Restore} Restore */
+/** @typedef {import("../data_services.js").RestoreRequest} RestoreRequest */
+
+const REFRESH_MS = 500;
+
+/**
+ * Start a dry run and show its result, from which the user can start the restore.
+ *
+ * @param {RestoreRequest} request
+ * @param {() => unknown} changed called when the restore starts and when it ends
+ */
+export async function reviewRestore(request, changed) {
+  const [dryRun, versioning] = await Promise.all([startRestore({ ...request, dry_run: true }), versioningOf(request.bucket)]);
+  openDialog((close) => h(Review, { request, dryRun, versioning, changed, close }));
+}
+
+/**
+ * @param {Restore} first
+ * @param {() => unknown} changed
+ */
+export const showRestore = (first, changed) => openDialog((close) => h(RestoreProgress, { first, changed, close }));
+
+/** @param {Restore} first */
+function useRestore(first) {
+  const loaded = useLoaded((signal) => readRestore(first, signal), [first.id]);
+  const restore = loaded.data ?? first;
+  const isRunning = restore.state === "running";
+  usePolling(loaded, REFRESH_MS, isRunning);
+  return { restore, isRunning, reload: loaded.reload, report: showLoaded(loaded, (one) => h(Report, one)) };
+}
+
+/**
+ * @param {{request: RestoreRequest, dryRun: Restore, versioning: Awaited<ReturnType<typeof versioningOf>>, changed: () => unknown,
+ *   close: () => void}} props
+ */
+function Review({ request, dryRun, versioning, changed, close }) {
+  const { restore, isRunning, report } = useRestore(dryRun);
+  const [skips, setSkips] = useState(false);
+  // A dry run that cannot be cancelled changes nothing and ends by itself.
+  const stop = async () => isRunning && cancelRestore(dryRun).catch(() => undefined);
+  const run = async () => {
+    await stop();
+    showRestore(await startRestore(request), changed);
+  };
+  const isReady = restore.state === "done" ? restore.restored + restore.deleted > 0 : skips;
+  return h(
+    Dialog,
+    { title: t("pitr"), action: t("restore"), isDanger: true, isWide: true, isReady, run, close: () => (void stop(), close()) },
+    h("p", null, t("pitr.question", { name: quoted(`${request.bucket}/${request.prefix}`), time: formatFullTime(new Date(request.at)) })),
+    restore.exact ? h("p", null, t("pitr.exact")) : [h(RestoreEffect, { versioning }), h("p", { class: "quiet" }, t("pitr.inexact"))],
+    report,
+    isRunning && h(Switch, { label: t("pitr.skip"), checked: skips, onChange: setSkips }),
+  );
+}
+
+/** @param {{first: Restore, changed: () => unknown, close: () => void}} props */
+function RestoreProgress({ first, changed, close }) {
+  const { isRunning, reload, report } = useRestore(first);
+  useEffect(() => void changed(), [isRunning]);
+  return h(
+    Dialog,
+    { title: t("pitr"), isWide: true, close },
+    report,
+    isRunning && [
+      h("p", { class: "quiet" }, t("pitr.background")),
+      h("div", { class: "actions" }, h(Button, { onClick: () => reportFailure(cancelRestore(first).then(reload)) }, t("pitr.cancel"))),
+    ],
+  );
+}
+
+/**
+ * @param {Restore} restore
+ * @returns {import("../parts/settings.js").State}
+ */
+export function restoreState({ state, failed, skipped }) {
+  if (state === "done" && failed + skipped) return { text: t("pass.incomplete"), kind: "warn" };
+  return { text: t(`pitr.${state}`), kind: state === "done" ? "good" : state === "failed" ? "bad" : undefined };
+}
+
+/** @param {Restore} restore */
+export function restoreRows(restore) {
+  const { dry_run: isDryRun, restored, bytes, deleted, state, position, error } = restore;
+  const counts = /** @type {const} */ (["unchanged", "skipped", "failed", "customer_encrypted"]);
+  return [
+    [t(isDryRun ? "pitr.to-restore" : "pitr.restored"), `${formatNumber(restored)} (${formatBytes(bytes)})`],
+    [t(isDryRun ? "pitr.to-delete" : "pitr.deleted"), formatNumber(deleted)],
+    ...counts.map((name) => [t(`pitr.count.${name}`), restore[name] ? formatNumber(restore[name]) : ""]),
+    [t("pitr.position"), state === "done" ? "" : position],
+    [t("delivery.error"), error],
+  ];
+}
+
+/** @param {Restore} restore */
+function Report(restore) {
+  const { dry_run: isDryRun, changes, failures, restored, deleted, failed } = restore;
+  const { text, kind = "" } = restoreState(restore);
+  const rows = [...failures.map(({ key, message }) => [key, message]), ...changes.map(({ key, action }) => [key, t(action)])];
+  return [
+    h("p", { role: "status" }, h("strong", null, t(isDryRun ? "dry-run" : "restore")), " ", h("span", { class: `state ${kind}` }, text)),
+    h(Properties, { rows: restoreRows(restore) }),
+    rows.length > 0 && h(KeyTable, { caption: t("objects"), columns: [t("feed.change")], rows }),
+    rows.length < restored + deleted + failed && h("p", { class: "quiet" }, t("first-rows", { count: rows.length })),
+  ];
+}
