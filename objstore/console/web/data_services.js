@@ -11,7 +11,8 @@ import { ask } from "./request.js";
  * @param {{query?: Query, body?: unknown, signal?: AbortSignal}} [request]
  * @returns {Promise<any>}
  */
-const call = (method, path, { query, body, signal } = {}) => ask(method, `api/v1/${path}${query ? `?${asked(query)}` : ""}`, body, signal);
+const call = (method, path, { query, body, signal } = {}) =>
+  ask(method, `api/v1/${path}${query ? `?${asked(query)}` : ""}`, body, signal);
 
 /** @typedef {{name: string, kind: string, arn: string}} TargetName */
 /**
@@ -36,7 +37,8 @@ export const testTarget = (name) => call("POST", `targets/${encodeURIComponent(n
 export const removeTarget = (name) => call("DELETE", `targets/${encodeURIComponent(name)}`);
 
 /** @type {(bucket: string, use: "notification" | "replication", signal: AbortSignal) => Promise<TargetName[]>} */
-export const listBucketTargets = async (bucket, use, signal) => (await call("GET", `buckets/${bucket}/${use}-targets`, { signal })).targets;
+export const listBucketTargets = async (bucket, use, signal) =>
+  (await call("GET", `buckets/${bucket}/${use}-targets`, { signal })).targets;
 
 /** @typedef {{time: string, cause: string, key: string, size: number, etag: string}} Change */
 /** @typedef {{name: string, backlog: number, lag_seconds: number, lost: number, error: string}} Consumer */
@@ -50,7 +52,9 @@ export const readFeed = (bucket, signal) => call("GET", `buckets/${bucket}/chang
 
 /** @type {(bucket: string, seconds: number) => Promise<unknown>} 0 seconds turn the feed off */
 export const writeFeed = (bucket, seconds) =>
-  call(seconds ? "PUT" : "DELETE", `buckets/${bucket}/change-feed`, { body: seconds ? { retention_seconds: seconds } : undefined });
+  call(seconds ? "PUT" : "DELETE", `buckets/${bucket}/change-feed`, {
+    body: seconds ? { retention_seconds: seconds } : undefined,
+  });
 
 /** @typedef {{bucket: string, prefix: string, at: string, dry_run?: boolean, allow_incomplete?: boolean}} RestoreRequest */
 /**

@@ -44,7 +44,12 @@ export function Restores({ bucket }) {
   return [
     h("p", null, t("pitr.about")),
     h(Button, { icon: "restore", onClick: start }, `${t("pitr.start")}…`),
-    showLoaded(loaded, () => h(ItemList, { none: t("pitr.none"), items: restores.map((restore) => h(RestoreRow, { restore, changed, key: restore.id })) })),
+    showLoaded(loaded, () =>
+      h(ItemList, {
+        none: t("pitr.none"),
+        items: restores.map((restore) => h(RestoreRow, { restore, changed, key: restore.id })),
+      }),
+    ),
   ];
 }
 
@@ -87,8 +92,21 @@ function RestoreForm({ bucket, changed, close }) {
   return h(
     Dialog,
     { title: t("pitr"), action: t("dry-run"), close, run, isReady: !Number.isNaN(at.getTime()) },
-    h(Field, { label: t("past.moment"), hint: t("pitr.zone", { name: Intl.DateTimeFormat().resolvedOptions().timeZone }), value: time, onInput: setTime, type: "datetime-local", autofocus: true }),
+    h(Field, {
+      label: t("past.moment"),
+      hint: t("pitr.zone", { name: Intl.DateTimeFormat().resolvedOptions().timeZone }),
+      value: time,
+      onInput: setTime,
+      type: "datetime-local",
+      autofocus: true,
+    }),
     h(Field, { label: t("prefix"), hint: t("prefix.about"), value: prefix, onInput: setPrefix }),
-    isUncovered && h(Switch, { label: t("pitr.incomplete"), hint: t("pitr.inexact"), checked: allowsIncomplete, onChange: setAllowsIncomplete }),
+    isUncovered &&
+      h(Switch, {
+        label: t("pitr.incomplete"),
+        hint: t("pitr.inexact"),
+        checked: allowsIncomplete,
+        onChange: setAllowsIncomplete,
+      }),
   );
 }

@@ -41,7 +41,12 @@ function useChanges(bucket, prefix, isOn) {
         const page = await readChanges(bucket, { token: token.current, prefix, wait }, control.signal);
         token.current = page.token;
         const newest = page.changes.toReversed();
-        setState((old) => ({ changes: [...newest, ...old.changes].slice(0, ROWS_MAX), isLive: true, hasGap: old.hasGap || page.gap, error: "" }));
+        setState((old) => ({
+          changes: [...newest, ...old.changes].slice(0, ROWS_MAX),
+          isLive: true,
+          hasGap: old.hasGap || page.gap,
+          error: "",
+        }));
         setTimeout(poll, PAUSE_MS, WAIT_S);
       } catch (error) {
         if (control.signal.aborted) return;
@@ -112,7 +117,9 @@ export function Deliveries({ bucket }) {
   const loaded = useLoaded((signal) => readFeed(bucket, signal), [bucket]);
   usePolling(loaded, REFRESH_MS);
   return showLoaded(loaded, ({ consumers }) => {
-    const items = consumers.filter(({ name }) => name.startsWith("notify:")).map(({ name, ...backlog }) => h(Backlog, { ...backlog, name: name.slice("notify:".length), key: name }));
+    const items = consumers
+      .filter(({ name }) => name.startsWith("notify:"))
+      .map(({ name, ...backlog }) => h(Backlog, { ...backlog, name: name.slice("notify:".length), key: name }));
     return h(ItemList, { items, none: t("delivery.none") });
   });
 }
@@ -121,7 +128,14 @@ export function Deliveries({ bucket }) {
 export const Backlog = ({ name, backlog, lag_seconds: lag, lost, error }) =>
   h(
     Item,
-    { name, state: error ? { text: t("delivery.failing"), kind: "bad" } : backlog ? { text: t("delivery.pending") } : { text: t("delivery.current"), kind: "good" } },
+    {
+      name,
+      state: error
+        ? { text: t("delivery.failing"), kind: "bad" }
+        : backlog
+          ? { text: t("delivery.pending") }
+          : { text: t("delivery.current"), kind: "good" },
+    },
     h(Properties, {
       rows: [
         [t("delivery.backlog"), formatNumber(backlog)],

@@ -24,7 +24,12 @@ export function Page() {
     showLoaded(loaded, ({ imports }) =>
       imports.length
         ? h(ItemList, { none: "", items: imports.map((one) => h(ImportRow, { ...one, reload: loaded.reload, key: one.id })) })
-        : h(Empty, { icon: "download", title: t("imports.none") }, h("p", null, t("imports.start")), h("code", null, "objstore-node import --help")),
+        : h(
+            Empty,
+            { icon: "download", title: t("imports.none") },
+            h("p", null, t("imports.start")),
+            h("code", null, "objstore-node import --help"),
+          ),
     ),
   );
 }
@@ -34,7 +39,8 @@ function ImportRow({ id, source, state, updated, is_stale: isStale, progress, re
   const { bytes_copied: copied, bytes_left: left, bytes_per_second: speed, failed, failures, is_listed: isListed } = progress;
   const isActive = ACTIVE.includes(state) && !isStale;
   const isSilent = ACTIVE.includes(state) && isStale;
-  const amount = (/** @type {number} */ count, /** @type {number} */ bytes) => t("import.amount", { count, size: formatBytes(bytes) });
+  const amount = (/** @type {number} */ count, /** @type {number} */ bytes) =>
+    t("import.amount", { count, size: formatBytes(bytes) });
   const rows = [
     [t("import.copied"), amount(progress.versions_copied, copied)],
     [t(isListed ? "import.left" : "import.left-so-far"), progress.versions_left ? amount(progress.versions_left, left) : ""],
@@ -46,7 +52,8 @@ function ImportRow({ id, source, state, updated, is_stale: isStale, progress, re
     [t("delivery.error"), progress.error],
     [t("import.updated"), formatFullTime(new Date(updated))],
   ];
-  const kind = state === "failed" ? "bad" : isSilent || failed || progress.error ? "warn" : state === "finished" ? "good" : undefined;
+  const kind =
+    state === "failed" ? "bad" : isSilent || failed || progress.error ? "warn" : state === "finished" ? "good" : undefined;
   const forget = () => reportFailure(forgetImport(id).then(reload));
   return h(
     Item,
@@ -57,6 +64,11 @@ function ImportRow({ id, source, state, updated, is_stale: isStale, progress, re
     },
     isActive && isListed && left > 0 && h(Progress, { label: source, done: copied, all: copied + left, isSpoken: true }),
     h(Properties, { rows }),
-    failures.length > 0 && h(KeyTable, { caption: t("pitr.count.failed"), columns: [t("cause")], rows: failures.map(({ bucket, key, reason }) => [`${bucket}/${key}`, reason]) }),
+    failures.length > 0 &&
+      h(KeyTable, {
+        caption: t("pitr.count.failed"),
+        columns: [t("cause")],
+        rows: failures.map(({ bucket, key, reason }) => [`${bucket}/${key}`, reason]),
+      }),
   );
 }

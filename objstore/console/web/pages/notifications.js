@@ -41,8 +41,18 @@ export function Notifications({ bucket }) {
   const targets = loaded.data ?? [];
   /** @type {(rule: Node) => FormField[]} */
   const fields = (rule) => [
-    { label: t("target"), options: targets.map(({ arn, name, kind }) => [arn, `${name} (${kind})`]), ...textAt(ARN_ELEMENTS[rule.name]) },
-    { label: t("notification.events"), type: "several", required: true, options: EVENTS.map((name) => [`s3:${name}:*`, t(`event.${name}`)]), ...listAt("Event") },
+    {
+      label: t("target"),
+      options: targets.map(({ arn, name, kind }) => [arn, `${name} (${kind})`]),
+      ...textAt(ARN_ELEMENTS[rule.name]),
+    },
+    {
+      label: t("notification.events"),
+      type: "several",
+      required: true,
+      options: EVENTS.map((name) => [`s3:${name}:*`, t(`event.${name}`)]),
+      ...listAt("Event"),
+    },
     { ...keyFilter("prefix"), hint: t("prefix.about") },
     keyFilter("suffix"),
   ];

@@ -137,7 +137,9 @@ export function Page({ place }) {
           t("folder.new"),
         ),
       !folder && mayChange && h(LinkButton, { icon: "settings", href: href("settings", bucket) }, t("settings")),
-      !folder && !mayChange && h(LinkButton, { icon: "activity", href: href("settings", bucket, "", { tab: "changes" }) }, t("tab.changes")),
+      !folder &&
+        !mayChange &&
+        h(LinkButton, { icon: "activity", href: href("settings", bucket, "", { tab: "changes" }) }, t("tab.changes")),
       mayWrite && h(UploadMenu, { bucket, folder }),
     ),
     !isAbsent && h(Toolbar, { place, hasVersions, reload: loaded.reload }),

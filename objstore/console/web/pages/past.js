@@ -60,7 +60,8 @@ export function Past({ place, listing, mayWrite, reload }) {
       act(() => restoreVersion(bucket, entry).then(() => t("restored", { name: quoted(baseName(entry.key)) }))),
     );
   // This view shows the versions that remain, so the restore may rely on them too.
-  const all = () => reportFailure(reviewRestore({ bucket, prefix: folder, at: at.toISOString(), allow_incomplete: true }, reload));
+  const all = () =>
+    reportFailure(reviewRestore({ bucket, prefix: folder, at: at.toISOString(), allow_incomplete: true }, reload));
   return [
     h(
       "div",

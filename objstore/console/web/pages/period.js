@@ -35,7 +35,11 @@ function PeriodForm({ kind, seconds, save, close }) {
   const [count, setCount] = useState(String(seconds / unit || 1));
   const next = Math.round(Number(count) * unit);
   /** @type {[string, string][]} */
-  const options = [[`${MINUTE_S}`, t("period.minutes")], [`${HOUR_S}`, t("period.hours")], [`${DAY_S}`, t("period.days")]];
+  const options = [
+    [`${MINUTE_S}`, t("period.minutes")],
+    [`${HOUR_S}`, t("period.hours")],
+    [`${DAY_S}`, t("period.days")],
+  ];
   return h(
     Dialog,
     { title: t(kind), action: t("save"), close, isReady: next > 0, isUnchanged: next === seconds, run: () => save(next) },

@@ -39,11 +39,20 @@ export function Logging({ bucket }) {
   const template = withPath(node("BucketLoggingStatus"), LOG_PREFIX, `${bucket}/`);
   /** @type {FormField[]} */
   const fields = [
-    { label: t("destination.bucket"), hint: t("logging.bucket.hint"), required: true, ...textAt("LoggingEnabled", "TargetBucket") },
+    {
+      label: t("destination.bucket"),
+      hint: t("logging.bucket.hint"),
+      required: true,
+      ...textAt("LoggingEnabled", "TargetBucket"),
+    },
     // S3 requires the element even if it is empty.
     { label: t("destination.prefix"), ...textAt(...LOG_PREFIX), set: (root, value) => withPath(root, LOG_PREFIX, value) },
   ];
-  return h(Configuration, { bucket, kind: "logging", draw: (root, save) => h(Toggled, { kind: "logging", root, template, fields, save, more }) });
+  return h(Configuration, {
+    bucket,
+    kind: "logging",
+    draw: (root, save) => h(Toggled, { kind: "logging", root, template, fields, save, more }),
+  });
 }
 
 /** @returns {FormField[]} */
@@ -52,14 +61,31 @@ const inventoryFields = () => [
   { label: t("destination.bucket"), required: true, ...bucketAt(...DESTINATION, "Bucket") },
   { label: t("destination.prefix"), ...textAt(...DESTINATION, "Prefix") },
   { label: t("inventory.format"), options: ["CSV", "Parquet", "ORC"], ...textAt(...DESTINATION, "Format") },
-  { label: t("inventory.frequency"), options: [["Daily", t("inventory.daily")], ["Weekly", t("inventory.weekly")]], ...textAt("Schedule", "Frequency") },
-  { label: t("versions"), options: [["Current", t("inventory.current")], ["All", t("inventory.all")]], ...textAt("IncludedObjectVersions") },
+  {
+    label: t("inventory.frequency"),
+    options: [
+      ["Daily", t("inventory.daily")],
+      ["Weekly", t("inventory.weekly")],
+    ],
+    ...textAt("Schedule", "Frequency"),
+  },
+  {
+    label: t("versions"),
+    options: [
+      ["Current", t("inventory.current")],
+      ["All", t("inventory.all")],
+    ],
+    ...textAt("IncludedObjectVersions"),
+  },
   { label: t("inventory.fields"), type: "several", options: COLUMNS, ...listAt("Field", "OptionalFields") },
 ];
 
 /** @param {import("../data_services.js").InventoryStatus} status */
 const statusRows = ({ state, rows, next_run: next, error, last }) => [
-  [t("inventory.next"), state === "running" ? t("inventory.running", { count: rows }) : next ? formatFullTime(new Date(next)) : ""],
+  [
+    t("inventory.next"),
+    state === "running" ? t("inventory.running", { count: rows }) : next ? formatFullTime(new Date(next)) : "",
+  ],
   [t("inventory.last"), last ? t("inventory.result", { count: last.rows, time: formatFullTime(new Date(last.finished)) }) : ""],
   [t("inventory.manifest"), last ? `${last.manifest_bucket}/${last.manifest_key}` : ""],
   [t("delivery.error"), error],
@@ -90,7 +116,8 @@ export function Inventory({ bucket }) {
       },
       fields: inventoryFields,
       more,
-      action: (rule) => textOf(rule, "IsEnabled") === "true" && { text: t("inventory.run"), icon: "play", run: () => run(textOf(rule, "Id")) },
+      action: (rule) =>
+        textOf(rule, "IsEnabled") === "true" && { text: t("inventory.run"), icon: "play", run: () => run(textOf(rule, "Id")) },
       replace: (old, next) => saved(writeInventory(bucket, old, next), loaded.reload),
     }),
   );

@@ -63,8 +63,14 @@ function Review({ request, dryRun, versioning, changed, close }) {
   return h(
     Dialog,
     { title: t("pitr"), action: t("restore"), isDanger: true, isWide: true, isReady, run, close: () => (void stop(), close()) },
-    h("p", null, t("pitr.question", { name: quoted(`${request.bucket}/${request.prefix}`), time: formatFullTime(new Date(request.at)) })),
-    restore.exact ? h("p", null, t("pitr.exact")) : [h(RestoreEffect, { versioning }), h("p", { class: "quiet" }, t("pitr.inexact"))],
+    h(
+      "p",
+      null,
+      t("pitr.question", { name: quoted(`${request.bucket}/${request.prefix}`), time: formatFullTime(new Date(request.at)) }),
+    ),
+    restore.exact
+      ? h("p", null, t("pitr.exact"))
+      : [h(RestoreEffect, { versioning }), h("p", { class: "quiet" }, t("pitr.inexact"))],
     report,
     isRunning && h(Switch, { label: t("pitr.skip"), checked: skips, onChange: setSkips }),
   );
@@ -80,7 +86,11 @@ function RestoreProgress({ first, changed, close }) {
     report,
     isRunning && [
       h("p", { class: "quiet" }, t("pitr.background")),
-      h("div", { class: "actions" }, h(Button, { onClick: () => reportFailure(cancelRestore(first).then(reload)) }, t("pitr.cancel"))),
+      h(
+        "div",
+        { class: "actions" },
+        h(Button, { onClick: () => reportFailure(cancelRestore(first).then(reload)) }, t("pitr.cancel")),
+      ),
     ],
   );
 }
@@ -113,7 +123,13 @@ function Report(restore) {
   const { text, kind = "" } = restoreState(restore);
   const rows = [...failures.map(({ key, message }) => [key, message]), ...changes.map(({ key, action }) => [key, t(action)])];
   return [
-    h("p", { role: "status" }, h("strong", null, t(isDryRun ? "dry-run" : "restore")), " ", h("span", { class: `state ${kind}` }, text)),
+    h(
+      "p",
+      { role: "status" },
+      h("strong", null, t(isDryRun ? "dry-run" : "restore")),
+      " ",
+      h("span", { class: `state ${kind}` }, text),
+    ),
     h(Properties, { rows: restoreRows(restore) }),
     rows.length > 0 && h(KeyTable, { caption: t("objects"), columns: [t("feed.change")], rows }),
     rows.length < restored + deleted + failed && h("p", { class: "quiet" }, t("first-rows", { count: rows.length })),

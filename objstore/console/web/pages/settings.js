@@ -41,19 +41,38 @@ const GIB = 2 ** 30;
 
 /** @type {Record<string, Sections>} The sections of each tab but the first. */
 const TABS = {
-  events: [["notification", Notifications], ["delivery", Deliveries]],
-  changes: [["feed.live", LiveChanges], ["feed-retention", FeedRetention]],
-  replication: [["replication", Replication], ["replication.status", ReplicationStatus]],
-  restore: [["window", RestoreWindow], ["pitr", Restores]],
+  events: [
+    ["notification", Notifications],
+    ["delivery", Deliveries],
+  ],
+  changes: [
+    ["feed.live", LiveChanges],
+    ["feed-retention", FeedRetention],
+  ],
+  replication: [
+    ["replication", Replication],
+    ["replication.status", ReplicationStatus],
+  ],
+  restore: [
+    ["window", RestoreWindow],
+    ["pitr", Restores],
+  ],
   website: [["website", Website]],
-  reports: [["logging", Logging], ["inventory", Inventory]],
+  reports: [
+    ["logging", Logging],
+    ["inventory", Inventory],
+  ],
 };
 
 /** @param {{place: import("../router.js").Place}} props */
 export function Page({ place: { bucket, query } }) {
   const tab = Object.hasOwn(TABS, query.tab) ? query.tab : "";
   const link = (/** @type {string} */ name) =>
-    h("a", { class: "tab", href: href("settings", bucket, "", { tab: name }), "aria-current": name === tab ? "page" : undefined }, textOr(`tab.${name || "general"}`, name));
+    h(
+      "a",
+      { class: "tab", href: href("settings", bucket, "", { tab: name }), "aria-current": name === tab ? "page" : undefined },
+      textOr(`tab.${name || "general"}`, name),
+    );
   return h(
     "div",
     { class: "page" },

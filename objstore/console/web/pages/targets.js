@@ -51,7 +51,9 @@ function TargetRow({ target, reload }) {
   const { name, kind, url, arn, options, secrets, source, status, error } = target;
   const test = async () => {
     const result = await testTarget(name);
-    say(t(result.is_ok ? "target.works" : "target.fails", { name: quoted(name), error: result.error }), { isError: !result.is_ok });
+    say(t(result.is_ok ? "target.works" : "target.fails", { name: quoted(name), error: result.error }), {
+      isError: !result.is_ok,
+    });
     await reload();
   };
   const question = { title: t("target.remove.title", { name: quoted(name) }), about: t("target.remove.about") };
@@ -95,10 +97,19 @@ function TargetForm({ kinds, reload, close }) {
     const shared = { key: option.name, label: option.name, hint: option.meaning };
     const value = values[option.name];
     if (option.choices.length) {
-      return h(Choice, { ...shared, value: value ?? option.default, options: option.choices.map((one) => /** @type {[string, string]} */ ([one, one])), onChange: set });
+      return h(Choice, {
+        ...shared,
+        value: value ?? option.default,
+        options: option.choices.map((one) => /** @type {[string, string]} */ ([one, one])),
+        onChange: set,
+      });
     }
     // A single-line field would drop the line breaks of a pasted certificate.
-    const shape = /\bPEM\b/.test(option.meaning) ? { rows: 3, isCode: true } : option.is_secret ? { type: "password", autocomplete: "new-password" } : {};
+    const shape = /\bPEM\b/.test(option.meaning)
+      ? { rows: 3, isCode: true }
+      : option.is_secret
+        ? { type: "password", autocomplete: "new-password" }
+        : {};
     return h(Field, { ...shared, ...shape, value: value ?? "", placeholder: option.default, onInput: set });
   };
   const required = kind.options.filter((option) => option.is_required);
@@ -110,7 +121,12 @@ function TargetForm({ kinds, reload, close }) {
     Dialog,
     { title: t("target.add"), action: t("add"), close, isReady, run },
     h(Field, { label: t("name"), value: name, onInput: setName, autofocus: true }),
-    h(Choice, { label: t("target.kind"), value: kind.kind, options: kinds.map((one) => /** @type {[string, string]} */ ([one.kind, one.kind])), onChange: choose }),
+    h(Choice, {
+      label: t("target.kind"),
+      value: kind.kind,
+      options: kinds.map((one) => /** @type {[string, string]} */ ([one.kind, one.kind])),
+      onChange: choose,
+    }),
     h(Field, { label: t("target.url"), value: url, onInput: setUrl, placeholder: kind.example_url }),
     required.map(control),
     h("details", null, h("summary", null, t("target.options")), h("div", { class: "option-fields" }, optional.map(control))),

@@ -22,7 +22,15 @@ const hostingFields = () => [
 /** @returns {FormField[]} */
 const redirectFields = () => [
   { label: t("website.redirect"), required: true, ...textAt(REDIRECT, "HostName") },
-  { label: t("website.protocol"), options: [["", t("website.same-protocol")], ["https", "HTTPS"], ["http", "HTTP"]], ...textAt(REDIRECT, "Protocol") },
+  {
+    label: t("website.protocol"),
+    options: [
+      ["", t("website.same-protocol")],
+      ["https", "HTTPS"],
+      ["http", "HTTP"],
+    ],
+    ...textAt(REDIRECT, "Protocol"),
+  },
 ];
 
 /**
@@ -33,7 +41,11 @@ const redirectFields = () => [
 function websiteUrl(bucket) {
   const { website_domains: domains = [], s3_url: s3Url = "" } = session.get()?.server ?? {};
   const parent = domains.find((domain) => domain !== "*");
-  const host = domains.includes(bucket) ? bucket : parent ? `${bucket}.${parent}` : domains.length && bucket.includes(".") && bucket;
+  const host = domains.includes(bucket)
+    ? bucket
+    : parent
+      ? `${bucket}.${parent}`
+      : domains.length && bucket.includes(".") && bucket;
   if (!host) return "";
   const { protocol, port } = new URL(s3Url);
   return `${protocol}//${host}${port && `:${port}`}/`;
@@ -51,7 +63,9 @@ export const Website = ({ bucket }) =>
       const more = [[t("website.rules"), count ? formatNumber(count) : ""]];
       return [
         !url && h("p", { class: "note warn" }, t("website.no-domain")),
-        url && root.children.length > 0 && h("p", null, h("a", { href: url, target: "_blank", rel: "noreferrer" }, url), " ", t("website.public")),
+        url &&
+          root.children.length > 0 &&
+          h("p", null, h("a", { href: url, target: "_blank", rel: "noreferrer" }, url), " ", t("website.public")),
         h(Toggled, { kind: "website", root, template: TEMPLATE, fields, save, more }),
       ];
     },

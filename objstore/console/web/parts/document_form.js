@@ -52,7 +52,10 @@ export const bucketAt = (...path) => ({
 export function listAt(name, container) {
   const siblings = (/** @type {Node} */ root) => (container ? childOf(root, container) : root)?.children ?? [];
   return {
-    get: (root) => siblings(root).flatMap((one) => (one.name === name ? [one.text] : [])).join("\n"),
+    get: (root) =>
+      siblings(root)
+        .flatMap((one) => (one.name === name ? [one.text] : []))
+        .join("\n"),
     set: (root, value) => {
       const next = [...siblings(root).filter((one) => one.name !== name), ...linesOf(value).map((text) => node(name, text))];
       return container ? withPath(root, [container], next.length ? next : undefined) : node(root.name, next);

@@ -46,7 +46,12 @@ export function ItemList({ items, none, children }) {
   const [limit, setLimit] = useState(PAGE_ROWS);
   return [
     items.length ? h("ul", { class: "lines rules" }, items.slice(0, limit)) : h("p", null, none),
-    h("div", { class: "actions" }, items.length > limit && h(Button, { onClick: () => setLimit(limit * 5) }, t("more")), children),
+    h(
+      "div",
+      { class: "actions" },
+      items.length > limit && h(Button, { onClick: () => setLimit(limit * 5) }, t("more")),
+      children,
+    ),
   ];
 }
 

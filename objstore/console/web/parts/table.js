@@ -10,10 +10,25 @@ export const KeyTable = ({ caption, columns, rows }) =>
     "table",
     { class: "rows key-table" },
     h("caption", { class: "unseen" }, caption),
-    h("thead", null, h("tr", null, [t("fact.key"), ...columns].map((name) => h("th", { scope: "col" }, name)))),
+    h(
+      "thead",
+      null,
+      h(
+        "tr",
+        null,
+        [t("fact.key"), ...columns].map((name) => h("th", { scope: "col" }, name)),
+      ),
+    ),
     h(
       "tbody",
       null,
-      rows.map(([key, ...cells]) => h("tr", null, h("th", { scope: "row" }, h(Name, null, key)), cells.map((cell) => h("td", null, cell)))),
+      rows.map(([key, ...cells]) =>
+        h(
+          "tr",
+          null,
+          h("th", { scope: "row" }, h(Name, null, key)),
+          cells.map((cell) => h("td", null, cell)),
+        ),
+      ),
     ),
   );

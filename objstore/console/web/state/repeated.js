@@ -29,5 +29,8 @@ export function useRepeated(action, milliseconds) {
  */
 export function usePolling({ isLoading, error, reload }, milliseconds, isOn = true) {
   const isPaused = !isOn || isLoading || isDenial(error);
-  useRepeated(useCallback(() => isPaused || reload(), [isPaused, reload]), milliseconds);
+  useRepeated(
+    useCallback(() => isPaused || reload(), [isPaused, reload]),
+    milliseconds,
+  );
 }
