@@ -24,6 +24,7 @@ _MENU: Final = (
     *("objstore:GetCluster", "objstore:GetActivity", "objstore:GetMetrics"),
     *("objstore:ExplainObject", "objstore:PutBucketQuota", "objstore:ChangeCluster"),
     *("objstore:ListMasterKeys", "objstore:CreateMasterKey", "objstore:RotateMasterKey"),
+    *("objstore:ListTargets", "objstore:ManageTargets", "objstore:ListImports"),
 )
 _OF_ROOT: Final = frozenset({"iam:ListAccounts", "iam:CreateAccount", "objstore:PutBucketQuota"})
 """What no policy can give to others."""

@@ -41,3 +41,33 @@ def submit(page, label, value):
     field = page.get_by_role("dialog").get_by_label(text(label))
     field.fill(value)
     field.press("Enter")
+
+
+def dialog(page):
+    """Return the dialog in front."""
+    return page.get_by_role("dialog").last
+
+
+def field(page, key):
+    """Return a field of the dialog in front."""
+    return dialog(page).get_by_label(text(key)).last
+
+
+def finish(page, key):
+    """Submit the dialog in front, and wait until all dialogs have closed."""
+    control(dialog(page), key).click()
+    page.locator("dialog").first.wait_for(state="detached")
+
+
+def choose(page, name, key):
+    """Choose an item from the menu of a row."""
+    control(page, "actions-for", name=name).click()
+    page.get_by_role("menuitem", name=text(key)).click()
+
+
+def restore_after_dry_run(page):
+    """Start the restore whose dry run is open, and return its dialog when it is complete."""
+    control(dialog(page), "restore").click()
+    dialog(page).get_by_text(text("pitr.restored")).wait_for()
+    dialog(page).get_by_text(text("pitr.done")).wait_for()
+    return dialog(page)

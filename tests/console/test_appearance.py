@@ -26,6 +26,10 @@ PLACES = (
     "scrub",
     "master-keys",
     "metrics",
+    "targets",
+    "settings/BUCKET?tab=changes",
+    "imports",
+    "settings/BUCKET?tab=restore",
 )
 FIRST_PAGE_BYTES_MAX = 100_000
 NARROWEST = 320

@@ -10,7 +10,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from tests.console.conftest import sign_in
-from tests.console.controls import control, submit, text, wait_for_toast
+from tests.console.controls import choose, control, dialog, field, finish, restore_after_dry_run, submit, text, wait_for_toast
 from tests.kit.clients.actor import allow, policy
 from tests.kit.machines.corruptions import flip, shard_files
 
@@ -52,28 +52,6 @@ RULES = [
         "Expiration": {"Date": ON_DATE},
     },
 ]
-
-
-def dialog(page):
-    """Return the dialog in front."""
-    return page.get_by_role("dialog").last
-
-
-def field(page, key):
-    """Return a field of the dialog in front."""
-    return dialog(page).get_by_label(text(key)).last
-
-
-def finish(page, key):
-    """Submit the dialog in front, and wait until all dialogs have closed."""
-    control(dialog(page), key).click()
-    page.locator("dialog").first.wait_for(state="detached")
-
-
-def choose(page, name, key):
-    """Choose an item from the menu of a row."""
-    control(page, "actions-for", name=name).click()
-    page.get_by_role("menuitem", name=text(key)).click()
 
 
 def upload(page, path, content):
@@ -254,8 +232,7 @@ def test_encryption(go, s3, bucket, tmp_path):
         s3.put_object(Bucket=bucket, Key=row["Key"], Body=b"plain")
     go(f"browse/{bucket}/in/?at={moment:%Y-%m-%dT%H:%M:%S.%f}Z")
     page.get_by_role("button", name=text("past.restore")).click()
-    finish(page, "restore")
-    page.locator(".toast").get_by_text("1 object restored, 1 failed").wait_for()
+    restore_after_dry_run(page).get_by_text(text("pitr.count.customer_encrypted")).wait_for()
     assert encryption_of("in/s3.txt") == ("AES256", "")
     go(f"object/{bucket}/in/s3.txt").get_by_text("first", exact=True).wait_for()
     page.get_by_text("SSE-S3").wait_for()

@@ -256,13 +256,11 @@ def test_a_folder_is_shown_and_brought_back_as_it_was(go, s3, bucket):
     page.get_by_role("link", name="deleted").wait_for()
     assert page.locator("tbody .row-link").all_inner_texts() == ["deep/", "changed", "deleted"]
     page.get_by_role("button", name="Restore to this time").click()
-    page.get_by_role("dialog").get_by_role("button", name="Restore").click()
-    page.get_by_text("objects restored").wait_for()
+    restore_after_dry_run(page)
     found = {
         key: s3.get_object(Bucket=bucket, Key=key)["Body"].read() for key in keys_of(s3, bucket)
     }
-    old = dict.fromkeys(("changed", "deleted", "deep/changed"), b"good")
-    assert found == {**old, "later": b"new"}
+    assert found == dict.fromkeys(("changed", "deleted", "deep/changed"), b"good")
 
 
 def test_a_command_is_safe_to_paste(go, bucket):

@@ -36,13 +36,13 @@ export const testTarget = (name) => call("POST", `targets/${encodeURIComponent(n
 /** @type {(name: string) => Promise<void>} */
 export const removeTarget = (name) => call("DELETE", `targets/${encodeURIComponent(name)}`);
 
-/** @type {(bucket: string, use: "notification" | "replication", signal: AbortSignal) => Promise<TargetName[]>} */
-export const listBucketTargets = async (bucket, use, signal) =>
-  (await call("GET", `buckets/${bucket}/${use}-targets`, { signal })).targets;
+/** @type {(bucket: string, path: "notification-targets" | "replication/targets", signal: AbortSignal) => Promise<TargetName[]>} */
+export const listBucketTargets = async (bucket, path, signal) =>
+  (await call("GET", `buckets/${bucket}/${path}`, { signal })).targets;
 
 /** @typedef {{time: string, cause: string, key: string, size: number, etag: string}} Change */
 /** @typedef {{name: string, backlog: number, lag_seconds: number, lost: number, error: string}} Consumer */
-/** @typedef {{enabled: boolean, expires: string | null, retention_seconds: number, size_bytes: number, consumers: Consumer[]}} Feed */
+/** @typedef {{enabled: boolean, expires: string | null, retention_seconds: number | null, size_bytes: number, consumers: Consumer[]}} Feed */
 
 /** @type {(bucket: string, query: Query, signal: AbortSignal) => Promise<{changes: Change[], token: string, gap: boolean}>} */
 export const readChanges = (bucket, query, signal) => call("GET", `buckets/${bucket}/changes`, { query, signal });
@@ -55,6 +55,17 @@ export const writeFeed = (bucket, seconds) =>
   call(seconds ? "PUT" : "DELETE", `buckets/${bucket}/change-feed`, {
     body: seconds ? { retention_seconds: seconds } : undefined,
   });
+
+/**
+ * @typedef {Consumer & {is_scanning: boolean, scanned: number, failed: number,
+ *   failures: {key: string, cause: string, attempts: number}[]}} Destination
+ */
+
+/** @type {(bucket: string, signal: AbortSignal) => Promise<{destinations: Destination[]}>} */
+export const readReplication = (bucket, signal) => call("GET", `buckets/${bucket}/replication`, { signal });
+
+/** @type {(bucket: string, destination: string) => Promise<unknown>} */
+export const resync = (bucket, destination) => call("POST", `buckets/${bucket}/replication/resync`, { body: { destination } });
 
 /** @typedef {{bucket: string, prefix: string, at: string, dry_run?: boolean, allow_incomplete?: boolean}} RestoreRequest */
 /**

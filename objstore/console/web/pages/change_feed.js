@@ -98,7 +98,7 @@ export function FeedRetention({ bucket }) {
   return showCurrent(loaded, ({ enabled, expires, retention_seconds: seconds, size_bytes: bytes }) =>
     h(Period, {
       kind: "feed-retention",
-      seconds: enabled && !expires ? seconds : 0,
+      seconds: enabled && !expires ? (seconds ?? 0) : 0,
       rows: [
         [t("feed.expires"), enabled && expires ? formatFullTime(new Date(expires)) : ""],
         [t("feed.size"), bytes ? formatBytes(bytes) : ""],
@@ -124,24 +124,16 @@ export function Deliveries({ bucket }) {
   });
 }
 
-/** @param {import("../data_services.js").Consumer} props */
-export const Backlog = ({ name, backlog, lag_seconds: lag, lost, error }) =>
-  h(
-    Item,
-    {
-      name,
-      state: error
-        ? { text: t("delivery.failing"), kind: "bad" }
-        : backlog
-          ? { text: t("delivery.pending") }
-          : { text: t("delivery.current"), kind: "good" },
-    },
-    h(Properties, {
-      rows: [
-        [t("delivery.backlog"), formatNumber(backlog)],
-        [t("delivery.lag"), backlog ? formatDuration(lag) : ""],
-        [t("delivery.lost"), lost ? formatNumber(lost) : ""],
-        [t("delivery.error"), error],
-      ],
-    }),
-  );
+/** @param {import("../data_services.js").Consumer & Parameters<typeof Item>[0] & {failed?: number, isBusy?: boolean}} props */
+export function Backlog({ name, backlog, lag_seconds: lag, lost, error, failed, isBusy, actions, children }) {
+  const state = error || failed ? "failing" : backlog || isBusy ? "pending" : "current";
+  const kind = /** @type {const} */ ({ failing: "bad", pending: undefined, current: "good" })[state];
+  const rows = [
+    [t("delivery.backlog"), formatNumber(backlog)],
+    [t("delivery.lag"), backlog ? formatDuration(lag) : ""],
+    [t("delivery.lost"), lost ? formatNumber(lost) : ""],
+    [t("pitr.count.failed"), failed ? formatNumber(failed) : ""],
+    [t("delivery.error"), error],
+  ];
+  return h(Item, { name, actions, state: { text: t(`delivery.${state}`), kind } }, h(Properties, { rows }), children);
+}

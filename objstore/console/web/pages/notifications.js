@@ -37,7 +37,7 @@ function keyFilter(name) {
 
 /** @param {{bucket: string}} props */
 export function Notifications({ bucket }) {
-  const loaded = useLoaded((signal) => listBucketTargets(bucket, "notification", signal), [bucket]);
+  const loaded = useLoaded((signal) => listBucketTargets(bucket, "notification-targets", signal), [bucket]);
   const targets = loaded.data ?? [];
   /** @type {(rule: Node) => FormField[]} */
   const fields = (rule) => [

@@ -13,7 +13,7 @@ import { Choice, Field, Switch } from "./field.js";
  * @property {string} label
  * @property {string} [hint]
  * @property {"switch" | "several" | "number"} [type] a switch is "Enabled" or "Disabled"; several values are one per line
- * @property {string[] | [string, string][]} [options] values, or values with their texts
+ * @property {string[] | string[][]} [options] values, or values with their texts
  * @property {boolean} [required]
  */
 /** @typedef {Binding & Appearance} FormField */
@@ -108,7 +108,7 @@ function Control({ label, hint, type, options, required, stored, value, autofocu
   }
   if (!options) return h(Field, { label, hint, type, required, value, autofocus, onInput: onChange });
   // A stored value that the console does not offer remains a choice.
-  const choices = new Map(options.map((one) => (typeof one === "string" ? [one, one] : one)));
+  const choices = new Map(options.map((one) => (typeof one === "string" ? [one, one] : [one[0], one[1]])));
   for (const one of linesOf(stored)) if (!choices.has(one)) choices.set(one, one);
   if (type !== "several") return h(Choice, { label, hint, value, options: [...choices], onChange });
   const chosen = linesOf(value);
