@@ -67,24 +67,24 @@ def test_website(go, s3, bucket):
     """The form keeps the routing rules, and does not overwrite another client's change."""
     page = go(f"settings/{bucket}?tab=website")
     page.get_by_text(text("website.no-domain")).wait_for()
-    control(page, "website.enable").click()
+    control(page, "setting.website.enable").click()
     finish(page, "save")
     stored = without_metadata(s3.get_bucket_website(Bucket=bucket))
     assert stored == {"IndexDocument": {"Suffix": "index.html"}}
 
     stored["RoutingRules"] = [{"Redirect": {"HostName": "example.com"}}]
     s3.put_bucket_website(Bucket=bucket, WebsiteConfiguration=stored)
-    control(page, "website.edit").click()
+    control(page, "setting.website.edit").click()
     submit(page, "website.error", "lost.html")
     dialog(page).get_by_text(text("configuration.changed")).wait_for()
     page.keyboard.press("Escape")
-    control(page, "website.edit").click()
+    control(page, "setting.website.edit").click()
     submit(page, "website.error", MARKUP)
     page.locator("dd").get_by_text(MARKUP).wait_for()
     expected = {**stored, "ErrorDocument": {"Key": MARKUP}}
     assert without_metadata(s3.get_bucket_website(Bucket=bucket)) == expected
 
-    page.get_by_role("button", name=text("website.disable")).click()
+    page.get_by_role("button", name=text("setting.website.disable")).click()
     finish(page, "rule.disable")
     with pytest.raises(ClientError, match="NoSuchWebsiteConfiguration"):
         s3.get_bucket_website(Bucket=bucket)
@@ -96,7 +96,7 @@ def test_access_logs_and_inventory(go, s3, bucket):
     s3.create_bucket(Bucket=reports)
     s3.put_object(Bucket=bucket, Key="a", Body=b"a")
     page = go(f"settings/{bucket}?tab=reports")
-    control(page, "logging.enable").click()
+    control(page, "setting.logging.enable").click()
     submit(page, "destination.bucket", "no-such-bucket")
     dialog(page).get_by_role("alert").wait_for()
     field(page, "destination.bucket").fill(reports)
@@ -104,11 +104,11 @@ def test_access_logs_and_inventory(go, s3, bucket):
     finish(page, "save")
     logging = s3.get_bucket_logging(Bucket=bucket)["LoggingEnabled"]
     assert (logging["TargetBucket"], logging["TargetPrefix"]) == (reports, "")
-    page.get_by_role("button", name=text("logging.disable")).click()
+    page.get_by_role("button", name=text("setting.logging.disable")).click()
     finish(page, "rule.disable")
     assert "LoggingEnabled" not in s3.get_bucket_logging(Bucket=bucket)
 
-    control(page, "inventory.create").click()
+    control(page, "setting.inventory.create").click()
     field(page, "name").fill("daily")
     field(page, "destination.bucket").fill(reports)
     dialog(page).get_by_label("ETag").check()
@@ -117,14 +117,14 @@ def test_access_logs_and_inventory(go, s3, bucket):
     stored = s3.get_bucket_inventory_configuration(Bucket=bucket, Id="daily")
     assert "ETag" in stored["InventoryConfiguration"]["OptionalFields"]
     choose(page, "daily", "inventory.run")
-    control(page, "inventory.create").click()
+    control(page, "setting.inventory.create").click()
     field(page, "name").fill("daily")
     submit(page, "destination.bucket", bucket)
     dialog(page).get_by_text(text("inventory.exists")).wait_for()
     page.keyboard.press("Escape")
     choose(page, "daily", "rule.delete")
     finish(page, "delete")
-    page.get_by_text(text("inventory.none")).wait_for()
+    page.get_by_text(text("setting.inventory.none")).wait_for()
 
 
 def test_a_target_receives_events_and_its_outage_is_shown(go, s3, bucket, webhook):
@@ -133,7 +133,7 @@ def test_a_target_receives_events_and_its_outage_is_shown(go, s3, bucket, webhoo
     add_target(page, bucket, "webhook", f"http://127.0.0.1:{webhook.server_port}/")
     choose(page, bucket, "target.test")
     wait_for_toast(page, "target.works")
-    control(go(f"settings/{bucket}?tab=events"), "notification.create").click()
+    control(go(f"settings/{bucket}?tab=events"), "setting.notification.create").click()
     field(page, "rule.name").fill(MARKUP)
     field(page, "target").select_option(label=f"{bucket} (webhook)")
     field(page, "suffix").fill(".jpg")
@@ -176,12 +176,12 @@ def test_the_live_feed_resumes_after_a_pause(go, s3, bucket):
     control(page, "feed.watch").click()
     page.get_by_role("cell", name=text("cause.delete")).wait_for()
     assert page.get_by_role("rowheader").all_inner_texts() == [f"in/{MARKUP}"] * 2
-    control(page, "feed-retention.edit").click()
+    control(page, "setting.feed-retention.edit").click()
     submit(page, "period", "2")
-    page.get_by_text(text("feed-retention.some", time="2 days")).wait_for()
-    page.get_by_role("button", name=text("feed-retention.disable")).click()
+    page.get_by_text(text("setting.feed-retention.some", time="2 days")).wait_for()
+    page.get_by_role("button", name=text("setting.feed-retention.disable")).click()
     finish(page, "rule.disable")
-    page.get_by_text(text("feed-retention.none")).wait_for()
+    page.get_by_text(text("setting.feed-retention.none")).wait_for()
 
 
 def test_replication(go, console, s3, bucket):
@@ -193,7 +193,7 @@ def test_replication(go, console, s3, bucket):
     page = go("targets")
     keys = {"access_key": console.access_key, "secret_key": console.secret_key}
     add_target(page, copy, "s3", s3.meta.endpoint_url, **keys)
-    control(go(f"settings/{bucket}?tab=replication"), "replication.create").click()
+    control(go(f"settings/{bucket}?tab=replication"), "setting.replication.create").click()
     field(page, "rule.name").fill("all")
     field(page, "target").select_option(copy)
     field(page, "destination.bucket").fill(copy)
@@ -218,7 +218,7 @@ def test_replication(go, console, s3, bucket):
     assert s3.get_bucket_replication(Bucket=bucket)["ReplicationConfiguration"] == stored
     choose(page, "all", "rule.delete")
     finish(page, "delete")
-    page.get_by_text(text("replication.none")).wait_for()
+    page.get_by_text(text("setting.replication.none")).wait_for()
 
 
 def test_the_restore_window_undoes_changes_without_versioning(go, s3, bucket):
@@ -230,7 +230,7 @@ def test_the_restore_window_undoes_changes_without_versioning(go, s3, bucket):
 
     s3.put_object(Bucket=bucket, Key="a", Body=b"good")
     page = go(f"settings/{bucket}?tab=restore")
-    control(page, "window.edit").click()
+    control(page, "setting.window.edit").click()
     finish(page, "save")
     moment = datetime.now(UTC).astimezone()  # noqa: TID251 - the server uses the real time
     page.get_by_role("button", name=text("pitr.start")).click()

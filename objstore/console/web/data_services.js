@@ -36,13 +36,16 @@ export const testTarget = (name) => call("POST", `targets/${encodeURIComponent(n
 /** @type {(name: string) => Promise<void>} */
 export const removeTarget = (name) => call("DELETE", `targets/${encodeURIComponent(name)}`);
 
-/** @type {(bucket: string, path: "notification-targets" | "replication/targets", signal: AbortSignal) => Promise<TargetName[]>} */
+/** @type {(bucket: string, path: string, signal: AbortSignal) => Promise<TargetName[]>} */
 export const listBucketTargets = async (bucket, path, signal) =>
   (await call("GET", `buckets/${bucket}/${path}`, { signal })).targets;
 
 /** @typedef {{time: string, cause: string, key: string, size: number, etag: string}} Change */
 /** @typedef {{name: string, backlog: number, lag_seconds: number, lost: number, error: string}} Consumer */
-/** @typedef {{enabled: boolean, expires: string | null, retention_seconds: number | null, size_bytes: number, consumers: Consumer[]}} Feed */
+/**
+ * @typedef {{enabled: boolean, expires: string | null, retention_seconds: number | null, size_bytes: number,
+ *   consumers: Consumer[]}} Feed
+ */
 
 /** @type {(bucket: string, query: Query, signal: AbortSignal) => Promise<{changes: Change[], token: string, gap: boolean}>} */
 export const readChanges = (bucket, query, signal) => call("GET", `buckets/${bucket}/changes`, { query, signal });
@@ -110,8 +113,9 @@ export const readInventoryStatus = (bucket, signal) => call("GET", "inventories"
 export const runInventory = (bucket, id) => call("POST", "inventories/run", { body: { bucket, id } });
 
 /**
- * @typedef {Record<"versions_copied" | "bytes_copied" | "versions_left" | "bytes_left" | "deleted" | "failed" | "bytes_per_second" |
- *   "lag_seconds", number> & {is_listed: boolean, error: string, failures: {bucket: string, key: string, reason: string}[]}} ImportProgress
+ * @typedef {Record<"versions_copied" | "bytes_copied" | "versions_left" | "bytes_left" | "deleted" | "failed" |
+ *   "bytes_per_second" | "lag_seconds", number> & {is_listed: boolean, error: string,
+ *   failures: {bucket: string, key: string, reason: string}[]}} ImportProgress
  */
 /**
  * @typedef {{id: string, source: string, state: "copying" | "watching" | "verifying" | "finished" | "failed" | "stopped",

@@ -51,16 +51,16 @@ const rowsOf = (root, fields) =>
  */
 export function Toggled({ kind, root, template, fields, save, more = [] }) {
   const isNew = !root.children.length;
-  const form = { title: t(kind), about: t(`${kind}.about`), root: isNew ? template : root, isNew, fields };
+  const form = { title: t(kind), about: t(`setting.${kind}.about`), root: isNew ? template : root, isNew, fields };
   const edit = () => openDocumentForm({ ...form, save: ({ children }) => save(children) });
-  const title = t(`${kind}.disable`);
-  const disable = () => confirm({ title, about: t(`${kind}.disable.about`), action: t("rule.disable"), run: () => save([]) });
+  const title = t(`setting.${kind}.disable`);
+  const disable = () => confirm({ title, about: t(`setting.${kind}.disable.about`), action: t("rule.disable"), run: () => save([]) });
   return [
-    isNew ? h("p", null, t(`${kind}.none`)) : h(Properties, { rows: [...rowsOf(root, fields), ...more] }),
+    isNew ? h("p", null, t(`setting.${kind}.none`)) : h(Properties, { rows: [...rowsOf(root, fields), ...more] }),
     h(
       "div",
       { class: "actions" },
-      h(Button, { onClick: edit }, t(isNew ? `${kind}.enable` : `${kind}.edit`)),
+      h(Button, { onClick: edit }, t(isNew ? `setting.${kind}.enable` : `setting.${kind}.edit`)),
       !isNew && h(Button, { onClick: disable }, `${title}…`),
     ),
   ];
@@ -84,8 +84,8 @@ export function Toggled({ kind, root, template, fields, save, more = [] }) {
 export function Rules({ kind, rules, template, name, isNameFixed, status, fields, more, action, replace }) {
   const open = (/** @type {Node} */ root, /** @type {boolean} */ isNew) =>
     openDocumentForm({
-      title: t(isNew ? `${kind}.create` : "rule.edit"),
-      about: t(`${kind}.about`),
+      title: t(isNew ? `setting.${kind}.create` : "rule.edit"),
+      about: t(`setting.${kind}.about`),
       root,
       isNew,
       fields: [...(isNew || !isNameFixed ? [name] : []), ...fields(root), ...(status ? [status] : [])],
@@ -93,7 +93,7 @@ export function Rules({ kind, rules, template, name, isNameFixed, status, fields
     });
   const items = rules.map((rule, at) => {
     const shown = name.get(rule) || t("cors.rule", { number: at + 1 });
-    const question = { title: t("rule.delete.title", { name: quoted(shown) }), about: t(`${kind}.delete.about`) };
+    const question = { title: t("rule.delete.title", { name: quoted(shown) }), about: t(`setting.${kind}.delete.about`) };
     const remove = () => confirm({ ...question, action: t("delete"), run: () => replace(rule, undefined) });
     return h(
       Item,
@@ -110,8 +110,8 @@ export function Rules({ kind, rules, template, name, isNameFixed, status, fields
       h(Properties, { rows: [...rowsOf(rule, fields(rule)), ...(more?.(rule) ?? [])] }),
     );
   });
-  const create = template && h(Button, { icon: "plus", onClick: () => open(template, true) }, t(`${kind}.create`));
-  return h(ItemList, { items, none: t(`${kind}.none`) }, create);
+  const create = template && h(Button, { icon: "plus", onClick: () => open(template, true) }, t(`setting.${kind}.create`));
+  return h(ItemList, { items, none: t(`setting.${kind}.none`) }, create);
 }
 
 /**

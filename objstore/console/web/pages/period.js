@@ -15,15 +15,15 @@ const [MINUTE_S, HOUR_S, DAY_S] = [60, 3600, 86_400];
 /** @param {Setting & {rows: string[][]}} props 0 seconds means off */
 export function Period({ kind, seconds, rows, save }) {
   const edit = () => openDialog((close) => h(PeriodForm, { kind, seconds, save, close }));
-  const title = t(`${kind}.disable`);
-  const disable = () => confirm({ title, about: t(`${kind}.disable.about`), action: t("rule.disable"), run: () => save(0) });
+  const title = t(`setting.${kind}.disable`);
+  const disable = () => confirm({ title, about: t(`setting.${kind}.disable.about`), action: t("rule.disable"), run: () => save(0) });
   return [
-    h("p", null, seconds ? t(`${kind}.some`, { time: formatDuration(seconds) }) : t(`${kind}.none`)),
+    h("p", null, seconds ? t(`setting.${kind}.some`, { time: formatDuration(seconds) }) : t(`setting.${kind}.none`)),
     rows.some(([, value]) => value) && h(Properties, { rows }),
     h(
       "div",
       { class: "actions" },
-      h(Button, { onClick: edit }, t(`${kind}.edit`)),
+      h(Button, { onClick: edit }, t(`setting.${kind}.edit`)),
       seconds > 0 && h(Button, { onClick: disable }, `${title}…`),
     ),
   ];
@@ -43,7 +43,7 @@ function PeriodForm({ kind, seconds, save, close }) {
   return h(
     Dialog,
     { title: t(kind), action: t("save"), close, isReady: next > 0, isUnchanged: next === seconds, run: () => save(next) },
-    h("p", { class: "quiet" }, t(`${kind}.about`)),
+    h("p", { class: "quiet" }, t(`setting.${kind}.about`)),
     h(
       "div",
       { class: "pair" },

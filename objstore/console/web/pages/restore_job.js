@@ -47,8 +47,8 @@ function useRestore(first) {
 }
 
 /**
- * @param {{request: RestoreRequest, dryRun: Restore, versioning: Awaited<ReturnType<typeof versioningOf>>, changed: () => unknown,
- *   close: () => void}} props
+ * @param {{request: RestoreRequest, dryRun: Restore, versioning: Awaited<ReturnType<typeof versioningOf>>,
+ *   changed: () => unknown, close: () => void}} props
  */
 function Review({ request, dryRun, versioning, changed, close }) {
   const { restore, isRunning, report } = useRestore(dryRun);

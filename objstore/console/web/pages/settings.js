@@ -37,9 +37,9 @@ import { Website } from "./website.js";
 
 const GIB = 2 ** 30;
 
-/** @typedef {[import("../texts.js").TextKey, (props: {bucket: string}) => import("../preact.js").ComponentChildren][]} Sections */
+/** @typedef {(props: {bucket: string}) => import("../preact.js").ComponentChildren} Content */
 
-/** @type {Record<string, Sections>} The sections of each tab but the first. */
+/** @type {Record<string, [import("../texts.js").TextKey, Content][]>} The sections of each tab but the first. */
 const TABS = {
   events: [
     ["notification", Notifications],
