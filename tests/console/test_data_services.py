@@ -10,7 +10,17 @@ import pytest
 from botocore.exceptions import ClientError
 
 from tests.console.conftest import sign_in
-from tests.console.controls import choose, control, dialog, field, finish, restore_after_dry_run, submit, text, wait_for_toast
+from tests.console.controls import (
+    choose,
+    control,
+    dialog,
+    field,
+    finish,
+    restore_after_dry_run,
+    submit,
+    text,
+    wait_for_toast,
+)
 from tests.kit.clients.actor import allow, policy
 from tests.kit.machines.corruptions import flip, shard_files
 

@@ -6,6 +6,7 @@ import json
 import re
 import zipfile
 from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime
 from http.client import HTTPConnection
 from urllib.parse import urlsplit
 
@@ -107,7 +108,8 @@ def test_move_and_rename_keep_objects_visible(go, s3, bucket):
     s3.put_object(Bucket=bucket, Key="doc", Body=b"first", **ATTRIBUTES)
     s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Suspended"})
     put(s3, bucket, "doc")
-    dialog = go(f"browse/{bucket}/?at=2999-01-01T00:00:00Z").get_by_role("dialog")
+    now = datetime.now(UTC)  # noqa: TID251 - the server uses the real time
+    dialog = go(f"browse/{bucket}/?at={now:%Y-%m-%dT%H:%M:%S.%f}Z").get_by_role("dialog")
     page.get_by_role("button", name=text("past.restore")).click()
     dialog.get_by_text(text("restore.suspended")).wait_for()
     control(dialog, "cancel").click()

@@ -7,6 +7,8 @@ import zipfile
 from email.utils import parsedate_to_datetime
 from urllib.parse import quote
 
+from tests.console.controls import restore_after_dry_run
+
 KEY_PRESSES_MAX = 60
 ODD_KEYS = (
     "a",
