@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import os
 import queue
+import subprocess
 import threading
 from datetime import UTC, datetime
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -24,6 +26,7 @@ from tests.console.controls import (
     wait_for_toast,
 )
 from tests.kit.clients.actor import allow, policy
+from tests.kit.clients.importing import PROGRAM
 
 MARKUP = "<img src=x onerror=alert(1)>"
 ENABLED = {"Status": "Enabled"}
@@ -248,6 +251,26 @@ def test_the_restore_window_undoes_changes_without_versioning(go, s3, bucket):
     choose(page, f"{bucket}/", "undo")
     restore_after_dry_run(page)
     assert contents() == {"a": b"bad", MARKUP: b"bad"}
+
+
+def test_an_import_shows_its_progress(go, console, bucket, tmp_path):
+    """The page shows what the real importer reported."""
+    source = tmp_path / "source"
+    source.mkdir()
+    (source / "a").write_bytes(b"abc")
+    environment = {
+        **os.environ,
+        "DESTINATION_ACCESS_KEY": console.access_key,
+        "DESTINATION_SECRET_KEY": console.secret_key,
+    }
+    options = ["--to", f"{console.endpoint_url}/{bucket}", "--journal", tmp_path / "journal"]
+    command = [PROGRAM, "import", source, *options]
+    subprocess.run(command, env=environment, check=True)
+    page = go("imports")
+    page.get_by_text(text("import.amount", count=1, size="3 B")).wait_for()
+    control(page, "actions-for").click()
+    control(page, "import.forget").click()
+    page.get_by_text(text("imports.none")).wait_for()
 
 
 def test_each_section_names_the_missing_permission(stranger, console, s3, bucket):

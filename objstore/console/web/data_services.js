@@ -114,7 +114,7 @@ export const runInventory = (bucket, id) => call("POST", "inventories/run", { bo
 
 /**
  * @typedef {Record<"versions_copied" | "bytes_copied" | "versions_left" | "bytes_left" | "deleted" | "failed" |
- *   "bytes_per_second" | "lag_seconds", number> & {is_listed: boolean, error: string,
+ *   "bytes_per_second", number> & {is_listed: boolean, lag_seconds: number | null, error: string,
  *   failures: {bucket: string, key: string, reason: string}[]}} ImportProgress
  */
 /**

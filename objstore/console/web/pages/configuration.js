@@ -54,7 +54,8 @@ export function Toggled({ kind, root, template, fields, save, more = [] }) {
   const form = { title: t(kind), about: t(`setting.${kind}.about`), root: isNew ? template : root, isNew, fields };
   const edit = () => openDocumentForm({ ...form, save: ({ children }) => save(children) });
   const title = t(`setting.${kind}.disable`);
-  const disable = () => confirm({ title, about: t(`setting.${kind}.disable.about`), action: t("rule.disable"), run: () => save([]) });
+  const disable = () =>
+    confirm({ title, about: t(`setting.${kind}.disable.about`), action: t("rule.disable"), run: () => save([]) });
   return [
     isNew ? h("p", null, t(`setting.${kind}.none`)) : h(Properties, { rows: [...rowsOf(root, fields), ...more] }),
     h(

@@ -46,7 +46,7 @@ function ImportRow({ id, source, state, updated, is_stale: isStale, progress, re
     [t(isListed ? "import.left" : "import.left-so-far"), progress.versions_left ? amount(progress.versions_left, left) : ""],
     [t("import.speed"), isActive && speed ? t("speed", { size: formatBytes(speed) }) : ""],
     [t("import.time-left"), isActive && isListed && speed && left ? formatDuration(left / speed) : ""],
-    [t("import.lag"), isActive && state === "watching" ? formatDuration(progress.lag_seconds) : ""],
+    [t("import.lag"), isActive && progress.lag_seconds !== null ? formatDuration(progress.lag_seconds) : ""],
     [t("pitr.deleted"), progress.deleted ? formatNumber(progress.deleted) : ""],
     [t("pitr.count.failed"), failed ? formatNumber(failed) : ""],
     [t("delivery.error"), progress.error],
@@ -68,7 +68,7 @@ function ImportRow({ id, source, state, updated, is_stale: isStale, progress, re
       h(KeyTable, {
         caption: t("pitr.count.failed"),
         columns: [t("cause")],
-        rows: failures.map(({ bucket, key, reason }) => [`${bucket}/${key}`, reason]),
+        rows: failures.map(({ bucket, key, reason }) => [bucket ? `${bucket}/${key}` : "IAM", reason]),
       }),
   );
 }

@@ -59,9 +59,11 @@ export function Past({ place, listing, mayWrite, reload }) {
     confirmRestore(bucket, entry.key, () =>
       act(() => restoreVersion(bucket, entry).then(() => t("restored", { name: quoted(baseName(entry.key)) }))),
     );
-  // This view shows the versions that remain, so the restore may rely on them too.
-  const all = () =>
-    reportFailure(reviewRestore({ bucket, prefix: folder, at: at.toISOString(), allow_incomplete: true }, reload));
+  const all = () => {
+    // Listings have whole seconds, so this view includes all of the chosen second. The restore must not delete what it shows.
+    const end = new Date(Math.max(at.getTime(), Math.min(new Date(at).setMilliseconds(999), Date.now())));
+    reportFailure(reviewRestore({ bucket, prefix: folder, at: end.toISOString(), allow_incomplete: true }, reload));
+  };
   return [
     h(
       "div",

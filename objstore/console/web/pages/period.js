@@ -16,7 +16,8 @@ const [MINUTE_S, HOUR_S, DAY_S] = [60, 3600, 86_400];
 export function Period({ kind, seconds, rows, save }) {
   const edit = () => openDialog((close) => h(PeriodForm, { kind, seconds, save, close }));
   const title = t(`setting.${kind}.disable`);
-  const disable = () => confirm({ title, about: t(`setting.${kind}.disable.about`), action: t("rule.disable"), run: () => save(0) });
+  const disable = () =>
+    confirm({ title, about: t(`setting.${kind}.disable.about`), action: t("rule.disable"), run: () => save(0) });
   return [
     h("p", null, seconds ? t(`setting.${kind}.some`, { time: formatDuration(seconds) }) : t(`setting.${kind}.none`)),
     rows.some(([, value]) => value) && h(Properties, { rows }),
