@@ -82,7 +82,8 @@ LIFECYCLE: Final = Feature(
     ),
 )
 
-INVENTORY: Final = Feature("inventory reports", 2, ("?inventory",))
+INVENTORY: Final = Feature("inventory reports", 2, ())
+"""The control-store items below `inventories/`."""
 
 ENCRYPTION: Final = Feature(
     "server-side encryption",

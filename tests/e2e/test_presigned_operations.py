@@ -69,6 +69,8 @@ STEPS = [
     ("get_bucket_ownership_controls", {}, b"", 200),
     ("delete_bucket_ownership_controls", {}, b"", 204),
     ("put_bucket_logging", {"BucketLoggingStatus": {}}, b"<BucketLoggingStatus/>", 200),
+    ("get_bucket_logging", {}, b"", 200),
+    ("list_bucket_inventory_configurations", {}, b"", 200),
     ("put_bucket_notification_configuration", {"NotificationConfiguration": {}}, b"<NotificationConfiguration/>", 200),
     ("put_bucket_request_payment", {"RequestPaymentConfiguration": {"Payer": "BucketOwner"}}, PAYER, 200),
     ("put_object", K, b"content", 200),
@@ -175,6 +177,8 @@ def test_no_operation_is_missing():
     not_of_s3 = {"GetBucketQuota", "PutBucketQuota", *(row.name for row in CONTROL_OPERATIONS)}
     not_of_s3.add("MergeVersions")
     linked |= {name for name in served if name.endswith("Replication")}  # These need a target.
+    # Signature Version 2 does not sign their parameter `id`.
+    linked |= {name for name in served if name.endswith("InventoryConfiguration")}
     of_lock = {
         name for name in served if name.endswith(("Retention", "LegalHold", "LockConfiguration"))
     }

@@ -20,6 +20,7 @@ from tests.needs import require
 LOGGING = {"LoggingEnabled": {"TargetBucket": "logs", "TargetPrefix": "log/"}}
 
 
+@pytest.mark.system
 def test_workers_flush_at_shutdown_and_the_command_runs_a_report():
     arguments = ["--workers", "2", "--access-log-flush-s", "3600"]
     with S3Server(buckets=["data", "logs"], arguments=arguments) as server:

@@ -97,12 +97,12 @@ def test_who_may_nothing_gets_nothing_and_is_told_what_is_missing(run):
                 is_filtered = path in {"/may", "/buckets", "/policy-warnings"}
                 if is_own or is_filtered or path.startswith("/sts/"):
                     continue  # about himself, and what is his
-                query = (
-                    {"bucket": "box"} if path in {"/search", "/explain", "/bucket-access"} else {}
-                )
+                of_bucket = {"/search", "/explain", "/bucket-access", "/access-log", "/inventories"}
+                query = {"bucket": "box"} if path in of_bucket else {}
                 name = path.strip("/")
                 body = asked if path == "/shares" and method == "post" else {}
                 body = {"bucket": "box"} if path == "/lifecycle-preview" else body
+                body = {"bucket": "box", "id": "a"} if path == "/inventories/run" else body
                 status, answer = await eve.api(method.upper(), name, body or b"", **query)
                 assert (status, answer.get("code")) == (403, "AccessDenied"), (path, answer)
 
