@@ -56,6 +56,7 @@ LIFECYCLE_DAY_S = "3"
 OPTIONS = (
     *("--enable-acls", "--signature-v2", "--kms-key", "testkey-1", "--kms-key", "testkey-2"),
     *("--lifecycle-day-s", LIFECYCLE_DAY_S, "--lifecycle-min-transition-bytes", "0"),
+    *("--access-log-flush-s", "5"),  # The logging tests wait 5.5 seconds for a log object.
 )
 """The suite assumes the S3 of its time, and two KMS keys. SSE-C works without TLS, because the suite connects over loopback."""
 KINDS = {
