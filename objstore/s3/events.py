@@ -40,11 +40,17 @@ class Event(NamedTuple):
 
 
 class EventEncoder:
-    """Selects and encodes the events of one bucket for one destination."""
+    """Selects and encodes the events of one bucket for one destination. Targets get URL-encoded keys, but listeners do not."""
 
     def __init__(
-        self, bucket: BucketRecord, rules: Iterable[NotificationRule], *, is_minio: bool
+        self,
+        bucket: BucketRecord,
+        rules: Iterable[NotificationRule],
+        *,
+        is_minio: bool,
+        quotes_keys: bool = True,
     ) -> None:
+        self._quotes_keys = quotes_keys
         self._bucket = bucket
         self._is_minio = is_minio
         self._filters = [
@@ -72,7 +78,8 @@ class EventEncoder:
         return None
 
     def _event(self, change: Change, rule_id: str) -> Event:
-        cause, key, time = change.cause, change.key.decode("utf-8", "replace"), iso_date(change.at)
+        cause, key = change.cause, change.key.decode("utf-8", "replace")
+        time = f"{iso_date(change.at)[:-4]}{change.at % 1000:03}Z"
         path, is_minio = f"{self._bucket.name}/{key}", self._is_minio
         name = f"s3:{EVENT_NAMES[cause].minio}" if is_minio else EVENT_NAMES[cause].s3
         by_server = "" if change.request_id else "s3.amazonaws.com"
@@ -102,10 +109,9 @@ class EventEncoder:
         return Event(path, body, record, time, cause in _REMOVALS and change.is_current)
 
     def _object(self, change: Change, key: str) -> dict[str, Any]:
-        if self._is_minio:
-            key = quote_plus(key) if _needs_quoting(key) else key.replace("/", "%2F")
-        elif _needs_quoting(key):
-            key = quote_plus(key, safe="/")
+        if self._quotes_keys:
+            key = quote_plus(key, safe="/") if _needs_quoting(key) else key
+            key = key.replace("/", "%2F") if self._is_minio else key
         fields: dict[str, Any] = {"key": key}
         if change.cause not in _REMOVALS:
             fields["size"], fields["eTag"] = change.size, change.etag

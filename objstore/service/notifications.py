@@ -40,7 +40,7 @@ class EventStream:
     ) -> None:
         self._feed = feed
         self._token = token
-        self._encoder = EventEncoder(bucket, [rule], is_minio=True)
+        self._encoder = EventEncoder(bucket, [rule], is_minio=True, quotes_keys=False)
 
     async def read(self, bucket: BucketRecord) -> bytes:
         """Return the next JSON lines, or nothing after about a second."""

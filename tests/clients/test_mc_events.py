@@ -75,6 +75,8 @@ def test_mc_event_and_watch(tmp_path):
             mc(f"event rm s/box {ARN} --event put --prefix logs/")
             assert len(mc("event ls s/box").splitlines()) == 1
             mc("event rm s/box --force")
+            for verb in ("add", "rm"):
+                mc(f"event {verb} s/box arn:aws:sqs:::webhook-PRIMARY --event put --prefix a/")
             assert not mc("event ls s/box")
             check_watch(mc, tmp_path / "watch.log")
     with minio_server(tmp_path, port, {}):
@@ -83,7 +85,8 @@ def test_mc_event_and_watch(tmp_path):
 
 def check_watch(mc, log):
     with running([needs.program("mc"), "watch", "--json", "s/box"], mc.environment, log):
-        wait_until(lambda: mc("cp read.json s/box/ready") and log.read_text(), "the first event")
+        wait_until(lambda: mc("cp read.json s/box/é+") and log.read_text(), "the first event")
+        assert json.loads(log.read_text().splitlines()[0])["events"]["path"].endswith("/box/é+")
         mc("rm 's/box/dir/a b.txt'")
         wait_until(lambda: "s3:ObjectRemoved:Delete" in log.read_text(), "the removal")
     event = json.loads(log.read_text().splitlines()[-1])["events"]

@@ -196,6 +196,7 @@ def test_records_of_each_kind_of_write(run, receiver, directories):
         await configure(web, rule(*events, more="<Id>all</Id>", prefix="a b/"))
         path = "/box/a%20b/%C3%A9%2B"
         await put(web, "/box/other")
+        web.clock.at += 120
         first = await put(web, path, body=b"12345")
         versioning = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
         await put(web, "/box", (("versioning", ""),), versioning)
@@ -228,6 +229,7 @@ def test_records_of_each_kind_of_write(run, receiver, directories):
         assert (
             records[0]["responseElements"]["x-amz-request-id"] == first.headers["x-amz-request-id"]
         )
+        assert records[0]["eventTime"].endswith(":40.120Z")
         assert records[0]["userIdentity"] == {"principalId": "root-key"}
         assert records[0]["s3"]["configurationId"] == "all"
 
@@ -354,13 +356,13 @@ def test_listener_gets_events_until_it_loses_access(run):
             await until(lambda: messages)
             await put(web, "/box/a.jpg")
             metadata = ("content-type", "text/plain"), ("x-amz-meta-my-color", "red")
-            await put(web, "/box/d/a.txt", headers=metadata)
+            await put(web, "/box/d/a%20%C3%A9.txt", headers=metadata)
             await until(lambda: records)
             await web.ask("DELETE", "/box", (("policy", ""),))
             await put(web, "/box/late.txt")
         (record,) = records
         assert (record["eventName"], messages[0]["status"]) == ("s3:ObjectCreated:Put", 200)
-        assert record["s3"]["object"]["key"] == "d%2Fa.txt"
+        assert record["s3"]["object"]["key"] == "d/a é.txt"
         assert record["s3"]["object"]["userMetadata"] == {
             "content-type": "text/plain",
             "X-Amz-Meta-My-Color": "red",
