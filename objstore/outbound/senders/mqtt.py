@@ -35,6 +35,10 @@ class MqttSender(Sender):
             timeout=self.timeout_s,
         )
         self._client.pending_calls_threshold = sys.maxsize
+        # Otherwise asyncio logs each lost connection as an exception that was never retrieved.
+        self._client._disconnected.add_done_callback(  # noqa: SLF001 - the library has no hook
+            lambda lost: lost.cancelled() or lost.exception()
+        )
         await self._stack.enter_async_context(self._client)
 
     async def send(self, messages: Sequence[Message]) -> None:
