@@ -112,7 +112,7 @@ def test_variables_become_settings_and_the_rest_is_listed():
         "MINIO_IDENTITY_LDAP_ENABLE": "off",
         "MINIO_IDENTITY_LDAP_SERVER_ADDR": "ldap:636",
     }
-    settings, ignored, _ = translate([], {"quiet": True, "json": True}, environ)
+    settings, ignored, *_ = translate([], {"quiet": True, "json": True}, environ)
     assert settings.storage.dirs == (Path("/a1"), Path("/a2"), Path("/b"))
     assert settings.access.root_access_key == "a@b.c"
     assert (settings.s3.region, settings.s3.buckets) == ("eu-west-1", ("one", "two:download"))
@@ -245,7 +245,7 @@ def test_an_unwritable_volume_is_reported_before_any_is_formatted(monkeypatch):
 
 def test_urls_give_the_cluster_settings(monkeypatch):
     monkeypatch.setattr(socket, "gethostname", lambda: "minio2")
-    settings, _, secret_file = translate(["http://minio{1...3}.svc/data{1...2}"], {}, KEYS)
+    settings, _, secret_file, _ = translate(["http://minio{1...3}.svc/data{1...2}"], {}, KEYS)
     assert settings.storage.dirs == (Path("/data1"), Path("/data2"))
     assert settings.cluster.peer_address == "minio2.svc:19000"
     assert settings.cluster.join == tuple(f"minio{n}.svc:19000" for n in (1, 2, 3))
