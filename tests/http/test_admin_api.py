@@ -99,7 +99,7 @@ def test_who_may_nothing_gets_nothing_and_is_told_what_is_missing(run):
                     continue  # about himself, and what is his
                 of_bucket = {"/search", "/explain", "/bucket-access", "/access-log", "/inventories"}
                 query = {"bucket": "box"} if path in of_bucket else {}
-                name = path.strip("/")
+                name = path.strip("/").replace("{bucket}", "box")
                 body = asked if path == "/shares" and method == "post" else {}
                 body = {"bucket": "box"} if path == "/lifecycle-preview" else body
                 body = {"bucket": "box", "id": "a"} if path == "/inventories/run" else body
