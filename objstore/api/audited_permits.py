@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
 from msgspec.structs import replace
@@ -16,6 +16,7 @@ from objstore.s3.access import Refusal, decision_on
 from objstore.s3.auth_context import AuthorizationContext, FactAway, resource_of
 from objstore.s3.operation import Access as AccessKind
 from objstore.s3.operation import Operation
+from objstore.s3.operations import OPERATIONS_BY_NAME
 from objstore.s3.request import S3Request
 from objstore.service.permits import FindUpload, FindVersion, Permits
 
@@ -23,7 +24,7 @@ __all__ = ["AuditedPermits", "unauthorized_access"]
 
 
 class AuditedPermits(Permits):
-    """Logs each key of DeleteObjects and the source of a copy."""
+    """Logs each key of DeleteObjects and MergeVersions, and the source of a copy."""
 
     def __init__(
         self,
@@ -48,6 +49,13 @@ class AuditedPermits(Permits):
         context = replace(self._asked, key=key, version_id=version_id, entry_etag=etag)
         with self._logged(context, _action(context.operation, version_id)):
             await super().to_touch(key, version_id, etag)
+
+    async def to_run(
+        self, operation: str, key: ObjectKey, version_id: str | None, headers: Mapping[str, str]
+    ) -> Permits:
+        context = replace(self._asked, key=key, version_id=version_id)
+        with self._logged(context, _action(OPERATIONS_BY_NAME[operation], version_id)):
+            return await super().to_run(operation, key, version_id, headers)
 
     async def to_copy(
         self, bucket: BucketRecord, key: ObjectKey, version_id: VersionId | None

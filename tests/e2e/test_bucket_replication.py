@@ -6,9 +6,11 @@ import http.client
 import os
 import socket
 import threading
+import uuid
 from contextlib import closing, contextmanager
 from datetime import UTC, datetime, timedelta
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -26,7 +28,9 @@ from tests.kit.clients.bucket_replication import (
     set_target,
     status,
 )
+from tests.kit.machines.minio_server import MinioServer
 from tests.kit.machines.mixed_cluster import wait_until
+from tests.needs import program, require
 
 MIB = 2**20
 LATER = datetime(2099, 1, 1, tzinfo=UTC)
@@ -92,17 +96,17 @@ def described(s3, bucket, key, **options):
     return {k: v for k, v in found.items() if k not in {"ResponseMetadata", "ReplicationStatus"}}
 
 
-def write_samples(s3, bucket):
+def write_samples(s3, bucket, first="ü/../a b+c"):
     """Write one object of each kind, and return their keys."""
     details = {"Metadata": {"a": "b"}, "CacheControl": "no-cache", "ContentType": "text/plain"}
-    s3.put_object(Bucket=bucket, Key="ü/../a b+c", Body=b"x", Tagging="a=b%20c", **details)
+    s3.put_object(Bucket=bucket, Key=first, Body=b"x", Tagging="a=b%20c", **details)
     s3.put_object(Bucket=bucket, Key="empty", Body=b"")
     s3.put_object(Bucket=bucket, Key="large", Body=os.urandom(MIB), ChecksumAlgorithm="SHA256")
     s3.put_object(Bucket=bucket, Key="sse", Body=b"secret", ServerSideEncryption="AES256")
     s3.put_object(Bucket=bucket, Key="kms", Body=os.urandom(MIB), ServerSideEncryption="aws:kms")
     upload_parts(s3, bucket, "parts", ChecksumAlgorithm="CRC32")
     upload_parts(s3, bucket, "sse-parts", ServerSideEncryption="AES256")
-    return ["ü/../a b+c", "empty", "large", "sse", "kms", "parts", "sse-parts"]
+    return [first, "empty", "large", "sse", "kms", "parts", "sse-parts"]
 
 
 def test_replicas_equal_their_sources(link):
@@ -333,6 +337,51 @@ def test_plain_s3_gets_current_objects_and_no_plaintext(link):
     for key in ["k", *keys]:
         ours, theirs = described(one, bucket, key), described(two, bucket, key)
         assert [*map(ours.get, kept)] == [*map(theirs.get, kept)]
+
+
+@pytest.mark.system
+def test_minio_gets_whole_histories_once(link, tmp_path):
+    require("minio")
+    one = link.one
+
+    def view(s3, bucket):
+        found = history(s3, bucket).values()
+        return [
+            [(key, name.replace("-", ""), *rest[:2]) for key, name, *rest in rows] for rows in found
+        ]
+
+    def settle():
+        fields = ("backlog", "is_scanning")
+        wait_until(lambda: not any(map(report(link.a, bucket).get, fields)), "delivery")
+        assert report(link.a, bucket)["failures"] == []
+        assert view(two, bucket) == view(one, bucket)
+
+    with MinioServer(Path(program("minio")).parent, tmp_path) as minio:
+        two = minio.client()
+        bucket = new_bucket(one, two, ObjectLockEnabledForBucket=True)
+        old = one.put_object(Bucket=bucket, Key="k", Body=b"old")["VersionId"]
+        one.delete_object(Bucket=bucket, Key="k")
+        set_target(link.a, "minio", minio)
+        replicate(one, bucket, "minio", rule(bucket, ExistingObjectReplication=ON), deletes=True)
+        one.put_object(Bucket=bucket, Key="k", Body=b"new")
+        one.delete_object(Bucket=bucket, Key="gone")
+        keys = write_samples(one, bucket, first="ü/a b+c")
+        removed = one.delete_object(Bucket=bucket, Key="empty")["VersionId"]
+        settle()
+        one.delete_object(Bucket=bucket, Key="empty", VersionId=removed)
+        tag(one, bucket, "k", "new")
+        one.put_object_legal_hold(Bucket=bucket, Key="k", VersionId=old, LegalHold={"Status": "ON"})
+        retention = {"Mode": "GOVERNANCE", "RetainUntilDate": LATER}
+        one.put_object_retention(Bucket=bucket, Key="k", Retention=retention)
+        settle()
+        admin(link.a, f"buckets/{bucket}/replication/resync", {})
+        settle()
+        held = two.get_object_legal_hold(Bucket=bucket, Key="k", VersionId=str(uuid.UUID(old)))
+        assert held["LegalHold"] == {"Status": "ON"}
+        kept = ("Body", "Tags", "Metadata", "ServerSideEncryption", "ObjectLockRetainUntilDate")
+        for key in ["k", *keys]:
+            ours, theirs = described(one, bucket, key), described(two, bucket, key)
+            assert [*map(ours.get, kept)] == [*map(theirs.get, kept)]
 
 
 def test_a_configuration_needs_versioning_and_a_permitted_target(link):

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 import re
+from dataclasses import replace
 
 import msgspec
 import pytest
@@ -11,6 +13,7 @@ from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
 from objstore.model.merge import Provenance, Stamps
 from objstore.s3.merge import merge_headers
 from objstore.s3.merge_batch import EntryKind, MergeEntry, MergeOutcome
+from objstore.testing.raw_client import RawClient
 
 UUID = "8f1c2a34-5b6d-4e7f-8091-a2b3c4d5e6f7"
 AWS = "3sL4kqtJlcpXroDTDmJ.rmSpXd3dIb_H"
@@ -80,3 +83,31 @@ def test_a_batch_has_one_outcome_for_each_entry(place):
     assert listed(place) == [AWS]
     assert place.ask("HEAD k").headers["x-amz-tagging-count"] == "1"
     assert place.ask("POST ?merge-versions", b"\xc1").status == 400
+
+
+def test_merges_need_their_own_permissions(place):
+    place.version("Enabled")
+    iam, name = place.server.client("iam"), place.bucket
+    statements = [
+        {"Effect": "Allow", "Action": ["s3:PutObject", "s3:DeleteObject"], "Resource": "*"},
+        {"Effect": "Allow", "Action": "s3:Replicate*", "Resource": f"arn:aws:s3:::{name}/in/*"},
+    ]
+    policy = json.dumps({"Version": "2012-10-17", "Statement": statements})
+    iam.create_user(UserName=name)
+    iam.put_user_policy(UserName=name, PolicyName="merge", PolicyDocument=policy)
+    key = iam.create_access_key(UserName=name)["AccessKey"]
+    client = RawClient("127.0.0.1", place.server.port, key["AccessKeyId"], key["SecretAccessKey"])
+    user, headers = replace(place, client=client), dict(merged(AWS, 1))
+    entries = [
+        MergeEntry(EntryKind.OBJECT, "in/k", headers),
+        MergeEntry(EntryKind.OBJECT, "out", headers),
+        MergeEntry(EntryKind.MARKER, "out", headers),
+        MergeEntry(EntryKind.DELETE, "in/k", headers),
+        MergeEntry(EntryKind.UPDATE, "in/k", headers, stamps=Stamps(legal_hold=1)),
+    ]
+    with client:
+        answer = user.ask("POST ?merge-versions", msgspec.msgpack.encode(entries))
+        for line in ("PUT out", "DELETE out", "POST out?uploads"):
+            assert user.ask(line, b"", *headers.items()).status == 403
+    assert [status for status, *_ in msgspec.msgpack.decode(answer.body)] == [200, *[403] * 4]
+    assert listed(place) == [AWS]

@@ -59,14 +59,18 @@ from objstore.s3 import (
 from objstore.s3.bodies.aws_chunked import AwsChunkedDecoder
 from objstore.s3.bodies.form import FormDecoder
 from objstore.s3.checksums import expected_checksums
+from objstore.s3.configurations.bucket_replication import REPLICATION
 from objstore.s3.configurations.lifecycle import LIFECYCLE
 from objstore.s3.configurations.lifecycle_parser import parse_lifecycle
 from objstore.s3.configurations.notification import NOTIFICATION
 from objstore.s3.configurations.object_lock import OBJECT_LOCK
+from objstore.s3.decode.new_object import new_object
 from objstore.s3.errors import error_reply
 from objstore.s3.form_fields import lowered, meant_by_form, with_file_name
 from objstore.s3.form_policy import parse_policy
 from objstore.s3.hosts import HostNames
+from objstore.s3.merge import provenance_of
+from objstore.s3.merge_batch import decode_batch
 from objstore.s3.operation import BodyKind
 from objstore.s3.operations import OPERATIONS_BY_NAME
 from objstore.s3.request import Query, RawRequest, S3Request
@@ -535,6 +539,19 @@ def fuzz_ciphertext(data: bytes) -> None:
     with suppress(CorruptRecord):
         key.decrypt_digest(data)
         raise AssertionError("a forged checksum was accepted")
+
+
+def fuzz_replication(data: bytes) -> None:
+    """Replication rules and merge batches: accepted rules can be stored, and their document reads back unchanged."""
+    with _refusals_are_answers():
+        for entry in decode_batch(None, data).entries:
+            provenance_of(entry.headers)
+            new_object(entry.headers)
+    with _refusals_are_answers():
+        value = REPLICATION.parse(xml.decode(data, bytes_max=DELETE_XML_BYTES_MAX))
+        assert REPLICATION.codec.decode(REPLICATION.codec.encode(value)) == value
+        rendered = xml.document(REPLICATION.root, REPLICATION.render(value))
+        assert REPLICATION.parse(xml.decode(rendered, bytes_max=len(rendered))) == value
 
 
 def fuzz_minio_policy(data: bytes) -> None:

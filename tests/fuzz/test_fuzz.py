@@ -19,7 +19,8 @@ CORPUS = HERE / "corpus"
 PARSERS = (
     "authorization", "aws_chunked", "checksums", "ciphertext", "copy_source", "dates", "document", "feed_token", "form", "forwarded",
     "headers", "key_file", "lifecycle", "metadata",
-    "minio_body", "minio_policy", "notification", "object_lock", "presigned", "ranges", "tagging", "target", "tokens", "xml",
+    "minio_body", "minio_policy", "notification", "object_lock", "presigned", "ranges",
+    "replication", "tagging", "target", "tokens", "xml",
 )  # fmt: skip
 SEARCH_S = 1
 PUMPED_BYTES = 256 * 1024

@@ -49,7 +49,7 @@ class BucketReplicationConsumer(ChangeConsumer):
     def __init__(self, parts: ReplicationParts) -> None:
         self._parts = parts
         self._opened: DeliveryParts | None = None
-        self._done: dict[tuple[BucketId, PartitionId, str], set[int]] = {}
+        self._done: dict[tuple[BucketId, PartitionId, str], dict[int, str]] = {}
         self._results: Counter[str] = Counter(completed=0, failed=0)
 
     async def deliver(self, batch: ChangeBatch) -> None:
@@ -63,7 +63,7 @@ class BucketReplicationConsumer(ChangeConsumer):
             return
         delivery = Delivery(self._opened or self._open(), batch, replication)
         place = (batch.bucket.bucket_id, batch.partition, batch.consumer)
-        done = self._done.pop(place, set())
+        done = self._done.pop(place, {})
         try:
             await delivery.run(done)
         finally:

@@ -39,6 +39,7 @@ _UPDATES: Final = frozenset({Cause.TAGS, Cause.TAGS_DELETE, Cause.RETENTION, Cau
 _SENT: Final = _WRITES | _UPDATES | {Cause.DELETE}
 
 _Name = tuple[ObjectKey, VersionId]
+_Mark = tuple[ObjectKey, VersionId, bool | None]
 
 
 class DeliveryParts(NamedTuple):
@@ -64,8 +65,8 @@ class Delivery:
         self.sent: list[Item] = []
         """The items that this round has finished."""
 
-    async def run(self, done: set[int]) -> None:
-        """`done` holds the changes that an interrupted round has sent. Plain S3 would store each of them once more."""
+    async def run(self, done: dict[int, str]) -> None:
+        """`done` holds the changes that an interrupted round has sent, with their errors. Plain S3 would store them once more."""
         batch, progress = self._batch, self._progress
         try:
             self._plan_scan()
@@ -83,20 +84,27 @@ class Delivery:
 
     # --- changes
 
-    async def _send_changes(self, done: set[int]) -> None:
+    async def _send_changes(self, done: dict[int, str]) -> None:
         batch = self._batch
         changes = [
-            c for c in batch.changes if c.cause in _SENT and not c.origin and c.number not in done
+            change for change in batch.changes if change.cause in _SENT and not change.origin
         ]
-        versions = await self._read([(change.key, change.version_id) for change in changes])
-        items = {}
-        for change, version in zip(changes, versions, strict=True):
-            if item := self._item_of(change, version):
-                items[change.number] = item
+        names = [(change.key, change.version_id) for change in changes]
+        items, waiting = {}, set()
+        for change, name, version in zip(changes, names, await self._read(names), strict=True):
+            item = self._item_of(change, version)
+            # An earlier item of this round already carries the version's present tags and lock.
+            if item is None or (change.cause in _UPDATES and name in waiting):
+                continue
+            items[change.number] = item
+            if change.number in done:
+                item.finish(done[change.number])
+            else:
+                waiting.add(name)
         try:
             await self._send(list(items.values()))
         finally:
-            done.update(n for n, item in items.items() if item.is_done and not item.error)
+            done.update({number: item.error for number, item in items.items() if item.is_done})
         if batch.changes:
             batch.acknowledge(batch.changes[-1])
         done.clear()
@@ -104,13 +112,14 @@ class Delivery:
     def _item_of(self, change: Change, version: ObjectVersion | None) -> Item | None:
         if change.cause is Cause.DELETE:
             return None if version else self._deletion(change.key, change.version_id)
-        if version is None or self._destination not in (version.origin or NO_ORIGIN).destinations:
+        origin = None if version is None else version.origin
+        if version is None or origin is None or self._destination not in origin.destinations:
             return None
         item = self._item(version)
         item.is_new = change.cause in _WRITES and change.is_current
-        if change.cause in _UPDATES:
+        if change.cause in _UPDATES and self._destination not in origin.failed:
             # The other site may have deleted the version meanwhile. Only a lock defeats that deletion.
-            may_be_deleted = item.rule.deletes or (version.origin or NO_ORIGIN).is_replica
+            may_be_deleted = item.rule.deletes or origin.is_replica
             item.may_create = not may_be_deleted or is_protected(version.lock, change.at)
         return item
 
@@ -137,6 +146,7 @@ class Delivery:
         if len(names) > 1:
             return [version for name in names for version in await self._read([name])]
         self._damaged.add(names[0])
+        await self._mark([(*names[0], True)])
         self._note_failure(*names[0], "the source's record is damaged", is_delete=False)
         return [None]
 
@@ -144,11 +154,11 @@ class Delivery:
         """Send the items, and record in their versions what the cursor alone would not show."""
         if not items:
             return
-        parts, batch, destination = self._parts, self._batch, self._destination
-        writer = await parts.destinations.writer(batch.bucket, destination)
-        await writer.send(items)
+        destination = self._destination
+        writer = await self._parts.destinations.writer(self._batch.bucket, destination)
+        await writer.send([item for item in items if not item.is_done])
         self.sent += items
-        marks: list[tuple[ObjectKey, VersionId, bool | None]] = []
+        marks: list[_Mark] = []
         for item in items:
             version, origin = item.version, item.version.origin or NO_ORIGIN
             is_changed = bool(item.error) != (destination in origin.failed)
@@ -160,20 +170,23 @@ class Delivery:
             elif not item.is_delete and (is_changed or (marks_all and not origin.is_replica)):
                 marks.append((version.key, version.version_id, bool(item.error)))
         if marks:
-            command = MarkReplication(
-                op_id=parts.ids.op(),
-                at=parts.clock.now(),
-                bucket_id=batch.bucket.bucket_id,
-                destination=destination,
-                versions=tuple(marks),
-            )
-            await parts.catalog.submit_to(batch.partition, command)
+            await self._mark(marks)
         for item in items:
             name = item.version.key, item.version.version_id
             if item.error:
                 self._note_failure(*name, item.error, is_delete=item.is_delete)
             elif self._progress.failures and self._forget_failure(*name):
                 self._progress.rescan_at = Instant(0)  # The cause of the others may be gone too.
+
+    async def _mark(self, marks: Sequence[_Mark]) -> None:
+        command = MarkReplication(
+            op_id=self._parts.ids.op(),
+            at=self._parts.clock.now(),
+            bucket_id=self._batch.bucket.bucket_id,
+            destination=self._destination,
+            versions=tuple(marks),
+        )
+        await self._parts.catalog.submit_to(self._batch.partition, command)
 
     # --- failures
 

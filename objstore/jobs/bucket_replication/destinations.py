@@ -84,15 +84,16 @@ class Destinations:
         is_versioned = response.document("VersioningConfiguration").text_of("Status") == "Enabled"
         server = response.headers.get("server", "").lower()
         uploader = Uploader(self._source, bucket, client, remote, takes_checksums=False)
-        if server.startswith("minio") and is_versioned:
-            return MinioWriter(uploader, slots, self._clock)
+        if server.startswith("minio"):
+            kind = MinioWriter if is_versioned else S3Writer
+            return kind(uploader, slots, self._clock, is_minio=True)
         try:  # A proxy may have replaced the Server header.
             await post_batch(client, remote, ())
         except OutboundError as error:
             # Ordinary writes to an objstore site would come back from it as new versions.
             if server == "objstore" or not error.status or is_outage(error) or error.status == 500:
                 raise
-            return S3Writer(uploader, slots, self._clock)
+            return S3Writer(uploader, slots, self._clock, is_minio=False)
         if not is_versioned:
             cause = f"enable versioning on the destination bucket {remote}"
             raise OutboundError(cause, retryable=False)

@@ -26,7 +26,7 @@ from objstore.outbound.errors import OutboundError
 from objstore.outbound.s3 import Query
 from objstore.s3 import xml
 from objstore.s3.dates import parse_http_date
-from objstore.s3.encryption import SSE_HEADER
+from objstore.s3.encryption import ALGORITHMS, SSE_HEADER
 from objstore.s3.merge import STATUS_HEADER
 from objstore.s3.object_lock import BYPASS_HEADER, date_text, status_text
 
@@ -38,10 +38,13 @@ _UUID: Final = re.compile(r"[0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12}", re.ASC
 class S3Writer(Writer):
     """Sends changes as the ordinary requests that would cause them."""
 
-    def __init__(self, uploader: Uploader, slots: asyncio.Semaphore, clock: Clock) -> None:
+    def __init__(
+        self, uploader: Uploader, slots: asyncio.Semaphore, clock: Clock, *, is_minio: bool
+    ) -> None:
+        """MinIO rejects an encryption that it cannot provide, but does not confirm it when an upload opens."""
         super().__init__(uploader, slots)
         self._clock = clock
-        self._encrypts: set[str] = set()
+        self._encrypts = set(ALGORITHMS.values() if is_minio else ())
 
     async def probe(self) -> None:
         await self._client.request("HEAD", self._remote)

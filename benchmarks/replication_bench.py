@@ -1,0 +1,109 @@
+"""The cost and the lag of bucket replication between two sites on this machine.
+
+The cases alternate in rounds, and the medians are reported. The destination shares the CPUs with the source, which lowers the
+source's rate. The source's CPU time for a write, including its replication, shows the cost without that effect. The lag runs from
+the start of a sampled PUT until the destination serves the object.
+
+Usage: python -m benchmarks.replication_bench [--seconds 3] [--rounds 5] [--connections 64] [--workers 1]
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+from itertools import count
+from statistics import median
+from time import perf_counter
+
+import uvloop
+
+from benchmarks.notification_bench import cpu_s
+from objstore.testing import S3Server
+from objstore.testing.raw_client import RawCall, RawClient
+from tests.kit.clients.bucket_replication import new_bucket, replicate, set_target
+from tests.kit.clients.light_writer import LightWriter
+
+BODY = bytes(1024)
+NUMBERS = count()
+
+
+async def arrival(client, path):
+    """Wait until the destination has an object."""
+    async with asyncio.timeout(60):
+        call = client.signed(RawCall("HEAD", path))
+        while (await asyncio.to_thread(client.send, call)).status != 200:  # noqa: ASYNC110 - another process
+            await asyncio.sleep(0.005)
+
+
+async def load(source, destination, bucket, options, *, is_replicated, rate=0.0):
+    """Write for a while. Return writes per second, CPU seconds per write of both sites, and the lags at a fixed rate."""
+    sites, turns, lags = (source, destination), count(), []
+    start, before, written = perf_counter(), [cpu_s(site.pid) for site in sites], []
+
+    async def write():
+        writer = LightWriter(source.endpoint_url, source.access_key, source.secret_key)
+        while perf_counter() < start + options.seconds:
+            if rate:
+                await asyncio.sleep(max(0, start + next(turns) / rate - perf_counter()))
+            path, at = f"/{bucket}/{next(NUMBERS):09}", perf_counter()
+            assert await writer.put(path, BODY)
+            written.append((path, at))
+        writer.close()
+
+    async def sample():
+        while rate and perf_counter() < start + options.seconds:
+            await asyncio.sleep(0.007)
+            for path, at in written[-1:]:
+                await arrival(client, path)
+                lags.append(perf_counter() - at)
+
+    with RawClient.of(destination) as client:
+        await asyncio.gather(sample(), *(write() for _ in range(options.connections)))
+        if is_replicated:
+            await arrival(client, written[-1][0])
+    seconds = perf_counter() - start
+    used = [(cpu_s(s.pid) - cpu) / len(written) for s, cpu in zip(sites, before, strict=True)]
+    return len(written) / seconds, *used, lags
+
+
+async def measure(source, destination, options):
+    clients = source.client(), destination.client()
+    buckets = {"none": new_bucket(*clients), "replicated": new_bucket(*clients)}
+    set_target(source, "peer", destination)
+    replicate(clients[0], buckets["replicated"], "peer")
+    results = {case: [] for case in buckets}
+    for _ in range(options.rounds):
+        for case, bucket in buckets.items():
+            row = await load(source, destination, bucket, options, is_replicated=case != "none")
+            results[case].append(row[:3])
+    medians = {case: list(map(median, zip(*rows, strict=True))) for case, rows in results.items()}
+    peak, base_cpu, _ = medians["none"]
+    print(f"{'bucket':11} {'PUT/s':>7} {'cost':>6} {'source CPU':>11} {'cost':>6} destination CPU")
+    for case, (rate, cpu, remote) in medians.items():
+        print(
+            f"{case:11} {rate:7.0f} {1 - rate / peak:6.1%} {cpu * 1e6:8.0f} us {cpu / base_cpu - 1:6.1%} {remote * 1e6:12.0f} us"
+        )
+    options.seconds *= 4
+    rate, _, _, lags = await load(
+        source, destination, buckets["replicated"], options, is_replicated=True, rate=peak / 2
+    )
+    p99 = sorted(lags)[int(len(lags) * 0.99)]
+    print(
+        f"At {rate:.0f} PUT/s, {len(lags)} samples: lag p50 {median(lags) * 1e3:.0f} ms, p99 {p99 * 1e3:.0f} ms"
+    )
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--seconds", type=float, default=3)
+    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--connections", type=int, default=64)
+    parser.add_argument("--workers", default="1")
+    options = parser.parse_args()
+    arguments = ("--workers", options.workers)
+    with S3Server(arguments=arguments) as source, S3Server(arguments=arguments) as destination:
+        uvloop.run(measure(source, destination, options))
+
+
+if __name__ == "__main__":
+    main()
