@@ -75,6 +75,7 @@ class ChangeConsumer(ABC):
 
     kind: str
     batch_size = 500
+    linger_s = _LINGER_S
     backoff_s_max = 15.0
     has_own_work = False
     """Whether `deliver` is also called without changes: when this node takes over a cursor, after a gap, and on new settings."""
@@ -144,7 +145,8 @@ class ConsumerTask:
                 async with asyncio.timeout(self._again_s):
                     await self.wake.wait()
             # All tasks linger until the same tick, and their reads share one turn of the read thread.
-            await asyncio.sleep(max(0, (started_s // _LINGER_S + 1) * _LINGER_S - loop.time()))
+            linger_s = self.consumer.linger_s
+            await asyncio.sleep(max(0, (started_s // linger_s + 1) * linger_s - loop.time()))
 
     async def _step(self) -> bool:
         """Handle one batch or one gap, and return whether more changes are waiting."""

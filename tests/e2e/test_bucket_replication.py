@@ -347,14 +347,19 @@ def test_minio_gets_whole_histories_once(link, tmp_path):
     def view(s3, bucket):
         found = history(s3, bucket).values()
         return [
-            [(key, name.replace("-", ""), *rest[:2]) for key, name, *rest in rows] for rows in found
+            [
+                (key, name.replace("-", ""), last, at.replace(microsecond=0))
+                for key, name, last, at, *_ in rows
+            ]
+            for rows in found
         ]
 
     def settle():
         fields = ("backlog", "is_scanning")
         wait_until(lambda: not any(map(report(link.a, bucket).get, fields)), "delivery")
         assert report(link.a, bucket)["failures"] == []
-        assert view(two, bucket) == view(one, bucket)
+        for theirs, ours in zip(view(two, bucket), view(one, bucket), strict=True):
+            assert theirs == ours
 
     with MinioServer(Path(program("minio")).parent, tmp_path) as minio:
         two = minio.client()

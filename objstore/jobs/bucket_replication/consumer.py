@@ -44,6 +44,7 @@ class BucketReplicationConsumer(ChangeConsumer):
 
     kind = CONSUMER_KIND
     batch_size = 128
+    linger_s = 0.2
     has_own_work = True
 
     def __init__(self, parts: ReplicationParts) -> None:
