@@ -17,7 +17,8 @@ import pytest
 HERE = Path(__file__).resolve().parent
 CORPUS = HERE / "corpus"
 PARSERS = (
-    "authorization", "aws_chunked", "checksums", "ciphertext", "copy_source", "dates", "document", "feed_token", "form", "forwarded",
+    "authorization", "aws_chunked", "checksums", "ciphertext", "copy_source", "dates", "document", "feed_token",
+    "form", "forwarded",
     "headers", "key_file", "lifecycle", "metadata",
     "minio_body", "minio_policy", "notification", "object_lock", "presigned", "ranges",
     "replication", "tagging", "target", "tokens", "xml",
