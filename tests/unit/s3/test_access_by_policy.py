@@ -21,7 +21,9 @@ from objstore.s3.request import Query, RawRequest, S3Request
 OWNER, ACCOUNT = CanonicalId("a" * 64), AccountId("111111111111")
 BUCKET = BucketRecord(BucketName("box"), BucketId(b"i" * 16), OWNER, ACCOUNT, Instant(0), "here")
 ROWS = [
-    row for row in OPERATIONS if row.access is not Access.PUBLIC and row.name != "DeleteObjects"
+    row
+    for row in OPERATIONS
+    if row.access is not Access.PUBLIC and row.name not in {"DeleteObjects", "MergeVersions"}
 ]
 
 

@@ -188,8 +188,8 @@ def expected(name: str, row: Operation, column: Column) -> bool:
 
 def is_let_in(caller: Caller, row: Operation, bucket: BucketRecord | None) -> bool:
     raw = RawRequest(row.method, b"/photos/k", b"", [], "http")
-    is_key = row.scope is Scope.OBJECT or row.name == "DeleteObjects"
-    key = ObjectKey(b"k") if is_key else None  # each key of DeleteObjects is judged for itself
+    is_key = row.scope is Scope.OBJECT or row.name in {"DeleteObjects", "MergeVersions"}
+    key = ObjectKey(b"k") if is_key else None  # each key of a batch is judged for itself
     request = S3Request(raw, row.method, "photos", key, Query((), {}), {})
     asked = AuthorizationContext(
         caller, row, bucket, key, request, Instant(0), peer="", object_tags=()

@@ -36,6 +36,7 @@ def test_every_removal_of_a_setting_of_the_model_is_there() -> None:
         "DeleteBucketOwnershipControls",
         "DeleteBucketPolicy",
         "DeletePublicAccessBlock",
+        "DeleteBucketReplication",
         "DeleteBucketTagging",
         "DeleteBucketWebsite",
         "DeleteBucketMetadataConfiguration",
