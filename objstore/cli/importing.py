@@ -73,7 +73,7 @@ def _with_flags(command: Any) -> Any:
 @click.option(
     "--parallel",
     type=click.IntRange(1, 256),
-    default=16,
+    default=32,
     show_default=True,
     help="Keys to copy at once.",
 )

@@ -33,7 +33,7 @@ class ImportOptions:
     destination: Location
     journal: Path | None = None
     iam: Path | None = None
-    parallel: int = 16
+    parallel: int = 32
     retries: int = 6
     bandwidth: int = 0
     interval: float = 5.0

@@ -7,10 +7,11 @@ import hashlib
 import math
 from collections.abc import AsyncIterator, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final
 
+from objstore.importer.batches import BATCHED_BYTES_MAX, MergeBatcher
 from objstore.importer.journal import Journal
 from objstore.importer.listing import lock_of
 from objstore.importer.records import Attributes, Claim, Content, ItemError, Piece, Source, Version
@@ -22,7 +23,9 @@ from objstore.model.merge import Provenance
 from objstore.model.names import VersionId
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.s3 import Body, S3Client, Stream
+from objstore.s3.checksums import object_checksum
 from objstore.s3.merge import merge_headers
+from objstore.s3.merge_batch import EntryKind, MergeEntry
 
 __all__ = ["PARTS_AT_ONCE", "Transfer", "metadata_of"]
 
@@ -62,6 +65,10 @@ class Transfer:
     retry: Retry
     throttle: Throttle
     trusts_etags: bool
+    _batcher: MergeBatcher = field(init=False)
+
+    def __post_init__(self) -> None:
+        self._batcher = MergeBatcher(self.client, self.bucket)
 
     async def copy(self, claim: Claim) -> Claim:
         """Store a version, with retries, and return the finished claim."""
@@ -96,22 +103,33 @@ class Transfer:
                 if "-" not in content.headers.get(name, "-")
             }
             etag = version.etag or content.headers.get("etag", "")
-            if len(etag) == 32 and (not version.etag or self._is_md5(content.headers)):
-                digests["content-md5"] = base64.b64encode(bytes.fromhex(etag)).decode()
-            is_size_only = not digests and bool(version.etag)
+            is_md5 = len(etag) == 32 and (not version.etag or self._is_md5(content.headers))
+            is_size_only = not (digests or is_md5) and bool(version.etag)
             body: Body = Stream(self._chunks(content), content.size)
             if content.size <= _BUFFERED_MAX:
                 body = b"".join([chunk async for chunk in self._chunks(content)])
-                if "content-md5" not in digests:
-                    digests["content-md5"] = base64.b64encode(_md5(body).digest()).decode()
-            elif not digests:
+                if not is_md5:
+                    etag, is_md5 = _md5(body).hexdigest(), True
+            elif not (digests or is_md5):
                 return None
             headers, attributes = await self._headers(version, content.headers)
-            response = await self.client.request(
-                "PUT", self.bucket, version.key, headers=headers | digests | merge, body=body
-            )
+            if isinstance(body, bytes) and len(body) <= BATCHED_BYTES_MAX and version.etag:
+                if _md5(body).hexdigest() != etag:
+                    raise OutboundError(_MISMATCH, retryable=True, status=400)
+                checksum = object_checksum(digests) if digests else None
+                key = version.key.decode()
+                await self._batcher.merge(
+                    MergeEntry(EntryKind.OBJECT, key, headers | merge, body, checksum)
+                )
+            else:
+                if is_md5:  # The destination compares the body with it, and with the checksum.
+                    digests["content-md5"] = base64.b64encode(bytes.fromhex(etag)).decode()
+                response = await self.client.request(
+                    "PUT", self.bucket, version.key, headers=headers | digests | merge, body=body
+                )
+                etag = response.headers.get("etag", "").strip('"')
         self.report.size_only += is_size_only
-        return response.headers.get("etag", "").strip('"'), attributes
+        return etag, attributes
 
     async def _put_parts(self, version: Version, merge: dict[str, str]) -> tuple[str, Attributes]:
         """Copy as a multipart upload, which is completed only after all parts have been verified."""
@@ -119,18 +137,27 @@ class Transfer:
         headers, attributes = await self.retry(partial(self._headers, version, described))
         pieces = [Piece(number + 1) for number in range(count)] or _ranges(version.size)
         target = self.bucket, version.key
-        upload = await self.retry(partial(self.client.create_upload, *target, headers))
+        # The merge headers permit a retention that has ended.
+        create = partial(
+            self.client.request, "POST", *target, query={"uploads": ""}, headers=headers | merge
+        )
+        created = await self.retry(create)
+        upload = created.document("InitiateMultipartUploadResult").text_of("UploadId") or ""
+        is_checked = count > 0 and self._is_md5(described)
+        # If the destination's part ETags add up to the source's ETag, hashing here would add nothing.
+        send = partial(
+            self._part, version, upload, hashes=not (is_checked and _has_md5_etag(created.headers))
+        )
         self.journal.add_upload(*target, upload)
         waiting, parts = iter(pieces), dict[int, tuple[str, bytes, int]]()
 
         async def work() -> None:
             for piece in waiting:
-                parts[piece.number] = await self.retry(partial(self._part, version, upload, piece))
+                parts[piece.number] = await self.retry(partial(send, piece))
 
         try:
             await run_all(work() for _ in range(PARTS_AT_ONCE))
             etags, digests, sizes = zip(*(parts[piece.number] for piece in pieces), strict=True)
-            is_checked = count > 0 and self._is_md5(described)
             computed = f"{_md5(b''.join(digests)).hexdigest()}-{count}"
             if sum(sizes) != version.size or (is_checked and computed != version.etag):
                 raise ItemError(_MISMATCH)  # noqa: TRY301 - the upload must be aborted
@@ -146,16 +173,20 @@ class Transfer:
         self.report.size_only += not is_checked and bool(version.etag)
         return response.headers["etag"].strip('"'), attributes
 
-    async def _part(self, version: Version, upload: str, piece: Piece) -> tuple[str, bytes, int]:
+    async def _part(
+        self, version: Version, upload: str, piece: Piece, *, hashes: bool
+    ) -> tuple[str, bytes, int]:
         """Return the part's ETag, MD5 digest and size."""
         digest = _md5(b"")
         query = {"partNumber": str(piece.number), "uploadId": upload}
         async with self.source.open(version, piece) as content:
-            body = Stream(self._chunks(content, digest), content.size)
+            body = Stream(self._chunks(content, digest if hashes else None), content.size)
             response = await self.client.request(
                 "PUT", self.bucket, version.key, query=query, body=body
             )
         etag = response.headers.get("etag", "")
+        if not hashes:
+            return etag, bytes.fromhex(etag.strip('"')), content.size
         if _has_md5_etag(response.headers) and etag.strip('"') != digest.hexdigest():
             raise OutboundError(
                 f"part {piece.number} was damaged in transit", retryable=True, status=400
@@ -183,10 +214,8 @@ class Transfer:
         count = read.get("x-amz-tagging-count")
         if count not in (None, "0") and not tags:
             tags = await self.source.tags(version)
-        elif version.tags is None and version.etag and "-" in version.etag:
-            tags = await self.source.tags(
-                version
-            )  # Not every server counts tags in a HEAD response.
+        elif version.tags is None and "-" in version.etag:
+            tags = await self.source.tags(version)  # A HEAD response may lack the count.
         if tags:
             headers["x-amz-tagging"] = tags
         lock = lock_of(read)

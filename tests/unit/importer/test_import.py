@@ -189,6 +189,18 @@ def test_customer_keys_are_listed(s3, bucket, source, target, run_import, tls_fi
     assert bodies(s3, target) == {"plain": b"1"}
 
 
+def test_parts_are_verified_when_the_destination_encrypts(s3, bucket, source, target, run_import):
+    s3.create_bucket(Bucket=target)
+    rule = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms"}}
+    s3.put_bucket_encryption(Bucket=target, ServerSideEncryptionConfiguration={"Rules": [rule]})
+    put_parts(s3, bucket, "parts", [b"one part"])
+    s3.put_object(Bucket=bucket, Key="small", Body=b"1", ChecksumAlgorithm="SHA256")
+    outcome = run_import(source)
+    assert (outcome.code, outcome.summary["size_only"]) == (0, 0), outcome.output
+    assert bucket_state(s3, target) == bucket_state(s3, bucket)
+    assert "ChecksumSHA256" in s3.head_object(Bucket=target, Key="small", ChecksumMode="ENABLED")
+
+
 def test_filters_limit_copies_and_deletions(s3, bucket, source, target, run_import):
     for key in ("a/1", "a/2", "b/1"):
         s3.put_object(Bucket=bucket, Key=key, Body=b"x")
