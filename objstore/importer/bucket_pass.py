@@ -18,7 +18,9 @@ from objstore.importer.report import Report
 from objstore.importer.retry import Retry, Throttle, is_outage, run_all
 from objstore.importer.transfer import Transfer
 from objstore.importer.verify import compare_content, compare_listings
+from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Clock
+from objstore.model.limits import KEY_BYTES_MAX
 from objstore.outbound.errors import OutboundError
 from objstore.s3.xml import document, tag
 
@@ -157,12 +159,16 @@ class BucketPass:
             self._destination.prefix
         ):
             return
+        if len(key) > KEY_BYTES_MAX or key.decode(errors="replace").encode() != key:
+            reason = "a key must be valid UTF-8 of at most 1,024 bytes; rename it at the source"
+            self._report.fail(self.name, key, reason)
+            return
         listed = self._journal.history("listed", self.name, key)
         claims = self._journal.claims(self.name, key) if self._exists else []
         # A client's write after the snapshot is newer than every version from before the snapshot, and so stays current.
         is_old = all(version.mtime < self._destination.listed_at for version in listed)
-        is_settled = not self._options.overwrite and not claims
-        if self._is_read_only or (self._has_snapshot and is_old and is_settled):
+        is_first = not self._options.overwrite and not claims
+        if self._is_read_only or (self._has_snapshot and is_old and is_first):
             present = self._journal.history("present", self.name, key)
         else:
             present = await self._destination.history(key)
@@ -182,7 +188,7 @@ class BucketPass:
     async def _attempt(self, version: Version, action: Callable[[], Awaitable[None]]) -> None:
         try:
             await action()
-        except (OutboundError, ItemError, ValueError) as error:
+        except (OutboundError, ItemError, ObjstoreError, ValueError) as error:
             self._report.fail(self.name, version.key, str(error), version.source_id)
             if is_outage(error):
                 self._outages += 1

@@ -19,7 +19,6 @@ from objstore.model.limits import MIB
 
 __all__ = ["DirectorySource"]
 
-_KEY_BYTES_MAX: Final = 1024
 _CHUNK_BYTES: Final = MIB
 
 
@@ -116,12 +115,8 @@ class DirectorySource:
         if not stat.S_ISREG(status.st_mode):
             kind = "a symbolic link" if entry.is_symlink() else "not a regular file"
             self._report.warn(self._bucket, key, f"skipped: it is {kind}")
-        elif len(key) > _KEY_BYTES_MAX or key.decode(errors="replace").encode() != key:
-            reason = "a key must be valid UTF-8 of at most 1,024 bytes; rename the file"
-            self._report.fail(self._bucket, key, reason)
-        else:
-            return Version(key, NULL, status.st_mtime_ns // 1_000_000, status.st_size)
-        return None
+            return None
+        return Version(key, NULL, status.st_mtime_ns // 1_000_000, status.st_size)
 
 
 def _open_regular(path: str | bytes, flags: int) -> int:

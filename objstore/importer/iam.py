@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import json
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Final
+
+import msgspec
 
 from objstore.api.minio.encryption import BodyKey, derive_key, encrypt
 from objstore.importer.bucket_pass import Context
@@ -67,13 +70,44 @@ class IamImport:
         return report.progress.failed == failed
 
     async def _import(self, kind: str, name: str, create: Callable[[str], Awaitable[None]]) -> None:
+        """Import an entity unless it is unchanged since its last import, so that a key rotated at the destination stays."""
+        journal, note, digest = (
+            self._context.journal,
+            f"iam/{kind}/{name}",
+            self._digest(kind, name),
+        )
+        if journal.note(note) == digest and not self._context.options.overwrite:
+            return
         try:
             await create(name)
+            if journal.note(note):
+                journal.set_note(note, digest)
         except (OutboundError, ItemError) as error:
             if is_outage(error):
                 raise
             self._skipped.add((kind, name))
             self._context.report.fail("", b"", f"{kind} {name}: {error}")
+
+    def _digest(self, kind: str, name: str) -> str:
+        export = self._export
+        state = {
+            "policy": sorted(_grants(export.policies.get(name, {}))),
+            "group": (
+                name in export.groups and export.groups[name].status,
+                export.group_mappings.get(name),
+            ),
+            "user": (
+                export.users.get(name),
+                export.user_mappings.get(name),
+                sorted(self._groups(name)),
+            ),
+        }
+        return hashlib.sha256(msgspec.json.encode(state.get(kind))).hexdigest()
+
+    def _groups(self, user: str) -> list[str]:
+        return [
+            name for name, group in self._export.groups.items() if user in (group.members or ())
+        ]
 
     async def _policy(self, name: str) -> None:
         document = self._export.policies[name]
@@ -105,9 +139,7 @@ class IamImport:
 
     async def _user(self, name: str) -> None:
         user, policies = self._export.users[name], self._policies("user", name)
-        groups = [
-            group for group, one in self._export.groups.items() if name in (one.members or ())
-        ]
+        groups = self._groups(name)
         self._require("group", groups)
         if not await self._is_writable("user", name, "user-info", accessKey=name):
             return
@@ -148,6 +180,7 @@ class IamImport:
                 else {}
             ),
         }
+        self._may_write("service account", name, exists=False)
         await self._call("PUT", "add-service-account", self._encrypted(creation))
 
     def _is_attached(self, policy: str) -> bool:

@@ -8,13 +8,12 @@ from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack, suppress
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 
 from objstore.importer.bucket_pass import BucketPass, Context
 from objstore.importer.directory import DirectorySource
-from objstore.importer.iam import IamImport
 from objstore.importer.iam_export import read_export
 from objstore.importer.journal import open_journal
 from objstore.importer.options import ImportOptions, Location
@@ -29,6 +28,9 @@ from objstore.model.startup import StartupError
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.s3 import S3Client
 from objstore.tasks import background
+
+if TYPE_CHECKING:
+    from objstore.importer.iam import IamImport
 
 __all__ = ["run_import"]
 
@@ -69,7 +71,11 @@ async def run_import(
         context = Context(
             options, journal, report, retry, Throttle(options.bandwidth, clock), clock
         )
-        iam = export and IamImport(context, destination, export)
+        iam = None
+        if export is not None:
+            from objstore.importer.iam import IamImport  # noqa: PLC0415 - slow to import
+
+            iam = IamImport(context, destination, export)
         await _Importer(context, source, destination, iam).run(tick)
 
 

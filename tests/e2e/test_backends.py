@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import subprocess
 import tempfile
 from base64 import b64encode
 from collections import Counter
@@ -16,6 +17,7 @@ from datetime import timedelta
 from itertools import islice
 from pathlib import Path
 from random import Random
+from types import SimpleNamespace
 from urllib.request import Request
 
 import pytest
@@ -27,6 +29,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from tests.kit.clients.bucket_replication import check_bucket_replication
 from tests.kit.clients.change_feed import check_change_feed
+from tests.kit.clients.importing import PROGRAM, bucket_state, import_environment, put_parts
 from tests.kit.clients.notifications import check_notifications
 from tests.kit.clients.processes import scatter
 from tests.kit.clients.reports import check_reports
@@ -178,6 +181,7 @@ def test_backend(backend, workers, code):
         check_object_lock(store, code / "jump")
         check_encryption(store, Path(folder))
         check_key_rotation(store)
+        check_import(store, Path(folder))
         check_bucket_replication(store)
         check_change_feed(store)
         check_restore(store)
@@ -428,6 +432,28 @@ def check_restore(store):
     wait_until(lambda: store.admin(last, path)["state"] == "done", "the restore")
     keys = [one["Key"] for one in s3.list_objects_v2(**target)["Contents"]]
     assert {key: s3.get_object(**target, Key=key)["Body"].read() for key in keys} == old
+
+
+def check_import(store, folder):
+    """An import from one node into another keeps histories, and every node reports its metrics."""
+    s3, first, last = store.client(store.nodes[0], attempts=8), store.nodes[0], store.nodes[-1]
+    s3.create_bucket(Bucket="exported")
+    s3.put_bucket_versioning(Bucket="exported", VersioningConfiguration={"Status": "Enabled"})
+    for key in "aabc":
+        s3.put_object(Bucket="exported", Key=key, Body=key * 20_000, Tagging="a=b")
+    s3.delete_object(Bucket="exported", Key="a")
+    put_parts(s3, "exported", "parts", [b"part"])
+    keys = SimpleNamespace(access_key=ROOT_KEYS[0], secret_key=ROOT_KEYS[1])
+    command = [
+        PROGRAM,
+        "import",
+        f"{store.url(first)}/exported",
+        "--to",
+        f"{store.url(last)}/imported",
+    ]
+    subprocess.run(command, env=import_environment(keys, keys, folder), check=True)
+    assert bucket_state(s3, "imported") == bucket_state(s3, "exported")
+    assert ("objstore_import_versions_left",) in scrape(store, first)
 
 
 def check_spread_bucket(store):

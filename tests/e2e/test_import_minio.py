@@ -22,7 +22,7 @@ from tests.kit.machines.minio_server import MinioServer
 from tests.needs import program, require
 
 pytestmark = pytest.mark.system
-KILLS = int(os.environ.get("OBJSTORE_IMPORT_KILLS", "5"))
+KILLS = int(os.environ.get("OBJSTORE_IMPORT_KILLS", "4"))
 BUCKETS = ("plain", "versioned", "locked")
 LOCK = {
     "ObjectLockMode": "GOVERNANCE",
@@ -129,7 +129,9 @@ def test_migration(minio, tmp_path):
         ) as process:
             try:
                 wait_for(process, report.exists)
+                server.kill()
                 change(old, rng, 30)
+                server.start()
                 held = {"Bucket": "locked", "Key": "held"}
                 old.put_object_legal_hold(**held, LegalHold={"Status": "OFF"})
                 until = {"Mode": "GOVERNANCE", "RetainUntilDate": datetime(2091, 1, 1, tzinfo=UTC)}

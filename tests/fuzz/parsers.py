@@ -11,6 +11,8 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import io
+import zipfile
 from base64 import b64encode
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -24,6 +26,8 @@ from objstore.config.kms import parse_secret_keys
 from objstore.config.text import decode
 from objstore.encryption.cipher import DataKey
 from objstore.encryption.streams import RangeDecryptor
+from objstore.importer.iam_export import read_export
+from objstore.importer.listing import parse_page
 from objstore.model.checksum import ChecksumAlgorithm
 from objstore.model.encryption import (
     CHUNK_BYTES,
@@ -43,6 +47,10 @@ from objstore.model.limits import (
     OBJECT_TAGS_MAX,
     XML_DEPTH_MAX,
 )
+from objstore.model.names import is_version_id
+from objstore.model.startup import StartupError
+from objstore.outbound.errors import OutboundError
+from objstore.outbound.s3 import Response
 from objstore.policy import minio
 from objstore.s3 import (
     checksums,
@@ -507,6 +515,21 @@ def fuzz_notification(data: bytes) -> None:
             rendered = xml.document(NOTIFICATION.root, NOTIFICATION.render(value))
             again = NOTIFICATION.parse(xml.decode(rendered, bytes_max=len(rendered)))
             assert set(again.rules) == set(value.rules)
+
+
+def fuzz_import_source(data: bytes) -> None:
+    """Listings and IAM exports that the importer reads: they are parsed, or rejected with a cause."""
+    with suppress(OutboundError):
+        document = Response(200, {}, data).document("ListVersionsResult")
+        for version in parse_page(document, has_locks=True).versions:
+            assert is_version_id(version.version_id)
+            assert version.key
+    archive = io.BytesIO()
+    with zipfile.ZipFile(archive, "w") as members:
+        members.writestr("iam-assets/users.json", data)
+    for export in (archive, io.BytesIO(data)):
+        with suppress(StartupError):
+            read_export(export)
 
 
 def fuzz_minio_body(data: bytes) -> None:

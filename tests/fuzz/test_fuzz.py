@@ -19,7 +19,7 @@ CORPUS = HERE / "corpus"
 PARSERS = (
     "authorization", "aws_chunked", "checksums", "ciphertext", "copy_source", "dates", "document", "feed_token",
     "form", "forwarded",
-    "headers", "key_file", "lifecycle", "metadata",
+    "headers", "import_source", "key_file", "lifecycle", "metadata",
     "minio_body", "minio_policy", "notification", "object_lock", "presigned", "ranges",
     "replication", "tagging", "target", "tokens", "xml",
 )  # fmt: skip

@@ -7,6 +7,7 @@ import shutil
 import zipfile
 
 import pytest
+from botocore.config import Config
 
 from objstore.testing import S3Server
 
@@ -81,3 +82,10 @@ def test_keys_keep_their_permissions_and_never_gain_any(server, run_import, tmp_
     expected = {"alice": "writes", "robot": "writes", "bob": "lists", "lister": "lists"}
     expected |= dict.fromkeys(("carol", "off", "taken", "orphan"), "rejected")
     assert {name: result(name) for name in expected} == expected
+
+    run_import(empty, "--iam", export, "--overwrite")
+    lenient = Config(parameter_validation=False)
+    iam = server.client("iam", config=lenient)
+    iam.update_access_key(UserName="bob", AccessKeyId="bob", Status="Inactive")
+    run_import(empty, "--iam", export)
+    assert result("bob") == "rejected"
