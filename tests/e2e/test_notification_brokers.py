@@ -23,6 +23,14 @@ from tests.needs import require
 pytestmark = pytest.mark.system
 SLOW = ("amqp", "kafka")
 """These take 5 seconds or more to start."""
+REQUIRE = {
+    "nats": lambda: require("nats"),
+    "redis": lambda: require("redis"),
+    "mqtt": lambda: require("mqtt"),
+    "amqp": lambda: require("amqp"),
+    "kafka": lambda: require("kafka"),
+}
+"""Spelled out, because tests/tidy searches for the name of each prerequisite."""
 CASES = [
     *(pytest.param(kind, kind not in SLOW, id=kind) for kind in BROKERS),
     *(pytest.param(kind, True, id=f"{kind}-killed", marks=pytest.mark.extended) for kind in SLOW),
@@ -61,7 +69,7 @@ def sizes(broker):
 
 @pytest.mark.parametrize(("kind", "kills"), CASES)
 def test_events_arrive_in_order(kind, kills, store, tmp_path):
-    require(kind)
+    REQUIRE[kind]()
     s3, bucket = store.client(), f"{kind}-{kills:d}"
     s3.create_bucket(Bucket=bucket)
 

@@ -72,6 +72,7 @@ STEPS = [
     ("get_bucket_logging", {}, b"", 200),
     ("list_bucket_inventory_configurations", {}, b"", 200),
     ("put_bucket_notification_configuration", {"NotificationConfiguration": {}}, b"<NotificationConfiguration/>", 200),
+    ("get_bucket_notification_configuration", {}, b"", 200),
     ("put_bucket_request_payment", {"RequestPaymentConfiguration": {"Payer": "BucketOwner"}}, PAYER, 200),
     ("put_object", K, b"content", 200),
     ("head_object", K, b"", 200),
