@@ -83,7 +83,6 @@ function RestoreProgress({ first, changed, close }) {
   return h(
     Dialog,
     { title: t("pitr"), isWide: true, close },
-    report,
     isRunning && [
       h("p", { class: "quiet" }, t("pitr.background")),
       h(
@@ -92,6 +91,7 @@ function RestoreProgress({ first, changed, close }) {
         h(Button, { onClick: () => reportFailure(cancelRestore(first).then(reload)) }, t("pitr.cancel")),
       ),
     ],
+    report,
   );
 }
 
