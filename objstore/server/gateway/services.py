@@ -98,12 +98,7 @@ class Services:
         self.buckets = self._bucket_service(settings, registry, catalog, ids)
         updater = AttributeUpdater(catalog, ids, FeatureGate(control))
         self.lists = AclService(registry, catalog, updater)
-        self.lifecycle = LifecycleService(
-            self.configurations,
-            catalog,
-            day_s=settings.s3.lifecycle_day_s,
-            transition_bytes_min=settings.s3.lifecycle_min_transition_bytes,
-        )
+        self.lifecycle = self._lifecycle_service(settings, catalog)
         self.uploads = MultipartService(catalog, ingest, sources, ids, data_keys)
         self.data_keys = data_keys
         self.bucket_replication = BucketReplicationService(
@@ -143,6 +138,14 @@ class Services:
             regions=RegionPolicy(settings.s3.region, settings.s3.region_strict),
             spread=CLUSTER_SPREAD if settings.cluster.join else 1,
             ownership="BucketOwnerPreferred" if settings.s3.takes_acls else "",
+        )
+
+    def _lifecycle_service(self, settings: Settings, catalog: Catalog) -> LifecycleService:
+        return LifecycleService(
+            self.configurations,
+            catalog,
+            day_s=settings.s3.lifecycle_day_s,
+            transition_bytes_min=settings.s3.lifecycle_min_transition_bytes,
         )
 
     def handlers(self) -> dict[str, Handler]:
