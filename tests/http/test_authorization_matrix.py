@@ -18,6 +18,7 @@ TENANT = tuple(ANN.values())
 ELSEWHERE = policy(allow("*", [f"{S3}other", f"{S3}other/*"]))
 SIZE = 4321
 ABOUT_THE_CALLER = {
+    "GET restores",
     *("GET buckets", "POST may", "GET shares", "DELETE shares/{id}", "GET policy-warnings"),
     *("POST sts/GetCallerIdentity", "POST sts/GetSessionToken"),
 }
@@ -73,6 +74,9 @@ async def prepared(web):
     await root.do("iam/CreateGroup", GroupName="victim", Path="/hidden/")
     made = await root.do("iam/CreatePolicy", PolicyName="victim", PolicyDocument=text)
     link = (await root.api("POST", "shares", {"bucket": "box", "key": "secret"}))[1]
+    window = (await root.api("PUT", "restore-window", {"bucket": "box", "seconds": 3600}))[1]
+    dry_run = {"bucket": "box", "at": window["earliest"], "dry_run": True}
+    restore = (await root.api("POST", "restores", dry_run))[1]
     return root, {
         **dict.fromkeys(
             ("UserName", "GroupName", "RoleName", "PolicyName", "AccountName"), "victim"
@@ -85,6 +89,7 @@ async def prepared(web):
         "ActionNames": ["s3:GetObject"],
         "AccessKeyId": victim.keys[0],
         "id": link["id"],
+        "restore": restore["id"],
     }
 
 
@@ -97,6 +102,9 @@ async def call_everything(root, caller, named):
     documents["lifecycle-preview"] = {"bucket": "box"}
     queries = {"explain": target, "search": {"bucket": "box"}, "bucket-access": {"bucket": "box"}}
     queries |= {name: {"bucket": "box"} for name in ("access-log", "inventories")}
+    queries |= {name: {"bucket": "box"} for name in ("restores", "restores/{id}", "restore-window")}
+    documents["restores"] = {"bucket": "box", "at": "2020-01-01T00:00:00Z"}
+    documents["restore-window"] = {"bucket": "box", "seconds": 0}
     documents["inventories/run"] = {"bucket": "box", "id": "daily"}
     for path, methods in (await root.api("GET", "openapi.json"))[1]["paths"].items():
         name = path.strip("/")
@@ -104,9 +112,13 @@ async def call_everything(root, caller, named):
             document = named if name.startswith("iam/") else documents.get(name, {})
             answers[f"{method} {name}"] = await caller.api(
                 method,
-                name.format(id=named["id"], bucket="box", name="objstore-default"),
+                name.format(
+                    id=named["restore" if "restores" in name else "id"],
+                    bucket="box",
+                    name="objstore-default",
+                ),
                 document if method in {"POST", "PUT"} else None,
-                **(queries.get(name, {}) if method == "GET" else {}),
+                **(queries.get(name, {}) if method in {"GET", "DELETE"} else {}),
             )
     return answers
 
@@ -126,6 +138,7 @@ def assert_reveals_nothing(answers, named):
         assert not [
             word for word in (str(SIZE) + ",", "/hidden/", "X-Amz-Signature") if word in text
         ], operation
+    assert answers["GET restores"][1] == {"restores": []}
     assert answers["POST may"][1] == {"answers": [False]}
     assert answers["DELETE shares/{id}"][0] == 404
 

@@ -96,8 +96,8 @@ def test_failing_consumer_delays_no_other_and_loses_nothing(run, recorder, direc
         await status_is(web, "test:down", backlog=6, error="the target is down", lag_seconds=5)
         (job,) = (job for job in web.node.jobs if job.name == "changes")
         gauges = {gauge.name: gauge.read() for gauge in job.gauges()}
-        assert gauges["objstore_change_backlog"] == {"test": 6}
-        assert gauges["objstore_change_lag_seconds"] == {"test": 5}
+        assert gauges["objstore_change_backlog"]["test"] == 6
+        assert gauges["objstore_change_lag_seconds"]["test"] == 5
         assert (await job.status()).error == "the target is down"
         recorder.rejected = set()
         await status_is(web, "test:down", backlog=0, error="", lost=0)

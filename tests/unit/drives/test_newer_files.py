@@ -46,7 +46,7 @@ def test_a_newer_database(drive, name):
     """Also where the number is still in the write-ahead log of a server that was killed."""
     writer = open_control_writer if name == "control.sqlite" else open_catalog_writer
     connection = writer(drive / name)
-    connection.execute("PRAGMA user_version=3")
+    connection.execute("PRAGMA user_version=99")
     assert newer_file(drive) == name
     connection.close()
     assert newer_file(drive) == name

@@ -32,6 +32,7 @@ def test_every_removal_of_a_setting_of_the_model_is_there() -> None:
     assert removals - DELETES_OF_NOTHING == {
         "DeleteBucketCors",
         "DeleteBucketEncryption",
+        "DeleteBucketInventoryConfiguration",
         "DeleteBucketLifecycle",
         "DeleteBucketOwnershipControls",
         "DeleteBucketPolicy",

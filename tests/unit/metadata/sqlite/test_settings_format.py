@@ -1,4 +1,4 @@
-"""Catalog format 2: when a file gets it, and that all code which lists tables covers its tables."""
+"""Catalog formats 2 and 3: when a file gets them, and that all code which lists tables covers their tables."""
 
 from __future__ import annotations
 
@@ -30,6 +30,7 @@ from objstore.metadata.state_machine.commands import (
 from objstore.metadata.state_machine.records import DueEntry
 from objstore.metadata.unreplicated.transaction import Transactor
 from objstore.model.bucket_settings import BucketSettings
+from objstore.model.changes import FeedSettings
 from objstore.model.objects import Versioning
 from objstore.observability.catalog_stats import CatalogStats
 from objstore.sqlite.format import format_of
@@ -80,7 +81,8 @@ def fill_format_1(connection, kit):
 
 def fill(connection, kit):
     fill_format_1(connection, kit)
-    submit(connection, kit.make(ApplySettings, settings=BucketSettings(1)))
+    settings = BucketSettings(1, feed=FeedSettings(60))
+    submit(connection, kit.make(ApplySettings, settings=settings), kit.put(b"logged", b"x"))
     schedule(connection, [entry(1)])
     assert filled_tables(connection) == TABLES.keys(), "add a row of the new table here"
 
@@ -133,7 +135,7 @@ def test_format_changes_only_with_a_committed_row_that_needs_it(connection, path
 def test_snapshot_carries_every_table_and_replaces_every_row(connection, other, tmp_path, kit):
     fill(connection, kit)
     copy_partition(connection, other)
-    assert (format_of(other), filled_tables(other)) == (2, TABLES.keys())
+    assert (format_of(other), filled_tables(other)) == (3, TABLES.keys())
     with closing(open_catalog_writer(tmp_path / "empty.sqlite")) as empty:
         submit(empty, kit.make(DropShard))
         copy_partition(empty, other)
@@ -181,6 +183,8 @@ def test_tables_outside_the_reference_walk_hold_no_extents():
         "results",
         "settings",
         "due",
+        "change_logs",
+        "changes",
     }
     walked = {"objects", "versions", "parts", "gc"}
     # An extent in `repair` is always also in the row that owns it.
