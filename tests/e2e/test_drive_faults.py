@@ -218,7 +218,7 @@ def serving(drives):
 def load_during(server, inject):
     """Return the load that ran while `inject(load)` made its faults. No request may fail or return wrong data.
 
-    The server deliberately waits longer for a drive after scheduling lag, or while other drives are slow too. Other tests cause both.
+    The server waits longer for a drive after scheduling lag, or while other drives are slow too. Other tests cause both.
     An attempt whose only flaw is a long pause is therefore repeated after a restart. A slow failover fails every attempt.
     """
     expected, pauses_s = {}, []

@@ -30,6 +30,8 @@ ENCRYPTION = (
 DELETE = b"<Delete><Object><Key>p</Key></Object></Delete>"
 VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
 PAYER = b"<RequestPaymentConfiguration><Payer>BucketOwner</Payer></RequestPaymentConfiguration>"
+ACCELERATE = b"<AccelerateConfiguration><Status>Suspended</Status></AccelerateConfiguration>"
+WEBSITE = b"<WebsiteConfiguration><IndexDocument><Suffix>i</Suffix></IndexDocument></WebsiteConfiguration>"
 POLICY = (
     b'{"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Principal": {"AWS": "*"}, "Action": "s3:GetObject",'
     b' "Resource": "arn:aws:s3:::?/*"}]}'
@@ -69,6 +71,12 @@ STEPS = [
     ("get_bucket_ownership_controls", {}, b"", 200),
     ("delete_bucket_ownership_controls", {}, b"", 204),
     ("put_bucket_logging", {"BucketLoggingStatus": {}}, b"<BucketLoggingStatus/>", 200),
+    ("put_bucket_website", {"WebsiteConfiguration": {}}, WEBSITE, 200),
+    ("get_bucket_website", {}, b"", 200),
+    ("delete_bucket_website", {}, b"", 204),
+    ("put_bucket_accelerate_configuration", {"AccelerateConfiguration": {}}, ACCELERATE, 200),
+    ("get_bucket_accelerate_configuration", {}, b"", 200),
+    ("get_bucket_request_payment", {}, b"", 200),
     ("get_bucket_logging", {}, b"", 200),
     ("list_bucket_inventory_configurations", {}, b"", 200),
     ("put_bucket_notification_configuration", {"NotificationConfiguration": {}}, b"<NotificationConfiguration/>", 200),
