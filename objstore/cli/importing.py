@@ -121,7 +121,11 @@ def import_(
     from DESTINATION_ACCESS_KEY and DESTINATION_SECRET_KEY, or else OBJSTORE_ROOT_ACCESS_KEY and OBJSTORE_ROOT_SECRET_KEY.
 
     The exit code is 0 if everything was imported, 1 after failures, 2 if the import cannot start, and 130 if it was interrupted.
-    """
+
+    \b
+      objstore-node import http://minio:9000 --to http://new:9000 --watch
+      objstore-node import ./files --to http://new:9000/files
+    """  # noqa: D301 - what click reads
     options = _options(source, to, given)
     display = _Display(options)
     results = display.report = Report(report, include, display.show)

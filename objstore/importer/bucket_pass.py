@@ -27,6 +27,10 @@ from objstore.s3.xml import document, tag
 __all__ = ["BucketPass", "Context"]
 
 _CLOCK_SKEW_MS: Final = 5 * 60_000
+_LOSES_HISTORY: Final = (
+    "it changed or was deleted at a source without versioning, and the versioned destination "
+    "would lose its imported copy permanently; --overwrite allows that"
+)
 _OUTAGES_MAX: Final = 32
 """A pass ends when this many versions in a row have failed because a server is unavailable."""
 
@@ -176,6 +180,8 @@ class BucketPass:
         steps = list(
             plan_key(listed, present, claims, date_max=date_max, overwrite=self._options.overwrite)
         )
+        if self._protects_history and any(claim.is_done for claim in claims):
+            steps = [self._protected(step) for step in steps]
         copies = [step.claim for step in steps if step.action is Action.COPY]
         if copies and not self._is_read_only:
             for claim in copies:
@@ -184,6 +190,19 @@ class BucketPass:
         perform = self._predict if self._is_read_only else self._perform
         for step in steps:
             await self._attempt(step.claim.version, partial(perform, step))
+
+    @property
+    def _protects_history(self) -> bool:
+        """A source without versioning changes null versions in place, which a versioned destination must not do silently."""
+        is_unversioned = self._remote is None or not self._remote.versioning
+        is_versioned = self._destination.versioning == "Enabled"
+        return is_unversioned and is_versioned and not self._options.overwrite
+
+    def _protected(self, step: Step) -> Step:
+        deletes = step.action is Action.DELETE and not self._options.no_delete
+        if step.claim.version.version_id == NULL and (deletes or step.action is Action.COPY):
+            return Step(Action.CONFLICT, step.claim, _LOSES_HISTORY)
+        return step
 
     async def _attempt(self, version: Version, action: Callable[[], Awaitable[None]]) -> None:
         try:
@@ -261,7 +280,8 @@ class BucketPass:
         listed = self._journal.history("listed", self.name, key)
         present = self._journal.history("present", self.name, key)
         if listed or self.is_complete:
-            for found in compare_listings(listed, present, self._journal.claims(self.name, key)):
+            claims, now = self._journal.claims(self.name, key), self._context.clock.now()
+            for found in compare_listings(listed, present, claims, now):
                 await self._attempt(found[0], partial(self._verify, *found))
 
     async def _verify(self, version: Version, copy: Version | None, difference: str) -> None:

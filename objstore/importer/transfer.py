@@ -132,8 +132,19 @@ class Transfer:
         return etag, attributes
 
     async def _put_parts(self, version: Version, merge: dict[str, str]) -> tuple[str, Attributes]:
-        """Copy as a multipart upload, which is completed only after all parts have been verified."""
         described, count = await self.retry(partial(self.source.describe, version))
+        try:
+            return await self._upload(version, merge, described, count)
+        except OutboundError as error:
+            if error.status != 416 or not count:
+                raise
+        # MinIO cannot serve parts by number if their numbers have gaps.
+        return await self._upload(version, merge, described, 0)
+
+    async def _upload(
+        self, version: Version, merge: dict[str, str], described: Mapping[str, str], count: int
+    ) -> tuple[str, Attributes]:
+        """Upload the source's `count` parts, or ranges if that is 0. The upload is completed only after verification."""
         headers, attributes = await self.retry(partial(self._headers, version, described))
         pieces = [Piece(number + 1) for number in range(count)] or _ranges(version.size)
         target = self.bucket, version.key

@@ -14,7 +14,7 @@ __all__ = ["compare_content", "compare_listings"]
 
 
 def compare_listings(
-    listed: Sequence[Version], present: Sequence[Version], claims: Sequence[Claim]
+    listed: Sequence[Version], present: Sequence[Version], claims: Sequence[Claim], now: int
 ) -> Iterator[tuple[Version, Version | None, str]]:
     """Yield each version of either side, its copy, and their difference, which is empty if there is none."""
     there = {version.version_id: version for version in present}
@@ -33,7 +33,8 @@ def compare_listings(
             "type": version.is_marker == copy.is_marker,
             "size": version.size == copy.size,
             "ETag": version.etag in ("", copy.etag),
-            "date": date // 1000 == copy.mtime // 1000,
+            # A date in the future is not imported as it is.
+            "date": version.mtime > now or date // 1000 == copy.mtime // 1000,
             "tags": None in (version.tags, copy.tags) or version.tags == copy.tags,
         }
         yield version, copy, _difference(checks)

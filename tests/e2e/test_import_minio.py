@@ -61,6 +61,7 @@ def fill(minio, old, rng):
         ServerSideEncryption="aws:kms",
         SSEKMSKeyId="test",
     )
+    put_parts(old, "plain", "gap", [bytes(5 << 20), b"end"], step=2)
     old.put_object(Bucket="locked", Key="held", Body=b"1", ObjectLockLegalHoldStatus="ON", **LOCK)
     rule = {"ID": "r", "Status": "Enabled", "Filter": {"Prefix": "tmp/"}, "Expiration": {"Days": 3}}
     old.put_bucket_lifecycle_configuration(Bucket="plain", LifecycleConfiguration={"Rules": [rule]})

@@ -27,12 +27,14 @@ def import_environment(source: Any, destination: Any, state: Path) -> dict[str, 
     }
 
 
-def put_parts(s3: Any, bucket: str, key: str, parts: list[bytes], **more: Any) -> None:
+def put_parts(
+    s3: Any, bucket: str, key: str, parts: list[bytes], step: int = 1, **more: Any
+) -> None:
     target = {"Bucket": bucket, "Key": key}
     target["UploadId"] = s3.create_multipart_upload(**target, **more)["UploadId"]
     listed = [
         {"PartNumber": n, "ETag": s3.upload_part(**target, PartNumber=n, Body=body)["ETag"]}
-        for n, body in enumerate(parts, 1)
+        for n, body in zip(range(1, 10_000, step), parts, strict=False)
     ]
     s3.complete_multipart_upload(**target, MultipartUpload={"Parts": listed})
 

@@ -40,7 +40,7 @@ class MinioServer:
 
     def __enter__(self) -> Self:
         address = f"127.0.0.1:{self._port}"
-        command = [self._programs / "minio", "server", "data", "--address", address, "--quiet"]
+        command = [str(self._programs / "minio"), "server", "data", "--address", address, "--quiet"]
         self._process = subprocess.Popen(command, env=self.environment, cwd=self._directory)
         while not self._is_ready():
             assert self._process.poll() is None, "MinIO did not start"

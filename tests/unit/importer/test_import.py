@@ -235,6 +235,7 @@ def test_directory(server, s3, target, run_import, tmp_path, pattern, monkeypatc
     (root / "sub/page.html").write_bytes(b"older")
     os.utime(root / "sub/page.html", (5e8, 5e8))
     (root / "empty").unlink()
+    os.utime(root / "2M", (4e9, 4e9))
     assert run_import(root, to=to).summary["deleted"] == 1
     assert bodies(s3, target)["in/sub/page.html"] == b"older"
     assert run_import(root, "--verify", "--deep", to=to).code == 0
@@ -243,6 +244,22 @@ def test_directory(server, s3, target, run_import, tmp_path, pattern, monkeypatc
     root.mkdir()  # as after an unmount
     assert run_import(root, to=to).code == 1
     assert len(bodies(s3, target)) == 3
+
+
+def test_files_do_not_destroy_copies_in_a_versioned_bucket(s3, target, run_import, tmp_path):
+    s3.create_bucket(Bucket=target)
+    set_versioning(s3, target)
+    root = tmp_path / "files"
+    root.mkdir()
+    for name in ("changed", "deleted"):
+        (root / name).write_text("old")
+    assert run_import(root).code == 0
+    (root / "changed").write_text("newer")
+    (root / "deleted").unlink()
+    assert set(run_import(root).failures) == {"changed", "deleted"}
+    assert bodies(s3, target) == {"changed": b"old", "deleted": b"old"}
+    assert run_import(root, "--overwrite").code == 0
+    assert bodies(s3, target) == {"changed": b"newer"}
 
 
 def test_unreadable_files_and_directories(s3, target, run_import, tmp_path, monkeypatch):
