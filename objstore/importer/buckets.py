@@ -106,13 +106,11 @@ class BucketSetup:
             self.journal.set_note(self._note("versioning"), wanted)
             destination.versioning = wanted
         # `is_locked` is also true if it is unknown, and object lock cannot be disabled again.
-        if (
-            source.is_locked
-            and not destination.is_locked
-            and await self.retry(partial(_read, source, "object-lock"))
-        ):
-            await self._send("PUT", "object-lock", _LOCK_ENABLED)
-            destination.is_locked = True
+        if source.is_locked and not destination.is_locked:
+            configuration = await self.retry(partial(_read, source, "object-lock"))
+            if configuration:
+                await self._send("PUT", "object-lock", _LOCK_ENABLED)
+                destination.is_locked = True
 
     async def copy(self, names: tuple[str, ...]) -> None:
         for name in names if self.source else ():

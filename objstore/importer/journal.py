@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, cast
 
 import apsw
 
@@ -192,6 +192,9 @@ class Journal:
     def work(self, bucket: str) -> Iterator[tuple[bytes, int, int]]:
         """Yield the queued keys, each with its share of the backlog."""
         query = "SELECT key, versions, bytes FROM work WHERE bucket = ? AND key > ? ORDER BY key LIMIT 1000"
-        rows: list[Any] = [(b"",)]
-        while rows := self._run(query, (bucket, rows[-1][0])).fetchall():
+        after = b""
+        while rows := cast(
+            "list[tuple[bytes, int, int]]", self._run(query, (bucket, after)).fetchall()
+        ):
             yield from rows
+            after = rows[-1][0]
