@@ -271,6 +271,21 @@ groups:
           summary: Lifecycle rules are not being carried out.
           description: "The job {{ $labels.name }} on {{ $labels.instance }} is a day behind, or keeps failing on some objects."
           runbook: docs/runbook.md#objstorelifecyclestalled
+      - alert: ObjstoreChangesDelayed
+        expr: objstore_change_lag_seconds > 900
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Notifications or bucket replication are behind.
+          description: "Changes for {{ $labels.kind }} on {{ $labels.instance }} have waited for more than 15 minutes."
+          runbook: docs/runbook.md#objstorechangesdelayed
+      - alert: ObjstoreChangesLost
+        expr: increase(objstore_change_lost[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Changes left the change log before they were delivered.
+          description: "{{ $labels.instance }} dropped changes for {{ $labels.kind }} within the last hour."
+          runbook: docs/runbook.md#objstorechangeslost
 
   - name: objstore-performance
     rules:

@@ -111,6 +111,8 @@ CASES = [
     ("LifecycleStalled", 125, {"objstore_lifecycle_lag_seconds": "90000x130"}),
     ("LifecycleStalled", 125, {"objstore_lifecycle_postponed": "0 1x59 2x59 3x59"}),
     ("", 125, {"objstore_lifecycle_postponed": "0 1x130"}),
+    ("ChangesDelayed", 6, {"objstore_change_lag_seconds": "1000x9"}),
+    ("ChangesLost", 3, {"objstore_change_lost": "0 0 5 5"}),
     ("CommitsSlow", 20, histogram("commit", slow=5)),
     ("", 20, histogram("loop_lag", slow=5)),
     ("EventLoopLagging", 20, histogram("loop_lag", slow=50)),
