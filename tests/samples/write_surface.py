@@ -65,6 +65,9 @@ def commands():
 
 def _commands(command, name, parent):
     context = click.Context(command, parent, **command.context_settings)
+    command._help_option = (
+        None  # click caches it, also from a test that called the command without its parent
+    )
     parameters, position = {}, 0
     for parameter in command.get_params(context):
         info = parameter.to_info_dict()

@@ -141,18 +141,25 @@ class Mosquitto(_DrainedBroker):
         return [needs.program("mosquitto"), "-c", "conf"]
 
     def _client(self) -> aiomqtt.Client:
-        return aiomqtt.Client("127.0.0.1", self.port, identifier="reader", clean_session=False)
+        received = self.received
+
+        class Recorder(asyncio.Queue[aiomqtt.Message]):
+            """The client acknowledges a message on arrival, even while it disconnects, so it is recorded then."""
+
+            def put_nowait(self, item: aiomqtt.Message) -> None:
+                received.append(item.payload)
+
+        return aiomqtt.Client(
+            "127.0.0.1", self.port, identifier="reader", clean_session=False, queue_type=Recorder
+        )
 
     async def prepare(self) -> None:
         async with self._client() as client:
             await client.subscribe("events", 1)
 
     async def read(self) -> list[bytes]:
-        async with self._client() as client:
-            with suppress(TimeoutError):
-                while True:
-                    message = await asyncio.wait_for(anext(client.messages), 0.3)
-                    self.received.append(message.payload)
+        async with self._client():
+            await asyncio.sleep(0.3)
         return self.received
 
 
