@@ -24,11 +24,13 @@ from objstore.metadata.sqlite import file as catalog_file
 def step(connection):
     connection.execute("CREATE TABLE news (a INTEGER) STRICT")
 
-def add_settings(connection):
-    connection.execute(catalog_file._schema(2)).fetchall()
+def extension(number):
+    return lambda connection: connection.execute(catalog_file._schema(number)).fetchall()
 
 sqlite_control_store.FORMAT = replace(sqlite_control_store.FORMAT, version=2, steps={1: step})
-catalog_file.FORMAT = replace(catalog_file.FORMAT, version=3, steps={1: add_settings, 2: step})
+newest = catalog_file.FORMAT_VERSION
+steps = {number: extension(number + 1) for number in range(1, newest)} | {newest: step}
+catalog_file.FORMAT = replace(catalog_file.FORMAT, version=newest + 1, steps=steps)
 """
 
 
