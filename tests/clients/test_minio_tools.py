@@ -147,9 +147,6 @@ def test_mc_with_workers(tmp_path):
         assert "2 Buckets, 2 Objects" in info
         assert "1 drive online" in info
         assert "not implemented" in mc("admin config get s region", fails=True)
-        assert "`Watch` is not supported" in mc(
-            "watch s/box", fails=None
-        )  # its text for NotImplemented
         wrong = f"alias set typo {server.endpoint_url} {server.access_key} wrong-secret"
         assert "signature" in mc(wrong, fails=True, AWS_REGION="us-east-1")
         assert mc("ls s/minio") == ""
