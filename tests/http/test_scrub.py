@@ -214,9 +214,13 @@ def test_shards_are_repaired_and_faults_of_drives_are_not_damage(store, on_verif
         complete = (await client.call("GET", "scrub"))["last_complete"]
         web.clock.at += 1000
         directories[0].rename(directories[0].with_name("unmounted"))
-        result = await client.run()
-        assert counts(result) == ("incomplete", 0, 0, 0)
-        assert any("were not read" in reason for reason in result["skipped"])
+        # The catalog replica can go offline before the shards do. Every run must be incomplete.
+        skipped = ""
+        with anyio.fail_after(20):
+            while "were not read" not in skipped:
+                result = await client.run()
+                assert counts(result) == ("incomplete", 0, 0, 0)
+                skipped = str(result["skipped"])
         assert (await client.call("GET", "scrub"))["last_complete"] == complete
 
     play(story)
