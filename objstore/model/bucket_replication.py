@@ -164,7 +164,7 @@ class Progress(Struct, array_like=True):
     rescan_at: Instant = Instant(0)
 
     def start_scan(self, wanted: Scan) -> None:
-        """Start a scan, or start the running one over. Every scan retries the unlisted failures, and counts them anew."""
+        """Start a scan, or start the running one over. Every scan retries the unlisted failures, and counts them again."""
         self.scan = int(self.scan | wanted)
         self.after, self.scanned, self.unlisted = None, 0, 0
 
