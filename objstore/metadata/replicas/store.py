@@ -118,6 +118,8 @@ class ReplicaStore:
         self.reader = CatalogReader(path)
         self.copies = SnapshotCopies(path, replica, transport)
         self._queue: SimpleQueue[Event | None] = SimpleQueue()
+        self._batch_lock = threading.Lock()
+        """Held while a batch is queued and while the queue is drained, so that a thread switch cannot split a batch."""
         self._waiting: dict[_Future, tuple[int, float]] = {}
         """Weight of each command that waits, and since when; oldest first."""
         self._queued_bytes = 0
@@ -240,8 +242,9 @@ class ReplicaStore:
         """Queue the batch for the writer thread, which makes one log entry of it for each partition."""
         proposals, self._proposals = self._proposals, []
         self._batching.note_started()
-        for proposal in proposals:
-            self._queue.put(proposal)
+        with self._batch_lock:
+            for proposal in proposals:
+                self._queue.put(proposal)
 
     async def found(self, memberships: dict[PartitionId, Membership]) -> None:
         """Make the founding replicas, durably."""
@@ -457,10 +460,13 @@ class ReplicaStore:
 
     def _take(self) -> list[Event] | None:
         """Return all that waits, within the bounds, after waiting for the first; None at the end."""
-        first = self._wait()
-        if first is None:
-            return None
-        events = first
+        events = self._wait()
+        if events is not None:
+            with self._batch_lock:
+                self._drain_into(events)
+        return events
+
+    def _drain_into(self, events: list[Event]) -> None:
         commands = weight = 0
         while (
             len(events) < EVENTS_MAX and commands < BATCH_COMMANDS_MAX and weight < BATCH_BYTES_MAX
@@ -476,7 +482,6 @@ class ReplicaStore:
                 commands += 1
                 weight += event.weight_bytes
             events.append(event)
-        return events
 
     def _wait(self) -> list[Event] | None:
         """Return the first event, none if a timer is due; does what a quiet moment is good for."""

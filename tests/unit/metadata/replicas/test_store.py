@@ -8,7 +8,7 @@ import threading
 import tracemalloc
 from collections import Counter
 from contextlib import closing
-from time import monotonic
+from time import monotonic, sleep
 
 import apsw
 import pytest
@@ -144,11 +144,22 @@ def test_memory_does_not_follow_what_was_written(tmp_path):
         tracemalloc.stop()
 
 
+class YieldingList(list):
+    """Lets other threads run after each item."""
+
+    def __iter__(self):
+        for item in super().__iter__():
+            yield item
+            sleep(0.001)
+
+
 def test_what_comes_in_one_turn_of_the_event_loop_is_one_entry(tmp_path):
-    """Each entry costs three files a commit: many clients share them."""
+    """Each entry costs a commit in three files. The writer thread must not take a part of a batch."""
 
     async def scenario(group, client):
-        log = group.keeper.at(PARTITION)._machine.replicas()[PARTITION]
+        store = group.keeper.at(PARTITION)
+        store._proposals = YieldingList()
+        log = store._machine.replicas()[PARTITION]
         before = log.commit_index
         await asyncio.gather(*(client.put(b"%d" % number, b"x") for number in range(20)))
         assert log.commit_index == before + 1
