@@ -108,12 +108,14 @@ async def join_level(control: ControlStore, node_id: NodeId) -> None:
 class FeatureGate:
     """Admits writes that need a feature level, and raises the level on first use.
 
-    It holds no state, because every process reads the control store from a local copy. Any code with a `ControlStore` can
-    create one. The copy can lag, but a level that is too low only leads to a compare-and-set that finds the current one.
+    Any code with a `ControlStore` can create one, because every process reads the control store from a local copy.
+    The copy can lag, but a level that is too low only leads to a compare-and-set that finds the current one.
     """
 
     def __init__(self, control: ControlStore) -> None:
         self._control = control
+        self.known_level = BASE_LEVEL
+        """The highest level that `require` has confirmed. The level never falls, so it is not read again."""
 
     async def level(self) -> int:
         """Return the store's current level."""
@@ -132,12 +134,15 @@ class FeatureGate:
 
     async def require(self, feature: Feature) -> None:
         """Raise the level to that of a feature if necessary. Raises `UpgradeIncomplete` while a node lacks it."""
+        if feature.level <= self.known_level:
+            return
         if blocking := await self._raise_to(feature.level, feature.name):
             raise UpgradeIncomplete(
                 f"This request uses {feature.name}, which needs cluster feature level {feature.level}. "
                 f"These nodes run an older version: {', '.join(node.node_id for node in blocking)}. "
                 "Finish the upgrade, or remove the nodes that will not return."
             )
+        self.known_level = max(self.known_level, feature.level)
 
     async def is_available(self, feature: Feature) -> bool:
         """Return whether an optional feature can be used. This raises the level only if no older release ever ran the cluster."""

@@ -15,9 +15,9 @@ from typing import Final, NamedTuple
 from objstore.jobs.change_consumer import ChangeConsumer, ConsumerTask, TaskContext
 from objstore.jobs.job import Job, JobState, JobStatus, Scope
 from objstore.metadata.catalog import Catalog
-from objstore.metadata.commit_signals import CommitListener, listeners_of
+from objstore.metadata.commit_signals import Submitted, listeners_of
 from objstore.metadata.state_machine.changes import TRIMMED_ROWS_MAX
-from objstore.metadata.state_machine.commands import AdvanceLog, ApplySettings, Command
+from objstore.metadata.state_machine.commands import AdvanceLog, ApplySettings
 from objstore.model.changes import LogPage
 from objstore.model.errors import DriveUnavailable, NoSuchBucket, ObjstoreError
 from objstore.model.instant import MS_PER_SECOND, Clock, Instant
@@ -79,14 +79,13 @@ class ChangeLogJob(Job):
         self._poll_now = asyncio.Event()
         self._poll_s = _IDLE_POLL_S
         self._timer: asyncio.TimerHandle | None = None
-        self._listener = CommitListener(self._on_commit)
         self._lost: Counter[str] = Counter()
         self._error = ""
         self._context = TaskContext(parts.catalog, self._bucket, self._poll_soon, self._count_loss)
 
     async def work(self) -> JobState:
         listeners = listeners_of(asyncio.get_running_loop())
-        listeners.append(self._listener)
+        listeners.append(self._on_commits)
         try:
             async with asyncio.TaskGroup() as group:
                 while True:
@@ -99,7 +98,7 @@ class ChangeLogJob(Job):
                     except TimeoutError:
                         self._probed.clear()
         finally:
-            listeners.remove(self._listener)
+            listeners.remove(self._on_commits)
             self._logs.clear()
             closing = (consumer.close() for consumer in self._consumers.values())
             await asyncio.gather(*closing, return_exceptions=True)
@@ -159,14 +158,22 @@ class ChangeLogJob(Job):
 
     # --- polls
 
-    def _on_commit(self, partition: PartitionId, command: Command) -> None:
-        place = (command.bucket_id, partition)
-        log = self._logs.get(place)
-        if type(command) is ApplySettings or (log is None and place not in self._probed):
-            self._probed.add(place)
-            self._poll_now.set()
-        if log is not None:
-            for task, _ in log.consumers.values():
+    def _on_commits(self, batch: Sequence[Submitted]) -> None:
+        """Wake the consumers of the changed logs. Poll early for new settings, and for a write to a log that is not known yet."""
+        changed: set[_Place] = set()
+        for submitted in batch:
+            command = submitted.command
+            place = (command.bucket_id, submitted.partition)
+            if type(command) is ApplySettings:
+                self._poll_now.set()
+            if place in self._logs:
+                if type(command) is not AdvanceLog:
+                    changed.add(place)
+            elif getattr(command, "actor", None) is not None and place not in self._probed:
+                self._probed.add(place)
+                self._poll_now.set()
+        for place in changed:
+            for task, _ in self._logs[place].consumers.values():
                 task.wake.set()
 
     def _poll_soon(self) -> None:
@@ -188,7 +195,6 @@ class ChangeLogJob(Job):
         for place in self._logs.keys() - found.keys():
             for _, running in self._logs.pop(place).consumers.values():
                 running.cancel()
-        self._listener.watched = {bucket_id for bucket_id, _ in found}
         self._probed -= found.keys()
         for place, page in found.items():
             self._poll_s = _ACTIVE_POLL_S

@@ -410,6 +410,13 @@ class BucketRecord(msgspec.Struct, frozen=True, array_like=True):
     settings_applied: int = 0
     """The latest revision that every partition is known to have."""
 
+    def has_configuration(self, subresource: str) -> bool:
+        """Return whether a separately stored configuration is set."""
+        for name, _ in self.configurations:  # noqa: SIM110 - several times faster than a generator, on every request
+            if name == subresource:
+                return True
+        return False
+
     @property
     def has_pending_settings(self) -> bool:
         """Whether a change of the settings is in flight or was interrupted."""

@@ -18,7 +18,7 @@ def require_payer(bucket: BucketRecord, principal: Principal, request: S3Request
     """Deny anonymous callers, and those of other accounts unless the request accepts the charges."""
     if principal.account == bucket.owner or principal.is_administrator:
         return
-    if all(subresource != "requestPayment" for subresource, _ in bucket.configurations):
+    if not bucket.has_configuration("requestPayment"):
         return
     if not principal.account:
         raise AccessDenied("Anonymous access to a Requester Pays bucket is not allowed.")

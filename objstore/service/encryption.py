@@ -89,7 +89,8 @@ class DataKeys:
         self, bucket: BucketRecord, request: EncryptionRequest | None
     ) -> DataKey | None:
         """Return the key of a new object or upload."""
-        if not (request or bucket.configurations or self._keys.settings.auto_encryption):
+        has_default = bucket.has_configuration(ENCRYPTION.subresource)
+        if not (request or has_default or self._keys.settings.auto_encryption):
             return None
         chosen = await self.choose(bucket, request)
         if chosen is None:

@@ -8,7 +8,7 @@ from objstore import tracing
 from objstore.cluster.feature_level import FeatureGate
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.state_machine.commands import Command, CommandResult
-from objstore.model.features import required_feature
+from objstore.model.features import SUPPORTED_LEVEL, required_feature
 from objstore.model.names import ObjectKey, PartitionId
 from objstore.model.objects import BucketRecord
 
@@ -37,7 +37,7 @@ class _GatedCatalog:
         return method
 
     async def submit(self, bucket: BucketRecord, key: ObjectKey, command: Command) -> CommandResult:
-        if feature := required_feature(command):
+        if self._gate.known_level < SUPPORTED_LEVEL and (feature := required_feature(command)):
             await self._gate.require(feature)
         with tracing.span("commit"):
             return await self._catalog.submit(bucket, key, command)

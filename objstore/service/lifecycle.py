@@ -74,7 +74,7 @@ class LifecycleService:
         """Return the lifecycle headers of a successful operation. It has taken effect, so a failure only omits them."""
         if operation == "PutBucketLifecycleConfiguration":
             return [(MINIMUM_SIZE_HEADER.encode(), request.value.minimum_size.value.encode())]
-        if operation in _WITH_HEADERS and call.bucket.configurations:
+        if operation in _WITH_HEADERS and call.bucket.has_configuration(LIFECYCLE.subresource):
             with suppress(ObjstoreError):
                 return await self._due_dates(operation, call, request, output)
         return []

@@ -135,7 +135,7 @@ class ObjectLockService:
 
         # The frequent operations get no further coroutine unless the request or the bucket may involve a lock.
         def put_object(call: Call, request: PutObjectInput) -> Awaitable[Any]:
-            if request.new.lock is None and not call.bucket.configurations:
+            if request.new.lock is None and not has_object_lock(call.bucket):
                 return put(call, request)
             return checked_put(call, request)
 

@@ -262,9 +262,9 @@ class Call(msgspec.Struct, frozen=True):
 
     def actor(self) -> Actor | None:
         """Return the author of a command that is about to be submitted, or None if the bucket does not record it."""
-        configurations = self.bucket.configurations
-        if not configurations or not any(name in LOGGED for name, _ in configurations):
-            return None
-        at = self.now if self.clock is None else self.clock.now()
-        cause = _CAUSES.get(self.operation)
-        return Actor(self.identity.access_key, self.source_ip, self.request_id, at, cause)
+        for name, _ in self.bucket.configurations:
+            if name in LOGGED:
+                at = self.now if self.clock is None else self.clock.now()
+                cause = _CAUSES.get(self.operation)
+                return Actor(self.identity.access_key, self.source_ip, self.request_id, at, cause)
+        return None

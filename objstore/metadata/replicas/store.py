@@ -24,13 +24,13 @@ from math import inf
 from pathlib import Path
 from queue import Empty, SimpleQueue
 from time import monotonic, perf_counter
-from typing import Final, TypeVar
+from typing import Final, TypeVar, cast
 
 import apsw
 
 from objstore.consensus import Epoch, Membership, Message, PartitionLog, ReplicaId, Snapshot
 from objstore.metadata.batching import CommitBatching
-from objstore.metadata.commit_signals import signal_commit
+from objstore.metadata.commit_signals import signal_commits
 from objstore.metadata.replicas.copying import SnapshotCopies
 from objstore.metadata.replicas.events import (
     Event,
@@ -120,8 +120,8 @@ class ReplicaStore:
         self._queue: SimpleQueue[Event | None] = SimpleQueue()
         self._batch_lock = threading.Lock()
         """Held while a batch is queued and while the queue is drained, so that a thread switch cannot split a batch."""
-        self._waiting: dict[_Future, tuple[int, float]] = {}
-        """Weight of each command that waits, and since when; oldest first."""
+        self._waiting: dict[_Future, tuple[Proposal, float]] = {}
+        """The commands without a result, each with the time of its submission; oldest first."""
         self._queued_bytes = 0
         self._proposals: list[Proposal] = []
         """Commands that wait for others."""
@@ -230,11 +230,11 @@ class ReplicaStore:
             self.stats.slow_downs += 1
             raise SlowDown
         future: _Future = self._loop.create_future()
-        signal_commit(partition, command, future)
-        self._waiting[future] = (weight, monotonic())
+        proposal = Proposal(partition, command, future, weight)
+        self._waiting[future] = (proposal, monotonic())
         self._queued_bytes += weight
         self.stats.queue_depth = len(self._waiting)
-        self._proposals.append(Proposal(partition, command, future, weight))
+        self._proposals.append(proposal)
         self._batching.schedule(len(self._proposals))
         return future
 
@@ -302,7 +302,8 @@ class ReplicaStore:
             self._settle(future, DriveUnavailable("the outcome is unknown", drive=self.replica))
 
     def _settle(self, future: _Future, answer: Answer) -> None:
-        self._queued_bytes -= self._waiting.pop(future, (0, 0.0))[0]
+        if waiting := self._waiting.pop(future, None):
+            self._queued_bytes -= waiting[0].weight_bytes
         self.stats.queue_depth = len(self._waiting)
         if future.done():
             return
@@ -317,6 +318,8 @@ class ReplicaStore:
             self._batching.note_committed(len(answers), len(self._proposals))
             if self._proposals:
                 self._batching.schedule(len(self._proposals))
+            waiting = cast("Mapping[object, tuple[Proposal, float]]", self._waiting)
+            signal_commits([waiting[ticket][0] for ticket, _ in answers if ticket in waiting])
         for ticket, answer in answers:
             if isinstance(ticket, asyncio.Future):
                 self._settle(ticket, answer)

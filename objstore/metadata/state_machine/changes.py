@@ -16,7 +16,7 @@ from objstore.model.changes import Actor, Cause, Change, Cursor, LogState
 from objstore.model.errors import BucketNotEmpty
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.names import ObjectKey, VersionId
-from objstore.model.objects import Versioning
+from objstore.model.objects import ObjectVersion, Versioning
 from objstore.model.versioned import ENVELOPE_BYTES
 
 __all__ = ["TRIMMED_ROWS_MAX", "advance_log", "check_delivered", "follow_settings", "record_change"]
@@ -35,26 +35,33 @@ class _Attributed(Protocol):
     def actor(self) -> Actor | None: ...
 
 
-def record_change(
+def record_change(  # noqa: PLR0913 - the last one only saves time
     state: CatalogState,
     shard: BucketPartition,
     command: _Attributed,
     cause: Cause,
-    row: VersionRow | None,
+    row: VersionRow,
     *,
     is_current: bool,
+    written: ObjectVersion | None = None,
 ) -> None:
-    """Append the change of a version, if the log is enabled. `Actor.cause` takes precedence over `cause`."""
+    """Append the change of a version, if the log is enabled.
+
+    `Actor.cause` takes precedence over `cause`. A caller that has the row's version passes it as `written`, to save decoding it.
+    """
     log = shard.log
-    if log is None or not log.state.epoch or row is None:
+    if log is None or not log.state.epoch:
         return
     actor = command.actor or _SERVER
-    is_expiry_marker = cause is Cause.MARKER and actor.cause is Cause.EXPIRE
-    written = version_of(row) if cause in _WRITES else None
+    if written is None and cause in _WRITES:
+        written = version_of(row)
+    if actor.cause is not None:
+        is_expiry_marker = cause is Cause.MARKER and actor.cause is Cause.EXPIRE
+        cause = Cause.EXPIRE_MARKER if is_expiry_marker else actor.cause
     change = Change(
         log.end + 1,
         actor.at or command.at,
-        Cause.EXPIRE_MARKER if is_expiry_marker else actor.cause or cause,
+        cause,
         ObjectKey(row.key),
         VersionId(row.version_id),
         row.size,

@@ -107,13 +107,7 @@ def put_version(state: CatalogState, shard: BucketPartition, command: PutVersion
     if command.quota is not None:
         replaced = _replaced_null(state, shard, version.key, current)
         judge_quota(command.quota, shard, version.size, replaced)
-    written = install(
-        state, shard, version, current=current, at=command.at, trusted_at=command.trusted_at
-    )
-    if shard.log is not None:
-        stored = state.current(shard, version.key)
-        record_change(state, shard, command, Cause.PUT, stored, is_current=True)
-    return written
+    return install(state, shard, command, version, current=current)
 
 
 def is_same_write(record: bytes, body: Body) -> bool:
@@ -165,15 +159,15 @@ def judge_quota_of_upload(
 def install(
     state: CatalogState,
     shard: BucketPartition,
+    command: PutVersion | CompleteUpload,
     version: ObjectVersion,
     *,
     current: VersionRow | None,
-    at: Instant,
-    trusted_at: Instant | None,
 ) -> Written:
     """Make a version the current one; the versioning state says what happens to the one before."""
+    at = command.at
     if shard.settings is not None or version.lock is not None:
-        version = with_default_retention(shard, version, max(at, trusted_at or at))
+        version = with_default_retention(shard, version, max(at, command.trusted_at or at))
         version = with_destinations(shard, version)
     key = version.key
     version_id = version.version_id if shard.versioning is Versioning.ENABLED else NULL_VERSION
@@ -198,7 +192,11 @@ def install(
         _forget(state, shard, replaced, body_lost, at)
         if replaced is not current:
             state.remove_noncurrent(shard, replaced)
-    state.put_current(shard, version_row(final, state.add_inline(inline) if inline else None))
+    row = version_row(final, state.add_inline(inline) if inline else None)
+    state.put_current(shard, row)
+    if shard.log is not None:
+        cause = Cause.COMPLETE if type(command) is CompleteUpload else Cause.PUT
+        record_change(state, shard, command, cause, row, is_current=True, written=final)
     usage = shard.usage
     usage.objects += current is None
     usage.versions += 1

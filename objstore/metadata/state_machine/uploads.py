@@ -13,7 +13,6 @@ from __future__ import annotations
 import msgspec
 import xxhash
 
-from objstore.metadata.state_machine.changes import record_change
 from objstore.metadata.state_machine.commands import (
     AbortUpload,
     CompletedUpload,
@@ -39,7 +38,6 @@ from objstore.metadata.state_machine.objects import (
 )
 from objstore.metadata.state_machine.records import Finished, RepairItem, part_row
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
-from objstore.model.changes import Cause
 from objstore.model.errors import ConditionalRequestConflict, NoSuchUpload, QuotaExceeded
 from objstore.model.instant import Instant
 from objstore.model.limits import DONE_UPLOAD_KEPT_MS
@@ -166,11 +164,7 @@ def complete_upload(
         state.remove_parts(shard, command.upload_id, numbers=completion.unlisted, since=command.at)
     _close(state, shard, row.upload, sum(head.size for head in heads))
     if written is None:
-        written = install(
-            state, shard, version, current=current, at=command.at, trusted_at=command.trusted_at
-        )
-        stored = state.current(shard, command.key)
-        record_change(state, shard, command, Cause.COMPLETE, stored, is_current=True)
+        written = install(state, shard, command, version, current=current)
     result = CompletedUpload(
         etag=version.etag,
         size=completion.size,

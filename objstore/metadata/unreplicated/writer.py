@@ -35,7 +35,7 @@ import apsw
 from msgspec import Struct
 
 from objstore.metadata.batching import CommitBatching
-from objstore.metadata.commit_signals import signal_commit
+from objstore.metadata.commit_signals import signal_commits
 from objstore.metadata.sqlite.file import open_catalog_writer
 from objstore.metadata.sqlite.reserve import Reserve
 from objstore.metadata.sqlite.wal_limiter import WalLimiter
@@ -190,7 +190,6 @@ class CatalogWriter:
         if isinstance(command, GROWING) and self._reserve.is_reached(weight):
             raise StorageFull("the catalog's drive has reached its free-space reserve")
         future: asyncio.Future[CommandResult] = self._loop.create_future()
-        signal_commit(partition, command, future)
         stats.queue_depth += 1
         self._queued_bytes += weight
         self._waiting.append(_Waiting(partition, command, future, weight))
@@ -323,6 +322,7 @@ class CatalogWriter:
     def _hand_back(self, batch: Sequence[_Waiting], answers: Sequence[Answer]) -> None:
         """Answer a batch and go on with the next one."""
         self._deliver(batch, answers)
+        signal_commits(batch)
         queued = len(self._waiting)
         self._batching.note_committed(len(batch), queued)
         if self._failure is None and self._checkpointer.tend():

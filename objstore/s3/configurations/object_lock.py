@@ -28,7 +28,7 @@ _INTEGER: Final = re.compile(r"[+-]?[0-9]{1,10}", re.ASCII)
 
 def has_object_lock(bucket: BucketRecord) -> bool:
     """Return whether the record shows object lock. A stale record can lack it, so only the catalog enforces it."""
-    return bool(bucket.configurations) and OBJECT_LOCK.subresource in dict(bucket.configurations)
+    return bucket.has_configuration(OBJECT_LOCK.subresource)
 
 
 def _parse(root: Element) -> LockConfiguration:

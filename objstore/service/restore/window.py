@@ -33,7 +33,7 @@ _HISTORY: Final = (PutVersion, CompleteUpload, DeleteKey, DeleteVersion)
 
 
 def has_window(bucket: BucketRecord) -> bool:
-    return RESTORE_WINDOW.subresource in dict(bucket.configurations)
+    return bucket.has_configuration(RESTORE_WINDOW.subresource)
 
 
 class RestoreWindows:
