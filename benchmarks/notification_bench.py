@@ -1,10 +1,10 @@
 """The cost and the delay of notifications: peak PUT rate with no target, a webhook and NATS JetStream, and delay at half of peak.
 
-The cases alternate in rounds on one server, and the medians are reported. A rate counts the time until the last event has
-arrived. The receivers share the machine with the server, so the server's CPU time for a write is shown too. The delay runs from
-the start of the PUT to the arrival of its event.
+The cases alternate in rounds on one server. A cost is the median of the ratios within each round, with its quartiles. A rate
+counts the time until the last event has arrived. The receivers share the machine with the server, so the server's CPU time for a
+write is shown too. The delay runs from the start of the PUT to the arrival of its event.
 
-Usage: python -m benchmarks.notification_bench [--seconds 3] [--rounds 5] [--connections 64] [--workers 1]
+Usage: python -m benchmarks.notification_bench [--seconds 2] [--rounds 12] [--connections 64] [--workers 1]
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ import tempfile
 from contextlib import ExitStack
 from itertools import count
 from pathlib import Path
-from statistics import median
+from statistics import median, quantiles
 from time import perf_counter
 
 import nats
@@ -90,6 +90,15 @@ async def load(server, bucket, options, rate=0.0):
     return done / (perf_counter() - start), (cpu_s(server.pid) - cpu) / done
 
 
+def costs(base, measured):
+    """Describe the loss of rate and the gain of CPU time. Both arguments have a rate and a CPU time for each round."""
+    pairs = list(zip(base, measured, strict=True))
+    lower = quantiles([1 - new[0] / old[0] for old, new in pairs], method="inclusive")
+    more = quantiles([new[1] / old[1] - 1 for old, new in pairs], method="inclusive")
+    text = "{1:.1%} ({0:.1%} to {2:.1%})"
+    return f"rate lower by {text.format(*lower)}, CPU time higher by {text.format(*more)}"
+
+
 def add_bucket(server, name, kind="", url="", **options):
     s3 = server.client()
     s3.create_bucket(Bucket=name)
@@ -116,19 +125,19 @@ async def measure(server, broker, options):
         await client.subscribe("events", cb=on_message)
         cases.append(add_bucket(server, "nats", "nats", broker.url, **broker.options))
     results = {case: [] for case in cases}
-    for _ in range(options.rounds):
-        for case in cases:
+    for number in range(options.rounds):
+        for case in cases[:: -1 if number % 2 else 1]:
             results[case].append(await load(server, case, options))
-    medians = {case: list(map(median, zip(*rows, strict=True))) for case, rows in results.items()}
-    peak, base_cpu = medians["none"]
-    print(f"{'target':14} {'PUT/s':>7} {'cost':>6} {'CPU/PUT':>9} {'cost':>6}  at half of peak")
-    for case, (rate, cpu) in medians.items():
-        line = f"{case:14} {rate:7.0f} {1 - rate / peak:6.1%} {cpu * 1e6:6.0f} us {cpu / base_cpu - 1:6.1%}"
-        if case != "none":
-            await load(server, case, options, peak / 2)
-            p99 = sorted(delays)[int(len(delays) * 0.99)]
-            line += f"  delay p50 {median(delays) * 1e3:.0f} ms, p99 {p99 * 1e3:.0f} ms"
-        print(line)
+    peak, cpu = map(median, zip(*results["none"], strict=True))
+    print(f"Without a target: {peak:.0f} PUT/s, {cpu * 1e6:.0f} us of CPU time per PUT")
+    options.seconds *= 3
+    for case in cases[1:]:
+        await load(server, case, options, peak / 2)
+        p99 = sorted(delays)[int(len(delays) * 0.99)]
+        print(
+            f"{case:14} {costs(results['none'], results[case])}; "
+            f"delay at half of peak p50 {median(delays) * 1e3:.0f} ms, p99 {p99 * 1e3:.0f} ms"
+        )
     if broker is not None:
         await client.close()
     webhook.close()
@@ -136,8 +145,8 @@ async def measure(server, broker, options):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--seconds", type=float, default=3)
-    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--seconds", type=float, default=2)
+    parser.add_argument("--rounds", type=int, default=12)
     parser.add_argument("--connections", type=int, default=64)
     parser.add_argument("--workers", default="1")
     options = parser.parse_args()

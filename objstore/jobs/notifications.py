@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec.structs import astuple
+
 from objstore.jobs.change_consumer import ChangeBatch, ChangeConsumer
 from objstore.model.changes import Change
 from objstore.outbound.errors import OutboundError
@@ -46,7 +48,7 @@ class NotificationConsumer(ChangeConsumer):
         for change in batch.changes:
             if event := encoder.encode(change):
                 changes.append(change)
-                messages.append(Message(*event))
+                messages.append(Message(*astuple(event)))
         if not messages:
             return
         try:

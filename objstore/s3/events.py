@@ -5,13 +5,13 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 from functools import lru_cache
-from typing import Any, Final, NamedTuple
+from typing import Final
 from urllib.parse import quote_plus
 
 import msgspec
 
 from objstore.model.changes import Cause, Change
-from objstore.model.instant import Instant
+from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.notifications import EVENT_NAMES, NotificationRule, causes_of
 from objstore.model.objects import BucketRecord
 from objstore.s3.dates import iso_date
@@ -21,12 +21,13 @@ __all__ = ["Event", "EventEncoder", "encode_test_event"]
 _CREATIONS: Final = frozenset({Cause.PUT, Cause.POST, Cause.COPY, Cause.COMPLETE})
 _REMOVALS: Final = frozenset({Cause.DELETE, Cause.MARKER, Cause.EXPIRE, Cause.EXPIRE_MARKER})
 _VERSION_2_1: Final = _CREATIONS | {Cause.DELETE, Cause.MARKER}
+_MILLISECONDS: Final = [f"{number:03}Z" for number in range(MS_PER_SECOND)]
 _needs_quoting: Final = re.compile(r"[^A-Za-z0-9_.~/-]").search
 _encode: Final = msgspec.json.Encoder().encode
 _causes_of: Final = lru_cache(1024)(causes_of)
 
 
-class Event(NamedTuple):
+class Event(msgspec.Struct, gc=False):
     """An encoded event."""
 
     key: str
@@ -37,6 +38,36 @@ class Event(NamedTuple):
     time: str
     is_removal: bool
     """Whether the change removed the current version of the key."""
+
+
+class _Object(msgspec.Struct, omit_defaults=True, rename="camel", gc=False):
+    key: str
+    size: int | None = None
+    e_tag: str | None = None
+    content_type: str | None = None
+    user_metadata: dict[str, str] | None = None
+    version_id: str | None = None
+    sequencer: str = ""
+
+
+class _Entity(msgspec.Struct, rename="camel", gc=False):
+    s3_schema_version: str
+    configuration_id: str
+    bucket: msgspec.Raw
+    object: _Object
+
+
+class _Record(msgspec.Struct, omit_defaults=True, rename="camel", gc=False):
+    event_version: str
+    event_source: str
+    aws_region: str
+    event_time: str
+    event_name: str
+    user_identity: dict[str, str]
+    request_parameters: dict[str, str]
+    response_elements: dict[str, str]
+    s3: _Entity
+    source: dict[str, str] | None = None
 
 
 class EventEncoder:
@@ -79,49 +110,47 @@ class EventEncoder:
 
     def _event(self, change: Change, rule_id: str) -> Event:
         cause, key = change.cause, change.key.decode("utf-8", "replace")
-        time = f"{iso_date(change.at)[:-4]}{change.at % 1000:03}Z"
-        path, is_minio = f"{self._bucket.name}/{key}", self._is_minio
-        name = f"s3:{EVENT_NAMES[cause].minio}" if is_minio else EVENT_NAMES[cause].s3
+        path, region = f"{self._bucket.name}/{key}", self._bucket.region
         by_server = "" if change.request_id else "s3.amazonaws.com"
         requester = change.requester or by_server or "Anonymous"
-        fields: dict[str, Any] = {
-            "eventVersion": "2.0" if is_minio else "2.1" if cause in _VERSION_2_1 else "2.3",
-            "eventSource": "minio:s3" if is_minio else "aws:s3",
-            "awsRegion": self._bucket.region,
-            "eventTime": time,
-            "eventName": name,
-            "userIdentity": {"principalId": requester},
-            "requestParameters": {"sourceIPAddress": change.source_ip or by_server},
-            "responseElements": {"x-amz-request-id": change.request_id, "x-amz-id-2": ""},
-            "s3": {
-                "s3SchemaVersion": "1.0",
-                "configurationId": rule_id,
-                "bucket": self._described,
-                "object": self._object(change, key),
-            },
-        }
-        if is_minio:
-            fields["requestParameters"] |= {"principalId": requester, "region": self._bucket.region}
-            fields["source"] = {"host": change.source_ip, "port": "", "userAgent": ""}
+        time = _time_text(change.at)
+        fields = _Record(
+            "2.1" if cause in _VERSION_2_1 else "2.3",
+            "aws:s3",
+            region,
+            time,
+            EVENT_NAMES[cause].s3,
+            {"principalId": requester},
+            {"sourceIPAddress": change.source_ip or by_server},
+            {"x-amz-request-id": change.request_id, "x-amz-id-2": ""},
+            _Entity("1.0", rule_id, self._described, self._object(change, key)),
+        )
+        head = b""
+        if self._is_minio:
+            fields.event_version, fields.event_source = "2.0", "minio:s3"
+            fields.event_name = f"s3:{EVENT_NAMES[cause].minio}"
+            fields.request_parameters |= {"principalId": requester, "region": region}
+            fields.source = {"host": change.source_ip, "port": "", "userAgent": ""}
+            head = b'"EventName":"%b","Key":%b,' % (fields.event_name.encode(), _encode(path))
         record = _encode(fields)
-        head = b'"EventName":"%b","Key":%b,' % (name.encode(), _encode(path)) if is_minio else b""
-        body = b'{%b"Records":[%b]}' % (head, record)
-        return Event(path, body, record, time, cause in _REMOVALS and change.is_current)
+        body = b"".join((b"{", head, b'"Records":[', record, b"]}"))
+        return Event(path, body, record, time, change.is_current and cause in _REMOVALS)
 
-    def _object(self, change: Change, key: str) -> dict[str, Any]:
+    def _object(self, change: Change, key: str) -> _Object:
         if self._quotes_keys:
             key = quote_plus(key, safe="/") if _needs_quoting(key) else key
             key = key.replace("/", "%2F") if self._is_minio else key
-        fields: dict[str, Any] = {"key": key}
+        fields = _Object(key)
         if change.cause not in _REMOVALS:
-            fields["size"], fields["eTag"] = change.size, change.etag
+            fields.size, fields.e_tag = change.size, change.etag
         if self._is_minio and change.cause in _CREATIONS:
-            content_type = fields["contentType"] = change.content_type or "binary/octet-stream"
-            user = {_header_case(name): value for name, value in change.user}
-            fields["userMetadata"] = {"content-type": content_type, **user}
+            fields.content_type = change.content_type or "binary/octet-stream"
+            fields.user_metadata = {"content-type": fields.content_type}
+            for name, value in change.user:
+                fields.user_metadata[_header_case(name)] = value
         if change.is_versioned:
-            fields["versionId"] = change.version_id
-        fields["sequencer"] = f"{change.number:016X}"
+            fields.version_id = change.version_id
+        fields.sequencer = change.number.to_bytes(8).hex().upper()
         return fields
 
 
@@ -129,6 +158,16 @@ def encode_test_event(bucket: str, now: Instant, request_id: str) -> bytes:
     """Return the message that S3 sends to a new destination."""
     fields = {"Service": "Amazon S3", "Event": "s3:TestEvent", "Time": iso_date(now)}
     return _encode(fields | {"Bucket": bucket, "RequestId": request_id, "HostId": ""})
+
+
+def _time_text(at: Instant) -> str:
+    return _second_text(at // MS_PER_SECOND) + _MILLISECONDS[at % MS_PER_SECOND]
+
+
+@lru_cache(16)
+def _second_text(second: int) -> str:
+    """Return an ISO date up to its decimal point."""
+    return iso_date(Instant(second * MS_PER_SECOND)).removesuffix("000Z")
 
 
 def _header_case(name: str) -> str:

@@ -16,6 +16,8 @@ from objstore.outbound.senders.sender import Message, Sender
 
 __all__ = ["SENDER"]
 
+_decode: Final = msgspec.json.Decoder().decode
+
 
 class _Acknowledgements:
     """The outstanding acknowledgements of one `send`."""
@@ -95,7 +97,7 @@ class NatsSender(Sender):
         waiting = self._pending.get(reply.subject)
         if waiting is None:
             return
-        response = msgspec.json.decode(reply.data) if reply.data else {}
+        response = _decode(reply.data) if reply.data else {}
         if "error" in response:
             waiting.fail(f"JetStream rejected the event: {response['error'].get('description')}")
         elif "seq" not in response:

@@ -84,6 +84,8 @@ async def send_once(target: Target, messages: Sequence[Message] = ()) -> None:
 
 def _waves(messages: Sequence[Message]) -> list[list[Message]]:
     """Split messages into groups with distinct keys. A key's next message is sent after the previous one was acknowledged."""
+    if len({message.key for message in messages}) == len(messages):
+        return [list(messages)] if messages else []
     waves: list[list[Message]] = []
     counts: dict[str, int] = {}
     for message in messages:

@@ -36,25 +36,29 @@ class _Connection(asyncio.Protocol):
         self._parser = httptools.HttpResponseParser(self)
         self._response: asyncio.Future[int] | None = None
         self._status = self._received = 0
-        self.is_open = True
+        self._is_open = True
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)
 
-    async def post(self, request: bytes) -> int:
+    @property
+    def is_reusable(self) -> bool:
+        """Whether it is open and expects no response, also not to a request that was cancelled."""
+        return self._is_open and self._response is None
+
+    def post(self, request: bytes) -> asyncio.Future[int]:
         """Return the response status, or 0 if the connection ended without one."""
         response: asyncio.Future[int] = self._loop.create_future()
+        if not self._is_open:
+            response.set_result(0)
+            return response
         self._response = response
         self._status = self._received = 0
         self._transport.write(request)
         self._deadline_s = self._loop.time() + self._timeout_s
         if self._timer is None:
             self._check_deadline()
-        try:
-            return await response
-        except BaseException:
-            self.close()
-            raise
+        return response
 
     def _check_deadline(self) -> None:
         self._timer = None
@@ -89,8 +93,8 @@ class _Connection(asyncio.Protocol):
         self.close()
 
     def close(self, error: Exception | None = None) -> None:
-        if self.is_open:
-            self.is_open = False
+        if self._is_open:
+            self._is_open = False
             self._transport.abort()
             if self._timer is not None:
                 self._timer.cancel()
@@ -156,33 +160,31 @@ class WebhookSender(Sender):
             self._idle.pop().close()
 
     async def _post_all(self, groups: Iterator[Sequence[Message]]) -> None:
-        for group in groups:
-            body = group[0].body
-            if len(group) > 1:
-                body = b'{"Records":[%b]}' % b",".join([message.record for message in group])
-            async with self._slots:
-                status = await self._post(b"%b%d\r\n\r\n%b" % (self._head, len(body), body))
-            if not 200 <= status < 300:
-                raise self._rejection(status)
-            for message in group:
-                message.is_sent = True
+        """Post groups one after another, on one connection for as long as it stays open."""
+        async with self._slots:
+            connection = self._idle.pop() if self._idle else None
+            try:
+                for group in groups:
+                    request = self._request(group)
+                    status = await connection.post(request) if connection is not None else 0
+                    if not status:  # The server may have closed the connection between requests.
+                        connection = await self._open()
+                        status = await connection.post(request)
+                    if not 200 <= status < 300:
+                        raise self._rejection(status)
+                    for message in group:
+                        message.is_sent = True
+            finally:
+                if connection is not None and connection.is_reusable and not self._is_closed:
+                    self._idle.append(connection)
+                elif connection is not None:
+                    connection.close()
 
-    async def _post(self, request: bytes) -> int:
-        while self._idle:
-            connection = self._idle.pop()
-            if connection.is_open:
-                if status := await self._post_on(connection, request):
-                    return status
-                break  # The server may have closed the idle connection at the same moment.
-        return await self._post_on(await self._open(), request)
-
-    async def _post_on(self, connection: _Connection, request: bytes) -> int:
-        status = await connection.post(request)
-        if self._is_closed:
-            connection.close()
-        elif connection.is_open:
-            self._idle.append(connection)
-        return status
+    def _request(self, group: Sequence[Message]) -> bytes:
+        body = group[0].body
+        if len(group) > 1:
+            body = b'{"Records":[%b]}' % b",".join([message.record for message in group])
+        return b"%b%d\r\n\r\n%b" % (self._head, len(body), body)
 
     async def _open(self) -> _Connection:
         port = self.url.port or (80 if self._tls is None else 443)
