@@ -1,8 +1,9 @@
 """The cost and the lag of bucket replication between two sites on this machine.
 
 The cases alternate in rounds, and the medians are reported. The destination shares the CPUs with the source, which lowers the
-source's rate. The source's CPU time for a write, including its replication, shows the cost without that effect. The lag runs from
-the start of a sampled PUT until the destination serves the object.
+source's rate. The source's CPU time for a write, including its replication, shows the cost without that effect. A round's time
+includes the drain: the wait for its last replica. The lag runs from the start of a sampled PUT until the destination serves the
+object.
 
 Usage: python -m benchmarks.replication_bench [--seconds 3] [--rounds 5] [--connections 64] [--workers 1]
 """
@@ -25,6 +26,7 @@ from tests.kit.clients.light_writer import LightWriter
 
 BODY = bytes(1024)
 NUMBERS = count()
+SAMPLE_STEP = 11
 
 
 async def arrival(client, path):
@@ -51,19 +53,25 @@ async def load(source, destination, bucket, options, *, is_replicated, rate=0.0)
         writer.close()
 
     async def sample():
-        while rate and perf_counter() < start + options.seconds:
-            await asyncio.sleep(0.007)
-            for path, at in written[-1:]:
-                await arrival(client, path)
-                lags.append(perf_counter() - at)
+        """Poll for a sample of the writes, oldest first. A write that arrives out of order counts with a longer lag."""
+        position = 0
+        while rate and (position < len(written) or perf_counter() < start + options.seconds):
+            if position >= len(written):
+                await asyncio.sleep(0.005)
+                continue
+            path, at = written[position]
+            await arrival(client, path)
+            lags.append(perf_counter() - at)
+            position += SAMPLE_STEP
 
     with RawClient.of(destination) as client:
         await asyncio.gather(sample(), *(write() for _ in range(options.connections)))
+        writing_s = perf_counter() - start
         if is_replicated:
             await arrival(client, written[-1][0])
     seconds = perf_counter() - start
     used = [(cpu_s(s.pid) - cpu) / len(written) for s, cpu in zip(sites, before, strict=True)]
-    return len(written) / seconds, *used, lags
+    return len(written) / seconds, *used, seconds - writing_s, lags
 
 
 async def measure(source, destination, options):
@@ -75,16 +83,19 @@ async def measure(source, destination, options):
     for _ in range(options.rounds):
         for case, bucket in buckets.items():
             row = await load(source, destination, bucket, options, is_replicated=case != "none")
-            results[case].append(row[:3])
+            results[case].append(row[:4])
     medians = {case: list(map(median, zip(*rows, strict=True))) for case, rows in results.items()}
-    peak, base_cpu, _ = medians["none"]
-    print(f"{'bucket':11} {'PUT/s':>7} {'cost':>6} {'source CPU':>11} {'cost':>6} destination CPU")
-    for case, (rate, cpu, remote) in medians.items():
+    peak, base_cpu, *_ = medians["none"]
+    print(
+        f"{'bucket':11} {'PUT/s':>7} {'cost':>6} {'source CPU':>11} {'cost':>6} destination CPU   drain"
+    )
+    for case, (rate, cpu, remote, drain_s) in medians.items():
         print(
-            f"{case:11} {rate:7.0f} {1 - rate / peak:6.1%} {cpu * 1e6:8.0f} us {cpu / base_cpu - 1:6.1%} {remote * 1e6:12.0f} us"
+            f"{case:11} {rate:7.0f} {1 - rate / peak:6.1%} {cpu * 1e6:8.0f} us {cpu / base_cpu - 1:6.1%} "
+            f"{remote * 1e6:12.0f} us {drain_s * 1e3:4.0f} ms"
         )
     options.seconds *= 4
-    rate, _, _, lags = await load(
+    rate, *_, lags = await load(
         source, destination, buckets["replicated"], options, is_replicated=True, rate=peak / 2
     )
     p99 = sorted(lags)[int(len(lags) * 0.99)]

@@ -445,8 +445,7 @@ class SqlCatalog:
         names: Sequence[tuple[ObjectKey, VersionId]],
     ) -> Sequence[ObjectVersion | None]:
         """See `Catalog`."""
-        find = self._stores.at(partition).reader.find
-        return [find(bucket_id, partition, key, version_id)[1] for key, version_id in names]
+        return self._stores.at(partition).reader.find_all(bucket_id, partition, names)
 
     async def local_version_names(
         self,

@@ -45,7 +45,8 @@ def provenance_of(headers: Headers) -> Provenance | None:
     """Return the identity that a write asks to keep, or None for an ordinary write."""
     if not (VERSION_ID_HEADER in headers or MTIME_HEADER in headers or ETAG_HEADER in headers):
         return None
-    version_id, mtime, etag = (headers.get(name, "") for name in MERGE_HEADERS)
+    version_id, mtime = headers.get(VERSION_ID_HEADER, ""), headers.get(MTIME_HEADER, "")
+    etag = headers.get(ETAG_HEADER, "")
     if not is_version_id(version_id):
         message = "Invalid version id specified"
         raise invalid_argument(message, name=VERSION_ID_HEADER, value=version_id)

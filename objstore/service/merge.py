@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Executor
 from contextlib import suppress
+from io import BytesIO
 from typing import Any, Final, TypeAlias
 
 from msgspec.structs import astuple, replace
@@ -14,6 +15,7 @@ from objstore.metadata.catalog import Catalog
 from objstore.metadata.state_machine.commands import DeleteVersion, MergeVersion, Written
 from objstore.model.changes import Actor
 from objstore.model.checksum import Checksum, ChecksumAlgorithm
+from objstore.model.digests import digest_of
 from objstore.model.errors import (
     AccessDenied,
     BadDigest,
@@ -36,7 +38,7 @@ from objstore.service.attributes import resolve_attributes
 from objstore.service.copying import StoredSource
 from objstore.service.encryption import DataKeys, stored_version
 from objstore.service.ingest import Ingest
-from objstore.service.ports import BodySource, Call, Ids, Permission
+from objstore.service.ports import BodyDigests, BodySource, Call, Ids, Permission
 from objstore.service.quota import judge_room
 from objstore.service.reading import one_piece
 from objstore.service.versions import shown_id
@@ -50,6 +52,31 @@ _STAMP_ACTIONS: Final = ("s3:putobjecttagging", "s3:putobjectretention", "s3:put
 """In the order of `Stamps`. A removal has no header that would ask for these permissions."""
 _LARGE_AT_ONCE: Final = 16
 """The number of bodies of one batch that are written to the drives at the same time."""
+_SMALL_BYTES_MAX: Final = 16 * 1024
+
+
+class _SmallBody:
+    """A `BodySource` in memory that is digested on the event loop, at a fraction of the cost of a stream."""
+
+    claimed: Final = None
+
+    def __init__(self, data: bytes) -> None:
+        self.size = len(data)
+        self._data = data
+        self._stream = BytesIO(data)
+        self._values: dict[ChecksumAlgorithm, bytes] = {}
+
+    def require(self, algorithm: ChecksumAlgorithm) -> None:
+        self._values[algorithm] = digest_of(algorithm, self._data)
+
+    async def read(self, size: int) -> bytes:
+        return self._stream.read(size)
+
+    async def read_into(self, buffer: memoryview) -> int:
+        return self._stream.readinto(buffer)
+
+    async def finish(self) -> BodyDigests:
+        return BodyDigests(self.size, digest_of(ChecksumAlgorithm.MD5, self._data), self._values)
 
 
 class MergeService:
@@ -166,7 +193,9 @@ class MergeService:
             )
             await self._submit(call, version, is_update=True, bypasses=bypasses)
             return
-        source = StoredSource(one_piece(entry.body), len(entry.body), self._hash_pool)
+        source: BodySource = _SmallBody(entry.body)
+        if len(entry.body) > _SMALL_BYTES_MAX:
+            source = StoredSource(one_piece(entry.body), len(entry.body), self._hash_pool)
         await self._write(
             call,
             key,

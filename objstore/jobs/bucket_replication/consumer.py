@@ -15,6 +15,7 @@ from objstore.model.instant import Clock
 from objstore.model.names import BucketId, PartitionId
 from objstore.observability.metrics import Gauge
 from objstore.s3.configurations.bucket_replication import REPLICATION
+from objstore.s3.merge_batch import BATCH_ENTRIES_MAX
 from objstore.service.configurations import ConfigurationService
 from objstore.service.encryption import DataKeys
 from objstore.service.ports import DataStore, Ids
@@ -43,7 +44,7 @@ class BucketReplicationConsumer(ChangeConsumer):
     """Runs one `Delivery` for each batch. The sending code loads with the first one, so that the server starts faster."""
 
     kind = CONSUMER_KIND
-    batch_size = 128
+    batch_size = BATCH_ENTRIES_MAX
     linger_s = 0.2
     has_own_work = True
 

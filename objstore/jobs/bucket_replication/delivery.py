@@ -124,8 +124,9 @@ class Delivery:
         return item
 
     def _item(self, version: ObjectVersion) -> Item:
-        rule = self._replication.matching_rule(self._destination, version)
-        return Item(version, rule or self._rules[0])
+        rules = self._rules
+        rule = len(rules) > 1 and self._replication.matching_rule(self._destination, version)
+        return Item(version, rule or rules[0])
 
     def _deletion(self, key: ObjectKey, version_id: VersionId) -> Item | None:
         version = ObjectVersion(key, version_id, Instant(0), self._batch.bucket.owner)

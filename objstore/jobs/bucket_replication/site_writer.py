@@ -12,24 +12,34 @@ from objstore.jobs.bucket_replication.writer import Writer, is_outage
 from objstore.model.checksum import Checksum
 from objstore.model.errors import ObjstoreError
 from objstore.model.merge import NO_ORIGIN, NO_STAMPS, Provenance
-from objstore.model.objects import ObjectVersion, PartsBody
+from objstore.model.objects import InlineBody, ObjectVersion, PartsBody
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.s3 import S3Client
 from objstore.s3.merge import merge_headers
-from objstore.s3.merge_batch import SUBRESOURCE, EntryKind, MergeEntry, MergeOutcome
+from objstore.s3.merge_batch import (
+    BATCH_BYTES_MAX,
+    SUBRESOURCE,
+    EntryKind,
+    MergeEntry,
+    MergeOutcome,
+)
 from objstore.service.encryption import shown_checksum
 
 __all__ = ["SiteWriter", "post_batch"]
 
 _BODY_BYTES_MAX: Final = 2 * 1024 * 1024
-"""The bodies in one request. With the metadata of 128 entries, it stays below the server's limit."""
+"""The bodies in one request."""
 _OUTCOMES: Final = msgspec.msgpack.Decoder(list[MergeOutcome])
 
 
 async def post_batch(
     client: S3Client, bucket: str, entries: Sequence[MergeEntry]
 ) -> list[MergeOutcome]:
+    """Return the outcome of each entry. Entries with much metadata take several requests."""
     body = msgspec.msgpack.encode(entries)
+    if len(body) > BATCH_BYTES_MAX and (half := len(entries) // 2):
+        first = await post_batch(client, bucket, entries[:half])
+        return first + await post_batch(client, bucket, entries[half:])
     response = await client.request("POST", bucket, query={SUBRESOURCE: ""}, body=body)
     try:
         outcomes = _OUTCOMES.decode(response.body)
@@ -65,27 +75,20 @@ class SiteWriter(Writer):
         await self._each([item for item in left if not item.is_done], self._send_large)
 
     async def _send_small(self, items: Sequence[Item]) -> None:
-        source, entries = self._uploader.source, []
+        entries = []
         async with self._slots:
             for item in items:
-                version = item.version
-                if item.is_delete or version.is_delete_marker:
-                    kind = EntryKind.DELETE if item.is_delete else EntryKind.MARKER
-                    entries.append(
-                        (item, MergeEntry(kind, version.key.decode(), _identity(version)))
-                    )
-                    continue
                 try:
-                    key = await source.key_of(version)
-                    body = await source.read(self._uploader.bucket, version, key)
-                    checksum = shown_checksum(version.checksum, key)
+                    entries.append((item, _plain_entry(item) or await self._read_entry(item)))
                 except ObjstoreError as error:
                     item.finish(f"the source cannot be read: {error}")
-                else:
-                    entries.append(
-                        (item, _entry(item, EntryKind.OBJECT, body=body, checksum=checksum))
-                    )
             await self._post(entries)
+
+    async def _read_entry(self, item: Item) -> MergeEntry:
+        source, version = self._uploader.source, item.version
+        key = await source.key_of(version)
+        body = await source.read(self._uploader.bucket, version, key)
+        return _entry(item, EntryKind.OBJECT, body, shown_checksum(version.checksum, key))
 
     async def _send_large(self, item: Item) -> None:
         version = item.version
@@ -141,10 +144,22 @@ def _identity(version: ObjectVersion) -> dict[str, str]:
     return merge_headers(provenance)
 
 
+def _plain_entry(item: Item) -> MergeEntry | None:
+    """Return the entry of a version whose record holds everything, or None if its data must be read or decrypted."""
+    version = item.version
+    if item.is_delete or version.is_delete_marker:
+        kind = EntryKind.DELETE if item.is_delete else EntryKind.MARKER
+        return MergeEntry(kind, version.key.decode(), _identity(version))
+    if version.encryption is None and type(version.body) is InlineBody:
+        return _entry(item, EntryKind.OBJECT, version.body.data, version.checksum)
+    return None
+
+
 def _entry(
-    item: Item, kind: EntryKind, *, body: bytes = b"", checksum: Checksum | None = None
+    item: Item, kind: EntryKind, body: bytes = b"", checksum: Checksum | None = None
 ) -> MergeEntry:
     version = item.version
-    headers = object_headers(item, version.lock) | _identity(version)
+    headers = object_headers(item, version.lock)
+    headers |= _identity(version)
     stamps = (version.origin or NO_ORIGIN).stamps
     return MergeEntry(kind, version.key.decode(), headers, body, checksum, stamps)

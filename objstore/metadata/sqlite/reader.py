@@ -136,6 +136,25 @@ class CatalogReader:
             return versioning, None
         return self._find_elsewhere(bucket_id, partition, key, version_id)
 
+    def find_all(
+        self,
+        bucket_id: BucketId,
+        partition: PartitionId,
+        names: Sequence[tuple[ObjectKey, VersionId]],
+    ) -> list[ObjectVersion | None]:
+        """Return named versions. The current ones are read in one transaction, which is faster than `find` for each."""
+        terms = [(key, bucket_id, partition) for key, _ in names]
+        with self._connection:
+            rows: list[Any] = self._connection.executemany(sql.FIND_CURRENT, terms).fetchall()
+        if len(rows) != len(names):
+            raise NoSuchBucket
+        return [
+            _version(key, row)
+            if row[0] and row[3] == version_id
+            else self.find(bucket_id, partition, key, version_id)[1]
+            for (key, version_id), row in zip(names, rows, strict=True)
+        ]
+
     def _find_elsewhere(
         self,
         bucket_id: BucketId,
