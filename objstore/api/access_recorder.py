@@ -7,9 +7,9 @@ import os
 from contextlib import suppress
 from typing import Any, Final
 
-from msgspec import Struct
 from msgspec.structs import replace
 
+from objstore.api.exchange import Exchange
 from objstore.cluster.control.store import ControlStore
 from objstore.metadata.catalog import Catalog
 from objstore.model.errors import ObjstoreError
@@ -18,7 +18,6 @@ from objstore.model.lifecycle_actions import Action
 from objstore.model.names import NULL_VERSION, BucketId
 from objstore.model.objects import BucketRecord, Versioning
 from objstore.s3.access_records import AccessRecord, format_record, operation_name
-from objstore.s3.auth_context import AuthorizationContext
 from objstore.s3.configurations.access_logging import ACCESS_LOGGING
 from objstore.s3.copy_source import parse_source
 from objstore.s3.outputs import DeleteObjectsOutput, ObjectHead, PostObjectOutput
@@ -27,7 +26,7 @@ from objstore.service.access_log import AccessLogBuffer, AccessLogTargets
 from objstore.service.objects import ObjectStream
 from objstore.service.registry import BUCKETS_AT_ONCE, BucketRegistry
 
-__all__ = ["AccessRecorder", "Served", "is_logged"]
+__all__ = ["AccessRecorder", "is_logged"]
 
 _ACTIONS: Final = {
     Action.TRANSITION.value: "S3.TRANSITION.OBJECT",
@@ -35,23 +34,6 @@ _ACTIONS: Final = {
 }
 _STATUSES: Final = {"": 204, "AccessDenied": 403, "NoSuchVersion": 404, "PreconditionFailed": 412}
 """Of one key of DeleteObjects, by its error code."""
-
-
-class Served(Struct, frozen=True, kw_only=True, gc=False):
-    """A finished request."""
-
-    request: S3Request
-    request_id: str
-    host_id: str
-    peer: str
-    operation: str
-    context: AuthorizationContext | None
-    """None if the request failed before authorization."""
-    output: Any
-    status: int
-    error: str
-    bytes_sent: int
-    seconds: float
 
 
 class AccessRecorder:
@@ -77,20 +59,22 @@ class AccessRecorder:
         self._generation = -1
         self._indexing = asyncio.Lock()
 
-    async def request(self, served: Served) -> None:
-        """Log a request. A copy is also logged in its source bucket."""
-        request, context = served.request, served.context
+    async def request(self, exchange: Exchange, host_id: str, seconds: float) -> None:
+        """Log a finished request. A copy is also logged in its source bucket."""
+        request, context = exchange.request, exchange.context
+        if request is None or not request.bucket:
+            return
         with suppress(ObjstoreError):  # The bucket is gone, or the copy source is malformed.
             bucket = None if context is None else context.bucket
-            if bucket is None and request.bucket and served.error != "NoSuchBucket":
+            if bucket is None and exchange.error_code != "NoSuchBucket":
                 bucket = await self._registry.find(request.bucket)
             if bucket is not None and is_logged(bucket):
-                record = self._record(served)
-                await self._add(bucket, record, *_deleted_keys(record, served.output))
+                record = self._record(exchange, request, host_id, seconds)
+                await self._add(bucket, record, *_deleted_keys(record, exchange.output))
             if context is not None and context.operation.of_source is not None:
                 name, key, version_id = parse_source(request.headers.get("x-amz-copy-source", ""))
                 if (source := await self._registry.find(name)) is not None and is_logged(source):
-                    record = self._record(served)
+                    record = self._record(exchange, request, host_id, seconds)
                     record = _part_of(record, f"{record.operation}_GET", key, version_id)
                     await self._add(source, record)
 
@@ -134,24 +118,26 @@ class AccessRecorder:
             for record in records:
                 self._buffer.add(bucket, logging, record.at, format_record(bucket, record))
 
-    def _record(self, served: Served) -> AccessRecord:
-        request, context = served.request, served.context
-        total_ms = round(served.seconds * MS_PER_SECOND)
+    def _record(
+        self, exchange: Exchange, request: S3Request, host_id: str, seconds: float
+    ) -> AccessRecord:
+        context, client = exchange.context, exchange.scope.get("client")
+        total_ms = round(seconds * MS_PER_SECOND)
         record = AccessRecord(
             at=Instant(self._clock.now() - total_ms),
-            operation=operation_name(served.operation, request),
+            operation=operation_name(exchange.operation_name, request),
             requester="",
-            request_id=served.request_id,
+            request_id=exchange.request_id,
             key=request.key,
             version_id=request.query.get("versionId"),
-            peer=served.peer,
+            peer=client[0] if client else "",
             request=request,
-            status=served.status,
-            error=served.error,
-            bytes_sent=served.bytes_sent,
-            size=_size(served.output),
+            status=exchange.status,
+            error=exchange.error_code,
+            bytes_sent=exchange.bytes_out,
+            size=_size(exchange.output),
             total_ms=total_ms,
-            host_id=served.host_id,
+            host_id=host_id,
         )
         if context is None or context.caller.identity.is_anonymous:
             return record

@@ -9,15 +9,15 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, MutableMapping
 from contextlib import aclosing, suppress
-from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, cast
 
 from msgspec.structs import replace
 
 from objstore.api.body import Receive
 from objstore.api.edge import Edge
-from objstore.api.pipeline import Exchange, Pipeline
-from objstore.api.respond import Send, send_reply
+from objstore.api.exchange import Exchange
+from objstore.api.pipeline import Pipeline
+from objstore.api.respond import Send
 from objstore.model.errors import (
     AccessDenied,
     InvalidRange,
@@ -74,23 +74,165 @@ _HEADERS: Final = frozenset(
 
 
 class Websites:
-    """The ASGI application for website hosts."""
+    """The ASGI application for website hosts, and its `Endpoint` of the pipeline."""
 
     def __init__(
         self, pipeline: Pipeline, edge: Edge, read: ReadWebsite, domains: tuple[str, ...]
     ) -> None:
         self._pipeline = pipeline
-        self._exchange = partial(_WebsiteExchange, self)
+        self._responder = pipeline.responder
+        self._edge = edge
+        self._read_website = read
         self._domains = domains
-        self.edge = edge
-        self.read = read
 
     def __call__(self, scope: Scope, receive: Receive, send: Send) -> Awaitable[None]:
-        return self._pipeline(scope, receive, send, self._exchange)
+        return self._pipeline(scope, receive, send, self)
 
     def bucket_of(self, scope: Scope) -> str | None:
         """Return the bucket that the host of a request names, or None if it is not a website host."""
-        return website_bucket(_host(scope), self._domains, self.edge.names)
+        return website_bucket(_host(scope), self._domains, self._edge.names)
+
+    async def serve(self, exchange: Exchange) -> int:
+        exchange.operation_name = _NAMES.get(exchange.scope["method"], "WebsiteOther")
+        exchange.request = request = self._parse(exchange.scope)
+        self._pipeline.require_current()
+        website = await self._configuration(exchange, request)
+        operation = _OPERATIONS.get(request.method)
+        if operation is None:
+            raise MethodNotAllowed(method=request.method, header_allow=", ".join(_OPERATIONS))
+        if request.method == "OPTIONS":
+            exchange.cors_headers = None  # The response to a preflight has its own.
+            return await self._send_result(exchange, await self._run(exchange, request, operation))
+        if redirect := rule_redirect(website, request):
+            return await self._responder.send_reply(exchange, redirect)
+        return await self._serve_page(exchange, website, request)
+
+    def send_error(self, exchange: Exchange, failure: Exception) -> Awaitable[int]:
+        page = error_page(self._note(exchange, failure), exchange.request_id)
+        return self._responder.send_reply(exchange, page)
+
+    def _parse(self, scope: Scope) -> S3Request:
+        """Return the request without its query. The whole path is the key."""
+        path = scope["raw_path"]
+        if not path.startswith(b"/"):
+            raise InvalidUri
+        headers = [header for header in scope["headers"] if header[0] in _HEADERS]
+        tls_version = scope.get("tls_version", "")
+        raw = RawRequest(scope["method"], b"/_" + path, b"", headers, scope["scheme"], tls_version)
+        return replace(
+            parse_target(raw),
+            raw=replace(raw, raw_path=path),
+            bucket=self.bucket_of(scope),
+            is_virtual_host=True,
+            host=_host(scope),
+        )
+
+    async def _configuration(self, exchange: Exchange, request: S3Request) -> WebsiteConfiguration:
+        name = request.bucket or ""
+        bucket = await self._edge.registry.find(name)
+        if bucket is None:
+            raise NoSuchBucket(bucket_name=name)
+        self._responder.allow_origin(exchange, request, bucket)
+        website = await self._read_website(bucket)
+        if website is None:
+            raise NoSuchWebsiteConfiguration(bucket_name=name)
+        return website
+
+    async def _serve_page(
+        self, exchange: Exchange, website: WebsiteConfiguration, request: S3Request
+    ) -> int:
+        key, suffix = request.key or b"", website.index_suffix.encode()
+        is_folder = not key or key.endswith(b"/")
+        page = replace(request, key=ObjectKey(key + suffix if is_folder else key))
+        try:
+            result = await self._run(exchange, page, _OPERATIONS[request.method])
+        except (NoSuchKey, AccessDenied) as error:
+            if not is_folder and await self._probe(exchange, request, key + b"/" + suffix):
+                return await self._responder.send_reply(exchange, folder_redirect(key))
+            return await self._serve_error(exchange, website, request, error)
+        except (InvalidRange, PreconditionFailed) as error:
+            found = await self._probe(exchange, request, page.key or b"")
+            if found and found.redirect_location:
+                return await self._send_object(exchange, found)
+            return await self._serve_error(exchange, website, request, error)
+        except ObjstoreError as error:
+            return await self._serve_error(exchange, website, request, error)
+        return await self._send_object(exchange, result)
+
+    async def _serve_error(
+        self,
+        exchange: Exchange,
+        website: WebsiteConfiguration,
+        request: S3Request,
+        error: ObjstoreError,
+    ) -> int:
+        """Respond to a failed read with a routing rule, the error document or the built-in page."""
+        error = self._note(exchange, error)
+        status = error_code(error).status
+        if redirect := rule_redirect(website, request, status):
+            return await self._responder.send_reply(exchange, redirect)
+        if website.error_key is not None and isinstance(error, NoSuchKey | AccessDenied):
+            key, operation = website.error_key.encode(), _OPERATIONS[request.method]
+            try:
+                document = await self._read_other(exchange, request, key, operation)
+            except ObjstoreError as failure:
+                page = error_page(error, exchange.request_id, failure)
+                return await self._responder.send_reply(exchange, page)
+            return await self._send_object(exchange, document, status)
+        return await self._responder.send_reply(exchange, error_page(error, exchange.request_id))
+
+    def _note(self, exchange: Exchange, failure: Exception) -> ObjstoreError:
+        """Report an error to the logs, and return it in the form that a client may see."""
+        error = self._responder.note_error(exchange, failure)
+        if isinstance(error, InvariantError):
+            error = InvariantError("internal error")
+        name, status = exchange.operation_name, error_code(error).status
+        self._edge.observer.request_refused(name, exchange.request_id, status, error)
+        return error
+
+    # --- reads through the pipeline
+
+    async def _run(self, exchange: Exchange, request: S3Request, operation: Operation) -> _Result:
+        exchange.request, exchange.operation = request, operation
+        extra = await self._pipeline.execute(exchange, request, operation)
+        return _Result(request, cast("Encoder", operation.encode), exchange.output, extra)
+
+    def _read_other(
+        self, exchange: Exchange, request: S3Request, key: bytes, operation: Operation
+    ) -> Awaitable[_Result]:
+        """Read an object without the request's range and conditions.
+
+        The read has its own exchange, so that the logs describe the requested page.
+        """
+        headers = {name: text for name, text in request.headers.items() if name not in _CONDITIONS}
+        other = Exchange(exchange.scope, exchange.receive, exchange.send, exchange.request_id)
+        return self._run(other, replace(request, key=ObjectKey(key), headers=headers), operation)
+
+    async def _probe(self, exchange: Exchange, request: S3Request, key: bytes) -> _Result | None:
+        """Return the metadata of an object, or None if it is missing or not public."""
+        with suppress(NoSuchKey, AccessDenied):
+            return await self._read_other(exchange, request, key, _HEAD)
+        return None
+
+    # --- responses
+
+    async def _send_object(
+        self, exchange: Exchange, result: _Result, status: int | None = None
+    ) -> int:
+        if location := result.redirect_location:
+            await result.discard()
+            return await self._responder.send_reply(exchange, object_redirect(location))
+        return await self._send_result(exchange, result, status)
+
+    def _send_result(
+        self, exchange: Exchange, result: _Result, status: int | None = None
+    ) -> Awaitable[int]:
+        def encode(output: Any, _: S3Request) -> Reply:
+            reply = result.encode(output, result.request)
+            return reply if status is None else replace(reply, status=status)
+
+        exchange.output = result.output
+        return self._responder.send_output(exchange, encode, result.extra)
 
 
 def _host(scope: Scope) -> str:
@@ -116,172 +258,3 @@ class _Result(NamedTuple):
         if isinstance(self.output, ObjectStream) and self.output.chunks is not None:
             async with aclosing(self.output.chunks) as chunks:
                 await anext(chunks, None)  # Only a started generator closes its source.
-
-
-class _WebsiteExchange(Exchange):
-    """The state of one website request."""
-
-    __slots__ = ("_next", "_result", "_websites")
-    _next: tuple[S3Request, Operation]
-    _result: _Result
-
-    def __init__(
-        self, websites: Websites, app: Pipeline, scope: Scope, receive: Receive, send: Send
-    ) -> None:
-        super().__init__(app, scope, receive, send)
-        self._websites = websites
-        self.operation_name = _NAMES.get(scope["method"], "WebsiteOther")
-
-    async def serve(self) -> None:
-        self._request = request = self._parse()
-        self._app.require_current()
-        website = await self._configuration(request)
-        operation = _OPERATIONS.get(request.method)
-        if operation is None:
-            raise MethodNotAllowed(method=request.method, header_allow=", ".join(_OPERATIONS))
-        if request.method == "OPTIONS":
-            self._cors_headers = None  # The response to a preflight has its own.
-            await self._send_result(await self._run(request, operation))
-        elif redirect := rule_redirect(website, request):
-            await self._send_reply(redirect)
-        else:
-            await self._serve_page(website, request, operation)
-
-    def _parse(self) -> S3Request:
-        """Return the request without its query. The whole path is the key."""
-        scope = self._scope
-        path = scope["raw_path"]
-        if not path.startswith(b"/"):
-            raise InvalidUri
-        headers = [header for header in scope["headers"] if header[0] in _HEADERS]
-        tls_version = scope.get("tls_version", "")
-        raw = RawRequest(scope["method"], b"/_" + path, b"", headers, scope["scheme"], tls_version)
-        return replace(
-            parse_target(raw),
-            raw=replace(raw, raw_path=path),
-            bucket=self._websites.bucket_of(scope),
-            is_virtual_host=True,
-            host=_host(scope),
-        )
-
-    async def _configuration(self, request: S3Request) -> WebsiteConfiguration:
-        name = request.bucket or ""
-        bucket = await self._websites.edge.registry.find(name)
-        if bucket is None:
-            raise NoSuchBucket(bucket_name=name)
-        self._allow_origin(request, bucket)
-        website = await self._websites.read(bucket)
-        if website is None:
-            raise NoSuchWebsiteConfiguration(bucket_name=name)
-        return website
-
-    async def _serve_page(
-        self, website: WebsiteConfiguration, request: S3Request, operation: Operation
-    ) -> None:
-        key, suffix = request.key or b"", website.index_suffix.encode()
-        is_folder = not key or key.endswith(b"/")
-        page = replace(request, key=ObjectKey(key + suffix if is_folder else key))
-        try:
-            result = await self._run(page, operation)
-        except (NoSuchKey, AccessDenied) as error:
-            if not is_folder and await self._probe(request, key + b"/" + suffix):
-                await self._send_reply(folder_redirect(key))
-            else:
-                await self._serve_error(website, request, error)
-        except (InvalidRange, PreconditionFailed) as error:
-            found = await self._probe(request, page.key or b"")
-            if found and found.redirect_location:
-                await self._send_object(found)
-            else:
-                await self._serve_error(website, request, error)
-        except ObjstoreError as error:
-            await self._serve_error(website, request, error)
-        else:
-            await self._send_object(result)
-
-    async def _serve_error(
-        self, website: WebsiteConfiguration, request: S3Request, error: ObjstoreError
-    ) -> None:
-        """Respond to a failed read with a routing rule, the error document or the built-in page."""
-        error = self._note(error)
-        status = error_code(error).status
-        if redirect := rule_redirect(website, request, status):
-            await self._send_reply(redirect)
-        elif website.error_key is None or not isinstance(error, NoSuchKey | AccessDenied):
-            await self._send_reply(error_page(error, self.request_id))
-        else:
-            key, operation = website.error_key.encode(), _OPERATIONS[request.method]
-            try:
-                document = await self._read_other(request, key, operation)
-            except ObjstoreError as failure:
-                await self._send_reply(error_page(error, self.request_id, failure))
-            else:
-                await self._send_object(document, status)
-
-    async def refuse(self, error: Exception) -> None:
-        await self._send_reply(error_page(self._note(error), self.request_id))
-
-    def _note(self, error: Exception) -> ObjstoreError:
-        """Report an error to the logs, and return it in the form that a client may see."""
-        observer = self._websites.edge.observer
-        if isinstance(error, InvariantError) or not isinstance(error, ObjstoreError):
-            observer.request_failed(self.operation_name, self.request_id, error)
-            error = InvariantError("internal error")
-        if self.record is not None:
-            self._error = error
-        status, self._code = error_code(error).status, error_code(error).code
-        observer.request_refused(self.operation_name, self.request_id, status, error)
-        return error
-
-    # --- reads through the pipeline
-
-    async def _run(self, request: S3Request, operation: Operation) -> _Result:
-        self._next = request, operation
-        await super().serve()
-        return self._result
-
-    def _resolve(self) -> tuple[S3Request, Operation]:
-        self._request, self._operation = self._next
-        return self._next
-
-    async def _respond(
-        self, request: S3Request, encode: Encoder, output: Any, extra: HeaderPairs
-    ) -> int:
-        self._result = _Result(request, encode, output, extra)
-        return 0
-
-    async def _read_other(self, request: S3Request, key: bytes, operation: Operation) -> _Result:
-        """Read an object without the request's range and conditions. The logs still describe the requested page."""
-        headers = {name: text for name, text in request.headers.items() if name not in _CONDITIONS}
-        logged = self._request, self._operation, self._audited
-        try:
-            return await self._run(replace(request, key=ObjectKey(key), headers=headers), operation)
-        finally:
-            self._request, self._operation, self._audited = logged
-
-    async def _probe(self, request: S3Request, key: bytes) -> _Result | None:
-        """Return the metadata of an object, or None if it is missing or not public."""
-        with suppress(NoSuchKey, AccessDenied):
-            return await self._read_other(request, key, _HEAD)
-        return None
-
-    # --- responses
-
-    async def _send_object(self, result: _Result, status: int | None = None) -> None:
-        if location := result.redirect_location:
-            await result.discard()
-            await self._send_reply(object_redirect(location))
-        else:
-            await self._send_result(result, status)
-
-    async def _send_result(self, result: _Result, status: int | None = None) -> None:
-        def encode(output: Any, request: S3Request) -> Reply:
-            reply = result.encode(output, request)
-            return reply if status is None else replace(reply, status=status)
-
-        self.bytes_out = await super()._respond(result.request, encode, result.output, result.extra)
-
-    async def _send_reply(self, reply: Reply) -> None:
-        self.status = reply.status
-        is_head = self._scope["method"] == "HEAD"
-        self.bytes_out = await send_reply(self._send, reply, self._envelope(), is_head=is_head)

@@ -14,7 +14,7 @@ from objstore import tracing
 from objstore.api.app import Asgi
 from objstore.api.body import Receive
 from objstore.api.edge import Edge
-from objstore.api.pipeline import RECORD
+from objstore.api.exchange import RECORD
 from objstore.api.respond import Send
 from objstore.config.settings import LogSettings, Settings
 from objstore.model.instant import Clock
