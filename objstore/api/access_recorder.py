@@ -12,12 +12,15 @@ from msgspec.structs import replace
 from objstore.api.exchange import Exchange
 from objstore.cluster.control.store import ControlStore
 from objstore.metadata.catalog import Catalog
-from objstore.model.errors import ObjstoreError
+from objstore.model.errors import AccessDenied, ObjstoreError
 from objstore.model.instant import MS_PER_SECOND, Clock, Instant
 from objstore.model.lifecycle_actions import Action
 from objstore.model.names import NULL_VERSION, BucketId
 from objstore.model.objects import BucketRecord, Versioning
+from objstore.s3.access import authorise
 from objstore.s3.access_records import AccessRecord, format_record, operation_name
+from objstore.s3.acl import takes_acls
+from objstore.s3.auth_context import AuthorizationContext, FactAway
 from objstore.s3.configurations.access_logging import ACCESS_LOGGING
 from objstore.s3.copy_source import parse_source
 from objstore.s3.outputs import DeleteObjectsOutput, ObjectHead, PostObjectOutput
@@ -138,6 +141,7 @@ class AccessRecorder:
             size=_size(exchange.output),
             total_ms=total_ms,
             host_id=host_id,
+            is_acl_required=context is not None and not exchange.error_code and _needs_acl(context),
         )
         if context is None or context.caller.identity.is_anonymous:
             return record
@@ -147,7 +151,26 @@ class AccessRecorder:
 
 
 def is_logged(bucket: BucketRecord) -> bool:
-    return ACCESS_LOGGING.subresource in dict(bucket.configurations)
+    return bucket.has_configuration(ACCESS_LOGGING.subresource)
+
+
+def _needs_acl(context: AuthorizationContext) -> bool:
+    """Return whether a successful request set an ACL, or would have been denied without the ACLs."""
+    bucket, headers = context.bucket, context.request.headers
+    if bucket is None or not takes_acls(bucket):
+        return False
+    if (
+        context.operation.name in {"PutBucketAcl", "PutObjectAcl"}
+        or headers.get("x-amz-acl") not in {None, "bucket-owner-full-control"}
+        or any(name.startswith("x-amz-grant-") for name in headers)
+    ):
+        return True
+    bare = replace(bucket, acl="")
+    try:
+        authorise(replace(context, bucket=bare, object_acl="", object_owner=bucket.owner))
+    except (AccessDenied, FactAway) as denial:
+        return isinstance(denial, AccessDenied)
+    return False
 
 
 def _size(output: Any) -> int | None:
@@ -164,7 +187,7 @@ def _size(output: Any) -> int | None:
 def _part_of(record: AccessRecord, name: str, key: bytes, version_id: str | None) -> AccessRecord:
     """Return the record of a further object of a request. It has the same request ID."""
     changed = replace(record, operation=name, key=key, version_id=version_id)
-    return replace(changed, request=None, bytes_sent=0, total_ms=None)
+    return replace(changed, request=None, bytes_sent=0, total_ms=None, is_acl_required=False)
 
 
 def _deleted_keys(record: AccessRecord, output: Any) -> list[AccessRecord]:

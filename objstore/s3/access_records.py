@@ -44,8 +44,6 @@ _NAMES: Final = {
     "PreflightRequest": "REST.OPTIONS.PREFLIGHT",
     "UploadPart": "REST.PUT.PART",
     "UploadPartCopy": "REST.COPY.PART",
-    "WebsiteGetObject": "WEBSITE.GET.OBJECT",
-    "WebsiteHeadObject": "WEBSITE.HEAD.OBJECT",
 }
 _RESOURCES: Final = {"policy": "BUCKETPOLICY", "logging": "LOGGING_STATUS"}
 
@@ -69,13 +67,16 @@ class AccessRecord(Struct, frozen=True, kw_only=True, gc=False):
     size: int | None = None
     total_ms: int | None = None
     host_id: str = ""
+    is_acl_required: bool = False
 
 
 def operation_name(name: str, request: S3Request) -> str:
-    """Return `REST.<method>.<resource>`."""
+    """Return `REST.<method>.<resource>` or `WEBSITE.<method>.OBJECT`."""
     resource = "BUCKET" if request.key is None else "OBJECT"
     if name in _NAMES:
         return _NAMES[name]
+    if name.startswith("Website"):
+        return f"WEBSITE.{_word(request.method)}.OBJECT"
     operation = OPERATIONS_BY_NAME.get(name)
     if operation is not None and operation.flags:
         flag = operation.flags[0]
@@ -103,7 +104,8 @@ def format_record(bucket: BucketRecord, record: AccessRecord) -> str:
         f"{quote(record.key) if record.key else '-'} {line} {record.status or '-'} "
         f"{record.error or '-'} {record.bytes_sent or '-'} {_number(record.size)} "
         f"{_number(record.total_ms)} - {referer} {agent} {_word(record.version_id)} "
-        f"{record.host_id or '-'} {_AUTHENTICATION.get(record.mechanism, '- - -')} {host} {tls} - -\n"
+        f"{record.host_id or '-'} {_AUTHENTICATION.get(record.mechanism, '- - -')} {host} {tls} - "
+        f"{'Yes' if record.is_acl_required else '-'}\n"
     )
 
 

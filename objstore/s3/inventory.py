@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from objstore.model.errors import IdMismatch, InvalidS3DestinationBucket, MalformedXml
 from objstore.model.names import is_bucket_name
+from objstore.policy.author import Author
 from objstore.s3.arguments import invalid_argument
 from objstore.s3.configurations.access_logging import check_prefix
 from objstore.s3.decode.address import document_of, required
@@ -62,8 +63,8 @@ class Inventory(Struct, frozen=True, array_like=True, kw_only=True):
     encryption: str
     """`SSE-S3`, `SSE-KMS`, or empty for the default of the destination."""
     key_id: str
-    is_delegated: bool = False
-    """The caller that saved the configuration had permission to write to the destination."""
+    author: Author | None = None
+    """The caller that saved the configuration, if it had permission to write to the destination."""
 
     def folder(self, source: str) -> str:
         """Return the key prefix of all reports about a source bucket."""

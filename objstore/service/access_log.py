@@ -32,7 +32,7 @@ from objstore.observability.metrics import Metrics
 from objstore.s3.configurations.access_logging import ACCESS_LOGGING, AccessLogging
 from objstore.s3.configurations.kind import Configuration
 from objstore.service.configurations import ConfigurationService
-from objstore.service.delivery import LOGGING_SERVICE, Delivery, Route, authorize, cause_of
+from objstore.service.delivery import LOGGING_SERVICE, Delivery, DeliveryAuthorizer, Route, cause_of
 from objstore.service.ports import Call
 from objstore.service.registry import BucketRegistry, configuration_prefix
 from objstore.tasks import background
@@ -65,11 +65,16 @@ class AccessLogTargets:
     """Checks and reads logging configurations, and keeps the delivery status of each bucket."""
 
     def __init__(
-        self, registry: BucketRegistry, control: ControlStore, configurations: ConfigurationService
+        self,
+        registry: BucketRegistry,
+        control: ControlStore,
+        configurations: ConfigurationService,
+        authorizer: DeliveryAuthorizer,
     ) -> None:
         self._registry = registry
         self._control = control
         self._configurations = configurations
+        self._authorizer = authorizer
 
     def checking(self, handler: _SetConfiguration) -> _SetConfiguration:
         """Wrap the generic Put of bucket configurations so that it accepts only a permitted target."""
@@ -120,8 +125,8 @@ class AccessLogTargets:
                 source_bucket_location=source.region, target_bucket_location=target.region
             )
         key = value.object_key(source, call.now, _unique())
-        value = replace(value, is_delegated=call.permission.may_write(target, key.encode()))
-        authorize(_route(source, value), target, key, call.now)
+        value = replace(value, author=call.permission.as_writer(target, key.encode()))
+        self._authorizer.authorize(_route(source, value), target, key, call.now)
         return value
 
 
@@ -297,7 +302,7 @@ def _is_ready(group: _Group) -> bool:
 
 
 def _route(source: BucketRecord, logging: AccessLogging) -> Route:
-    return Route(LOGGING_SERVICE, source, logging.target_bucket, logging.is_delegated)
+    return Route(LOGGING_SERVICE, source, logging.target_bucket, logging.author)
 
 
 def _failure_key(bucket: BucketRecord) -> str:

@@ -1,38 +1,49 @@
 """Delivery of the objects that the server writes for a bucket: access logs and inventory reports.
 
 Every delivery is authorized as the AWS service principal, against the present policy of the destination. An explicit Deny stops
-it. Without an Allow, both buckets must have the same owner and the configuration must be *delegated*: saved by a caller that had
-permission to write there. The object then takes the path of PutObject, with its encryption, lock, versioning and quota rules.
+it. Without an Allow, both buckets must have the same owner and the author of the configuration must still have permission to
+write there. The object then takes the path of PutObject, with its encryption, lock, versioning and quota rules.
 """
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Executor
+from contextlib import suppress
 from typing import Any, Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from objstore.model.encryption import EncryptionMode, EncryptionRequest
 from objstore.model.errors import AccessDenied, NoSuchBucket, ObjstoreError
 from objstore.model.instant import Clock, Instant
 from objstore.model.names import ObjectKey
 from objstore.model.objects import BucketRecord, Identity, SystemMetadata
+from objstore.policy.author import Author, author_of
 from objstore.policy.caller import Caller
 from objstore.policy.statement import ANYBODY, Principal, Reach
-from objstore.s3.access import about, decision_on
-from objstore.s3.auth_context import AuthorizationContext
+from objstore.s3.access import about, decision_on, require
+from objstore.s3.auth_context import AuthorizationContext, FactAway
 from objstore.s3.encryption import ALGORITHMS, SSE_HEADER
 from objstore.s3.errors import error_code
 from objstore.s3.inputs import NewObject, PutObjectInput
 from objstore.s3.operations import OPERATIONS_BY_NAME
 from objstore.s3.request import Query, RawRequest, S3Request
 from objstore.service.copying import StoredSource
+from objstore.service.iam.directory import Directory
 from objstore.service.ports import Call
 from objstore.service.reading import one_piece
 from objstore.service.registry import BucketRegistry
 
-__all__ = ["INVENTORY_SERVICE", "LOGGING_SERVICE", "Delivery", "Route", "authorize", "cause_of"]
+__all__ = [
+    "INVENTORY_SERVICE",
+    "LOGGING_SERVICE",
+    "Delivery",
+    "DeliveryAuthorizer",
+    "Route",
+    "cause_of",
+]
 
 LOGGING_SERVICE: Final = "logging.s3.amazonaws.com"
 INVENTORY_SERVICE: Final = "s3.amazonaws.com"
@@ -44,7 +55,7 @@ class Route(Struct, frozen=True):
     service: str
     source: BucketRecord
     destination: str
-    is_delegated: bool
+    author: Author | None
     account_id: str | None = None
     """The account that must own the destination."""
     sse: EncryptionRequest | None = None
@@ -56,11 +67,13 @@ class Delivery:
     def __init__(
         self,
         registry: BucketRegistry,
+        authorizer: DeliveryAuthorizer,
         put_object: Callable[[Call, PutObjectInput], Awaitable[Any]],
         clock: Clock,
         hash_pool: Executor,
     ) -> None:
         self._registry = registry
+        self._authorizer = authorizer
         self._put_object = put_object
         self._clock = clock
         self._hash_pool = hash_pool
@@ -70,7 +83,7 @@ class Delivery:
         bucket = await self._registry.find(route.destination)
         if bucket is None:
             raise NoSuchBucket(f"The destination bucket {route.destination} does not exist.")
-        authorize(route, bucket, key, self._clock.now())
+        self._authorizer.authorize(route, bucket, key, self._clock.now())
         return bucket
 
     async def deliver(self, route: Route, key: str, data: bytes, content_type: str) -> None:
@@ -83,23 +96,52 @@ class Delivery:
         await self._put_object(call, PutObjectInput(bucket.name, ObjectKey(key.encode()), new))
 
 
-def authorize(route: Route, bucket: BucketRecord, key: str, now: Instant) -> None:
-    """Raise `AccessDenied`, with the next step, unless the route may write a key to its destination."""
-    is_same_owner = bucket.owner == route.source.owner
-    if route.service == LOGGING_SERVICE and not is_same_owner:
-        raise AccessDenied(f"The bucket {bucket.name} belongs to another account than the source.")
-    if route.account_id not in {None, bucket.owner_account}:
-        raise AccessDenied(f"The bucket {bucket.name} does not belong to {route.account_id}.")
-    decision = decision_on(about(_context(route, bucket, key, now), bucket, None), "s3:putobject")
-    if decision.is_allowed:
-        return
-    if decision.statement is not None:
-        raise AccessDenied(f"The policy of {bucket.name} denies s3:PutObject to {route.service}.")
-    if not (route.is_delegated and is_same_owner):
+class DeliveryAuthorizer:
+    """Checks a route against the present policies, when its configuration is saved and before each delivery."""
+
+    def __init__(self, directory: Directory) -> None:
+        self._directory = directory
+
+    def authorize(self, route: Route, bucket: BucketRecord, key: str, now: Instant) -> None:
+        """Raise `AccessDenied`, with the next step, unless the route may write a key to its destination."""
+        name, is_same_owner = bucket.name, bucket.owner == route.source.owner
+        if route.service == LOGGING_SERVICE and not is_same_owner:
+            raise AccessDenied(f"The bucket {name} belongs to another account than the source.")
+        if route.account_id not in {None, bucket.owner_account}:
+            raise AccessDenied(f"The bucket {name} does not belong to {route.account_id}.")
+        context = about(_context(route, bucket, key, now), bucket, None)
+        decision = decision_on(context, "s3:putobject")
+        if decision.is_allowed:
+            return
+        if decision.statement is not None:
+            raise AccessDenied(f"The policy of {name} denies s3:PutObject to {route.service}.")
+        cause = ""
+        if route.author is not None and is_same_owner:
+            if (caller := self._caller(route.author)) is not None:
+                with suppress(AccessDenied, FactAway):
+                    require(replace(context, caller=caller), "s3:putobject")
+                    return
+            cause = f": {route.author.name}, who saved the configuration, may not write there"
         raise AccessDenied(
-            f"Delivery to {bucket.name} is not permitted. Allow s3:PutObject to the service {route.service} in its bucket "
+            f"Delivery to {name} is not permitted{cause}. Allow s3:PutObject to the service {route.service} in its bucket "
             "policy. Within one account, you can instead save the configuration as a user who may write there."
         )
+
+    def _caller(self, author: Author) -> Caller | None:
+        """Return an author with its present policies, or None if it has been deleted or disabled."""
+        directory = self._directory
+        if author.service_account:
+            caller = directory.caller_of(author.service_account)
+            # A deleted service account's access key can be given to another owner.
+            is_same = caller and replace(author_of(caller), name=author.name) == author
+            return caller if is_same else None
+        if not author.entity_id:
+            return directory.fixed_account(author.name) or directory.account_caller(author.name)
+        if (entity := directory.entity_with(author.entity_id)) is None:
+            return None
+        if session := author.name.partition("/")[2]:
+            return directory.role_caller(author.account, entity.name, session)
+        return directory.user_caller(author.account, entity.name) if entity.has_active_key else None
 
 
 def cause_of(error: Exception) -> str:

@@ -29,7 +29,7 @@ from objstore.model.objects import BucketRecord
 from objstore.model.versioned import RecordCodec
 from objstore.s3.inventory import Inventory, InventoryInput, InventoryPage
 from objstore.s3.outputs import EmptyOutput
-from objstore.service.delivery import INVENTORY_SERVICE, Route, authorize
+from objstore.service.delivery import INVENTORY_SERVICE, DeliveryAuthorizer, Route
 from objstore.service.ports import Call
 from objstore.service.registry import BucketRegistry
 
@@ -101,9 +101,12 @@ CODEC: Final = RecordCodec(InventoryState, version=1)
 class InventoryService:
     """Put, Get, List and Delete of inventory configurations."""
 
-    def __init__(self, registry: BucketRegistry, control: ControlStore) -> None:
+    def __init__(
+        self, registry: BucketRegistry, control: ControlStore, authorizer: DeliveryAuthorizer
+    ) -> None:
         self._registry = registry
         self._control = control
+        self._authorizer = authorizer
         self._features = FeatureGate(control)
 
     async def put_inventory(self, call: Call, request: InventoryInput) -> EmptyOutput:
@@ -165,9 +168,8 @@ class InventoryService:
         if destination.region != call.bucket.region:
             raise InvalidS3DestinationBucket("The destination must be in the region of the source.")
         key = f"{inventory.folder(call.bucket.name)}data/*"
-        is_delegated = call.permission.may_write(destination, key.encode())
-        inventory = replace(inventory, is_delegated=is_delegated)
-        authorize(route_of(call.bucket, inventory), destination, key, call.now)
+        inventory = replace(inventory, author=call.permission.as_writer(destination, key.encode()))
+        self._authorizer.authorize(route_of(call.bucket, inventory), destination, key, call.now)
         return inventory
 
 
@@ -188,7 +190,7 @@ def route_of(source: BucketRecord, inventory: Inventory) -> Route:
         INVENTORY_SERVICE,
         source,
         inventory.bucket,
-        inventory.is_delegated,
+        inventory.author,
         inventory.account_id,
         sse,
     )

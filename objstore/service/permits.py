@@ -16,6 +16,7 @@ from objstore.model.encryption import Encryption
 from objstore.model.errors import AccessDenied, InvariantError, NoSuchKey
 from objstore.model.names import ObjectKey, UploadId, VersionId
 from objstore.model.objects import BucketRecord, ObjectVersion, Tags
+from objstore.policy.author import Author, author_of
 from objstore.s3.access import about, authorise, is_unrestricted, may_read_tags, require
 from objstore.s3.acl import takes_acls
 from objstore.s3.auth_context import AuthorizationContext, Fact, FactAway, action_of
@@ -158,7 +159,7 @@ class Permits:
             raise AccessDenied
         await self.to_perform("s3:putobjecttagging")
 
-    def may_write(self, bucket: BucketRecord, key: bytes) -> bool:
+    def as_writer(self, bucket: BucketRecord, key: bytes) -> Author | None:
         """See `Permission`. The request's own `x-amz-` headers do not describe that object."""
         request, put = self._asked.request, OPERATIONS_BY_NAME["PutObject"]
         headers = {n: v for n, v in request.headers.items() if not n.startswith(("x-amz-", "if-"))}
@@ -167,8 +168,8 @@ class Permits:
         try:
             require(about(write, bucket, None), "s3:putobject")
         except (AccessDenied, FactAway):
-            return False
-        return True
+            return None
+        return author_of(write.caller)
 
     def to_change_policy(self, bucket: BucketRecord) -> None:
         """See `Permission`."""

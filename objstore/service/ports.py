@@ -24,6 +24,7 @@ from objstore.model.names import (
     make_stamped_id,
 )
 from objstore.model.objects import BucketRecord, Extent, Identity, ObjectVersion
+from objstore.policy.author import Author
 from objstore.s3.configurations import LOGGED
 
 __all__ = [
@@ -234,8 +235,8 @@ class Permission(Protocol):
         """Authorize reading the tags of a copy's source and writing them to its target."""
         ...
 
-    def may_write(self, bucket: BucketRecord, key: bytes) -> bool:
-        """Return whether the caller may put an object into any bucket, such as the target of a configuration."""
+    def as_writer(self, bucket: BucketRecord, key: bytes) -> Author | None:
+        """Return the caller if it may put this object, which can be in another bucket than the request's."""
         ...
 
     def to_change_policy(self, bucket: BucketRecord) -> None:

@@ -73,14 +73,16 @@ def test_website_requests_are_logged():
         client.put_bucket_logging(Bucket="site", BucketLoggingStatus=LOGGING)
         for path in ("/", "/missing"):
             visit(server.port, f"site.{DOMAIN}", path)
+        visit(server.port, f"site.{DOMAIN}", "/", "POST")
 
         def records():
             return parse_records(b"".join(read_objects(client, "logs", "log/").values()))
 
-        wait_until(lambda: len(records()) == 2, "both records")
+        wait_until(lambda: len(records()) == 3, "all records")
         assert sorted((r.operation, r.key, r.error, r.size, r.host) for r in records()) == [
             ("WEBSITE.GET.OBJECT", "index.html", "-", "5", f"site.{DOMAIN}"),
             ("WEBSITE.GET.OBJECT", "missing", "NoSuchKey", "-", f"site.{DOMAIN}"),
+            ("WEBSITE.POST.OBJECT", "-", "MethodNotAllowed", "-", f"site.{DOMAIN}"),
         ]
 
 

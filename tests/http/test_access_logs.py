@@ -12,12 +12,15 @@ from urllib.parse import quote
 import anyio
 import pytest
 
+from objstore.api.minio import app as minio_app
 from objstore.model.instant import MS_PER_DAY
 from objstore.server.node import open_node
 from objstore.service import access_log
 from objstore.testing.raw_client import RawCall
 from objstore.testing.rehearsal.due_actions import run_due_actions
 from tests.http.conftest import HOST, Clock, Web, settings_for
+from tests.kit.clients.actor import S3, Actor, allow, policy
+from tests.kit.clients.minio_admin import SECRET, Admin, cheap_key
 from tests.kit.clients.reports import parse_records
 
 PARTITIONED = "<TargetObjectKeyFormat><PartitionedPrefix><PartitionDateSource>{}</PartitionDateSource></PartitionedPrefix></TargetObjectKeyFormat>"  # noqa: E501 - one document
@@ -163,6 +166,103 @@ def test_a_user_needs_write_permission_or_a_grant_to_the_service(run):
         await web.ask("DELETE", "/logs", (("policy", ""),))
         await eve.ask("GET", "/box")
         await until_error(web, "logging.s3.amazonaws.com")
+
+    run(story)
+
+
+async def enable_as(actor):
+    inner = "<TargetBucket>logs</TargetBucket><TargetPrefix>p/</TargetPrefix>"
+    body = f"<BucketLoggingStatus><LoggingEnabled>{inner}</LoggingEnabled></BucketLoggingStatus>"
+    return await actor.s3("PUT", "/box", [("logging", "")], body=body.encode())
+
+
+async def expect_delivery(web, key):
+    await web.ask("GET", f"/box/{key}")
+    assert key in [record.key for record in await records(web)]
+
+
+async def expect_denial(web, author):
+    delivered = await keys(web)
+    await web.ask("GET", "/box/held")
+    await until_error(web, f"{author}, who saved the configuration, may not write there")
+    assert await keys(web) == delivered
+
+
+def test_delivery_follows_the_permissions_of_the_user_that_configured_it(run):
+    async def story(web):
+        root = Actor(web)
+        eve = await root.user("eve", allow("s3:*"))
+        assert (await enable_as(await eve.session())).status == 200
+        await root.do("iam/UpdateUser", UserName="eve", NewUserName="eva")
+        await root.do("iam/CreateAccessKey", UserName="eva")
+        await root.do("iam/DeleteAccessKey", UserName="eva", AccessKeyId=eve.keys[0])
+        await expect_delivery(web, "renamed")
+        own = {"UserName": "eva", "PolicyName": "own"}
+        await root.do("iam/DeleteUserPolicy", **own)
+        await expect_denial(web, "eve")
+        await root.do("iam/PutUserPolicy", **own, PolicyDocument=policy(allow("s3:*")))
+        await expect_delivery(web, "permitted")
+        (key,) = (await root.do("iam/ListAccessKeys", UserName="eva"))["AccessKeyMetadata"]
+        await root.do("iam/DeleteAccessKey", UserName="eva", AccessKeyId=key["AccessKeyId"])
+        await expect_denial(web, "eve")
+        await root.do("iam/DeleteUserPolicy", **own)
+        await root.do("iam/DeleteUser", UserName="eva")
+        await root.user("eve", allow("s3:*"))
+        await expect_denial(web, "eve")
+        await set_policy(web, "logs", "Allow", SERVICE)
+        await expect_delivery(web, "granted")
+        assert counted(web, "dropped") == 0
+
+    run(story)
+
+
+def test_delivery_outlives_a_session_but_not_its_role(run):
+    async def story(web):
+        root = Actor(web)
+        role = await root.role("admin", allow("s3:*"))
+        eve = await root.user("eve", allow("sts:*", "*"))
+        narrow = await eve.session(RoleArn=role, Policy=policy(allow("s3:*", f"{S3}box")))
+        assert (await enable_as(narrow)).code == "AccessDenied"
+        assert (await enable_as(await eve.session(RoleArn=role))).status == 200
+        web.clock.at += MS_PER_DAY
+        await expect_delivery(web, "expired")
+        await root.do("iam/DeleteRolePolicy", RoleName="admin", PolicyName="own")
+        await root.do("iam/DeleteRole", RoleName="admin")
+        await expect_denial(web, "admin/job")
+        await enable(web)
+        await expect_delivery(web, "saved-again")
+
+    run(story)
+
+
+def test_delivery_ends_with_the_service_account_that_configured_it(run, monkeypatch):
+    monkeypatch.setattr(minio_app, "derive_key", cheap_key)
+
+    async def story(web):
+        await Admin(web).service_account("robot-key")
+        assert (await enable_as(Actor(web, ("robot-key", SECRET)))).status == 200
+        await expect_delivery(web, "k")
+        await Admin(web)("delete-service-account", accessKey="robot-key")
+        await expect_denial(web, "root")
+
+    run(story)
+
+
+def test_records_show_whether_an_acl_was_required(run):
+    async def story(web):
+        await enable(web)
+        rule = "<Rule><ObjectOwnership>ObjectWriter</ObjectOwnership></Rule>"
+        await send(web, "ownershipControls", f"<OwnershipControls>{rule}</OwnershipControls>")
+        await web.ask("DELETE", "/box", (("publicAccessBlock", ""),))
+        for key in ("public-read", "bucket-owner-full-control"):
+            await web.ask("PUT", f"/box/{key}", (), (("x-amz-acl", key),), b"x")
+            await web.ask("GET", f"/box/{key}")
+            await web.as_user("ann-key", "ann-secret-0123").ask("HEAD", f"/box/{key}")
+        found = [(r.operation, r.key, r.status, r.acl_required) for r in await records(web)]
+        assert sorted(row for row in found if row[3] != "-") == [
+            ("REST.HEAD.OBJECT", "public-read", "200", "Yes"),
+            ("REST.PUT.OBJECT", "public-read", "200", "Yes"),
+        ]
 
     run(story)
 

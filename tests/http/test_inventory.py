@@ -21,6 +21,7 @@ from objstore.s3.merge import merge_headers
 from objstore.service import inventory, inventory_rows
 from objstore.service.delivery import Delivery
 from tests.http.test_access_logs import keys, send, set_policy, until, user_with
+from tests.kit.clients.actor import Actor
 from tests.kit.clients.reports import csv_rows
 
 BUCKETS = ("box", "logs")
@@ -351,6 +352,20 @@ def test_a_destination_must_be_writable_by_the_caller_or_granted_to_the_service(
         await ann.ask("DELETE", "/anns", (("policy", ""),))
         await run_now(eve)
         assert "Allow s3:PutObject to the service s3.amazonaws.com" in (await settled(web))["error"]
+
+    run(story, buckets=BUCKETS)
+
+
+def test_reports_stop_when_their_author_loses_the_destination(run):
+    async def story(web):
+        await configure(await user_with(web, ("s3:*", "*")))
+        await report(web)
+        await Actor(web).do("iam/DeleteUserPolicy", UserName="eve", PolicyName="p")
+        await run_now(web)
+        assert "eve, who saved the configuration" in (await settled(web))["error"]
+        await configure(web)
+        await job_of(web).work()
+        await report(web)
 
     run(story, buckets=BUCKETS)
 

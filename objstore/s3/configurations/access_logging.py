@@ -10,6 +10,7 @@ from objstore.model.errors import MalformedXml, NotImplementedByStore
 from objstore.model.instant import Instant
 from objstore.model.objects import BucketRecord
 from objstore.model.versioned import RecordCodec
+from objstore.policy.author import Author
 from objstore.s3.arguments import invalid_argument
 from objstore.s3.configurations.kind import ConfigurationKind
 from objstore.s3.dates import iso_date
@@ -31,8 +32,8 @@ class AccessLogging(Struct, frozen=True, array_like=True):
     """`SimplePrefix`, `PartitionedPrefix`, or empty if the client named none."""
     date_source: str = ""
     """`EventTime`, `DeliveryTime`, or empty."""
-    is_delegated: bool = False
-    """The caller that saved the configuration had permission to write to the target."""
+    author: Author | None = None
+    """The caller that saved the configuration, if it had permission to write to the target."""
 
     def object_key(self, source: BucketRecord, at: Instant, unique: str) -> str:
         """Return the key of a log object."""

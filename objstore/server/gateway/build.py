@@ -49,7 +49,6 @@ from objstore.service.change_feed import ChangeFeed
 from objstore.service.gated_catalog import gated_catalog
 from objstore.service.iam.denials import DenialLog
 from objstore.service.iam.directory import Directory
-from objstore.service.iam.principals import PrincipalIds
 from objstore.service.iam.sealing import Sealer
 from objstore.service.iam.sessions import Sessions
 from objstore.service.iam.share_counters import ShareCounters
@@ -170,7 +169,7 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
         data=parts.data,
         ids=parts.ids,
         hash_pool=hash_pool,
-        principals=PrincipalIds(directory),
+        directory=directory,
         control=parts.control,
         keys=keys,
         metrics=parts.metrics,

@@ -30,7 +30,9 @@ from objstore.service.change_feed import ChangeFeed
 from objstore.service.configurations import ConfigurationService
 from objstore.service.copying import CopyService, CopySources
 from objstore.service.cors import CorsService
+from objstore.service.delivery import DeliveryAuthorizer
 from objstore.service.encryption import DataKeys
+from objstore.service.iam.directory import Directory
 from objstore.service.iam.principals import PrincipalIds
 from objstore.service.ingest import Ingest
 from objstore.service.inventory import InventoryService
@@ -68,14 +70,14 @@ class Services:
         data: DataStore,
         ids: Ids,
         hash_pool: Executor,
-        principals: PrincipalIds,
+        directory: Directory,
         control: ControlStore,
         keys: KeyService,
         metrics: Metrics,
         targets: TargetRegistry,
         clock: Clock,
     ) -> None:
-        self.targets = targets
+        self.targets, self.hash_pool = targets, hash_pool
         ingest = Ingest(
             data,
             inline_bytes_max=settings.storage.inline_bytes_max,
@@ -105,13 +107,14 @@ class Services:
             registry, catalog, self.configurations, targets
         )
         self._merges = MergeService(catalog, ingest, ids, data_keys, hash_pool)
-        self.access_logs = AccessLogTargets(registry, control, self.configurations)
-        self.inventories, self.hash_pool = InventoryService(registry, control), hash_pool
+        self.deliveries = deliveries = DeliveryAuthorizer(directory)
+        self.access_logs = AccessLogTargets(registry, control, self.configurations, deliveries)
+        self.inventories = InventoryService(registry, control, deliveries)
         self._all: tuple[object, ...] = (
             self.inventories,
             self._merges,
             self.buckets,
-            BucketAccessService(registry, principals),
+            BucketAccessService(registry, PrincipalIds(directory)),
             ObjectService(catalog, ingest, reader, ids, data_keys),
             CopyService(catalog, ingest, sources, ids, data_keys),
             self.uploads,

@@ -20,7 +20,7 @@ def services():
         "data",
         "ids",
         "hash_pool",
-        "principals",
+        "directory",
         "control",
         "keys",
         "targets",
