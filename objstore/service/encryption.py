@@ -89,7 +89,7 @@ class DataKeys:
         self, bucket: BucketRecord, request: EncryptionRequest | None
     ) -> DataKey | None:
         """Return the key of a new object or upload."""
-        has_default = bucket.has_configuration(ENCRYPTION.subresource)
+        has_default = bucket.configurations and bucket.has_configuration(ENCRYPTION.subresource)
         if not (request or has_default or self._keys.settings.auto_encryption):
             return None
         chosen = await self.choose(bucket, request)

@@ -135,7 +135,8 @@ class ObjectLockService:
 
         # The frequent operations get no further coroutine unless the request or the bucket may involve a lock.
         def put_object(call: Call, request: PutObjectInput) -> Awaitable[Any]:
-            if request.new.lock is None and not has_object_lock(call.bucket):
+            bucket = call.bucket
+            if request.new.lock is None and not (bucket.configurations and has_object_lock(bucket)):
                 return put(call, request)
             return checked_put(call, request)
 
