@@ -7,7 +7,7 @@ content is not written again, and every commit is conditional. That also makes t
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
@@ -29,7 +29,7 @@ from objstore.model.errors import (
     PreconditionFailed,
     Unavailable,
 )
-from objstore.model.instant import Clock, Instant
+from objstore.model.instant import Clock
 from objstore.model.objects import BucketRecord
 from objstore.observability.metrics import Gauge
 from objstore.s3.errors import error_code
@@ -76,7 +76,6 @@ class RestoreParts:
     windows: RestoreWindows
     writer: RestoreWriter
     clock: Clock
-    trusted_now: Callable[[], Instant]
 
 
 class RestoreJob(Job):
@@ -180,7 +179,7 @@ class RestoreJob(Job):
         scan = HistoryScan(parts.catalog, bucket, run.prefix, run.at, run.started)
         while True:
             page, is_last = await scan.page(progress.position)
-            await self._require_coverage(run)
+            await self._require_coverage(run, bucket)
             for batch in _batches(page):
                 await self._restore(restorer, batch)
                 if batch[-1] is not page[-1] and parts.clock.monotonic_s() > deadline_s:
@@ -201,15 +200,9 @@ class RestoreJob(Job):
             raise _Ended(RestoreState.FAILED, cause) from error
         return found
 
-    async def _require_coverage(self, run: RestoreRun) -> None:
+    async def _require_coverage(self, run: RestoreRun, bucket: BucketRecord) -> None:
         """Call this after reading a page: a version that expired before the read would look like a key that did not exist."""
-        if not run.is_exact:
-            return
-        parts = self._parts
-        bucket = await parts.registry.find(run.bucket)
-        window = None if bucket is None else await parts.windows.read(bucket)
-        now = max(parts.clock.now(), parts.trusted_now())
-        if window is None or run.at < window.earliest(now):
+        if run.is_exact and not await self._parts.windows.is_complete(bucket, run.at):
             raise _Ended(RestoreState.FAILED, _UNCOVERED)
 
     async def _restore(self, restorer: KeyRestorer, batch: Sequence[KeyHistory]) -> None:
@@ -223,6 +216,7 @@ class RestoreJob(Job):
             outcome = outcomes.get(history.key)
             if not _is_interruption(outcome):
                 self._record(restorer.run, history.key, outcome)
+                restorer.run.progress.has_unknown_history |= history.is_damaged
             elif not is_final:
                 break
         if isinstance(interruption, BaseException):

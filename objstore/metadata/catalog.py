@@ -128,8 +128,12 @@ class Catalog(Protocol):
         delimiter: bytes,
         after: tuple[bytes, VersionId | None],
         limit: int,
+        with_arrivals: bool = False,
     ) -> VersionsPage:
-        """Return versions and delete markers, keys ascending, newest first (s3 rule 5.4)."""
+        """Return versions and delete markers, keys ascending, newest first (s3 rule 5.4).
+
+        `with_arrivals` replaces each size by the time since which this store has had the version, or -1 for a damaged record.
+        """
         ...
 
     async def list_uploads(

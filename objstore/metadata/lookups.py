@@ -255,13 +255,15 @@ class SqlCatalog:
         delimiter: bytes,
         after: tuple[bytes, VersionId | None],
         limit: int,
+        with_arrivals: bool = False,
     ) -> VersionsPage:
         """See `Catalog`. A marker whose version is gone goes on at the newest version of its key: nothing is missed."""
 
         async def read(
             partitions: Sequence[PartitionId], after: tuple[bytes, VersionId | None], limit: int
         ) -> VersionsPage:
-            cursor = self._cursor(bucket, partitions, CatalogReader.scan_versions)
+            scan = CatalogReader.scan_arrivals if with_arrivals else CatalogReader.scan_versions
+            cursor = self._cursor(bucket, partitions, scan)
             start = self._start_of_versions(bucket, partitions, prefix, delimiter, after)
             page = await _page(walk(cursor, start, prefix=prefix, delimiter=delimiter, limit=limit))
             next_marker = None

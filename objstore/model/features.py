@@ -66,7 +66,9 @@ OBJECT_LOCK: Final = Feature(
 )
 
 POINT_IN_TIME_RESTORE: Final = Feature(
-    "point-in-time restore", 2, ("?restore-window", "Conditions.if_sequence")
+    "point-in-time restore",
+    2,
+    ("?restore-window", "Conditions.if_sequence", "ObjectVersion.arrived"),
 )
 
 LIFECYCLE: Final = Feature(

@@ -226,6 +226,8 @@ class ObjectVersion(msgspec.Struct, frozen=True, array_like=True):
     lock: ObjectLock | None = None
     encryption: Encryption | None = None
     origin: Origin | None = None
+    arrived: Instant | None = None
+    """When this store received it, if `last_modified` follows the clock of another store."""
 
 
 class Part(msgspec.Struct, frozen=True, array_like=True):

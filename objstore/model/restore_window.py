@@ -15,6 +15,7 @@ from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.names import ObjectKey, VersionId
 
 __all__ = [
+    "NEVER",
     "RESERVED",
     "RETIRED",
     "TOTALS_KEY",
@@ -31,6 +32,8 @@ RESERVED: Final = b"\xff"
 RETIRED: Final = RESERVED + b"\x01"
 TOTALS_KEY: Final = ObjectKey(RESERVED + b"\x00")
 """The key of the row that counts the retired versions of one bucket partition."""
+NEVER: Final = Instant(2**62)
+"""The date of the totals row of a partition that has no window."""
 WINDOW_S_MAX: Final = 365 * 24 * 3600
 
 

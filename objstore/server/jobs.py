@@ -94,7 +94,7 @@ def node_jobs(
         *_lifecycle_jobs(backend, path, LifecycleContext(ids, clock, trusted_now)),
         _change_log_job(backend, path, trusted_now),
         RewrapJob(control, registry, path.gateway.catalog, path.gateway.keys, ids, clock),
-        *restore_jobs(path, trusted_now),
+        *restore_jobs(path),
         inventory_job(path.gateway),
         BucketRecovery(control, registry, clock),
         UsageSampler(control, registry, catalog, clock),

@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 from objstore.jobs.job import Job
 from objstore.jobs.restore import RestoreJob, RestoreParts, RestoreWindowGauges
-from objstore.model.instant import Instant
 from objstore.server.request_path import RequestPath
 from objstore.service.restore.window import RestoreWindows
 
@@ -20,7 +17,7 @@ def restore_windows(path: RequestPath) -> RestoreWindows:
     )
 
 
-def restore_jobs(path: RequestPath, trusted_now: Callable[[], Instant]) -> list[Job]:
+def restore_jobs(path: RequestPath) -> list[Job]:
     gateway, clock = path.gateway, path.parts.clock
     parts = RestoreParts(
         control=path.parts.control,
@@ -31,6 +28,5 @@ def restore_jobs(path: RequestPath, trusted_now: Callable[[], Instant]) -> list[
         windows=restore_windows(path),
         writer=gateway.services.restore_writer(clock),
         clock=clock,
-        trusted_now=trusted_now,
     )
     return [RestoreJob(parts), RestoreWindowGauges(parts)]

@@ -93,52 +93,6 @@ def test_versioned_bucket_with_dry_run_repetition_and_undo(play):
     play(story)
 
 
-@pytest.mark.parametrize("seed", range(int(os.environ.get("OBJSTORE_RESTORE_HISTORIES", "4"))))
-def test_random_histories_match_snapshots(play, monkeypatch, seed):
-    """The reference model is a snapshot of the bucket, taken through S3 after each step."""
-    random = Random(seed)
-    monkeypatch.setattr(history, "PAGE_ROWS", random.choice([1, 2, 7]))
-    monkeypatch.setattr(restore_job, "STEP_S", random.choice([-1, 1]))
-    keys = ["a", "a/1", "a/2", "b", "b/1"]
-
-    async def change(client, step):
-        key, roll = random.choice(keys), random.random()
-        body = str(random.randrange(4)).encode() * random.choice([0, 1, 1, 1, 150_000])
-        if roll < 0.4:
-            await client.ok("PUT", key, body)
-        elif roll < 0.5:
-            await client.upload(key, [body])
-        elif roll < 0.7:
-            await client.ok("DELETE", key)
-        elif roll < 0.9 and (versions := await client.versions()):
-            key, version_id = random.choice(versions)
-            await client.ok("DELETE", key, versionId=version_id)
-        elif seed % 2 and step > 10:
-            await client.versioning(random.choice(["Enabled", "Enabled", "Suspended"]))
-
-    async def story(client):
-        await client.window(HOUR_S)
-        snapshots = [(client.mark(), {})]
-        for step in range(70):
-            if step % 7 == 6:
-                (at, then), prefix = random.choice(snapshots), random.choice(["", "", "a", "b/"])
-                assert not counts(await client.restore(at, prefix=prefix)).keys() & {
-                    "failed",
-                    "skipped",
-                }
-                kept = {k: v for k, v in snapshots[-1][1].items() if not k.startswith(prefix)}
-                restored = {k: v for k, v in then.items() if k.startswith(prefix)}
-                assert await client.contents() == kept | restored
-            else:
-                await change(client, step)
-            snapshots.append((client.mark(), await client.contents()))
-        await client.advance(HOUR_S + 1)
-        assert (await client.window())["versions"] == 0
-        assert await client.contents() == snapshots[-1][1]
-
-    play(story)
-
-
 def test_a_copy_keeps_attributes_checksums_parts_and_encryption(play):
     secret = os.urandom(32)
     customer = {
@@ -317,7 +271,7 @@ def test_a_restore_ends_early(play, before, monkeypatch, cause):
                 await client.api("DELETE", f"restores/{run['id']}")
             elif cause == "window":
                 assert "uses the window" in str(await client.window(0))
-                client.web.clock.at += 2 * HOUR_S * 1000
+                await client.advance(2 * HOUR_S)
             else:
                 await set_policy(client, ("Deny", "s3:ListBucketVersions", ""), principal="*")
                 denied.set()

@@ -15,6 +15,7 @@ from objstore.jobs import rewrap
 from objstore.jobs.job import JobState
 from objstore.jobs.rebalance import Rebalancer
 from objstore.metadata.state_machine import lifecycle_walk, retired
+from objstore.model.restore_window import TOTALS_KEY
 from objstore.testing.own_client import OwnClient
 from objstore.testing.raw_client import RawCall
 from tests.http.conftest import Clock
@@ -108,7 +109,8 @@ def test_retired_data_is_released(store, monkeypatch, end):
         assert not shard_files(directories[:1])
 
     play(story)
-    assert not catalog_rows(directories[0])
+    keys = [row.values["key"] for row in catalog_rows(directories[0])]
+    assert keys == [TOTALS_KEY] * (end in {"time", "shorter"})
 
 
 def test_a_bucket_waits_for_a_large_window_to_empty(store, monkeypatch):

@@ -61,7 +61,9 @@ class Site:
     def history(self, key):
         """Return the versions, newest first, without what is local to a site."""
         return [
-            replace(v, sequence=0, origin=Origin(stamps=(v.origin or NO_ORIGIN).stamps))
+            replace(
+                v, sequence=0, arrived=None, origin=Origin(stamps=(v.origin or NO_ORIGIN).stamps)
+            )
             for v in map(version_of, self.rows(key))
         ]
 

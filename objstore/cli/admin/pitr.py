@@ -184,7 +184,7 @@ def _report(run: Mapping[str, Any]) -> Iterator[str]:
     if run["customer_encrypted"]:
         yield f"SSE-C: {counted(run['customer_encrypted'], 'object')} can be read only with the earlier key."
     if not run["exact"]:
-        yield "No restore window covers this time, so permanently deleted versions were not considered."
+        yield "The result is not exact: versions that are permanently deleted or damaged were not considered."
     if run["dry_run"]:
         yield "This dry run changed nothing."
     elif run["restored"] or run["deleted"]:

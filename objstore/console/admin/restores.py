@@ -81,7 +81,7 @@ class Restore(msgspec.Struct, frozen=True, kw_only=True):
     at: str
     dry_run: bool
     exact: bool
-    """False if the restore uses only the versions that have not been deleted."""
+    """False if the restore uses only the versions that have not been deleted, or has met a damaged record."""
     requester: str
     state: RestoreState
     error: str
@@ -315,7 +315,7 @@ class RestoreViews:
         return await self._status(bucket, window, principal.now)
 
     async def _require_no_restore(self, bucket: BucketRecord) -> None:
-        """The coordinator may see a shorter window late, and would take a released version for a key that did not exist."""
+        """A shorter window could make a running restore fail halfway."""
         for run, _ in await self._records.running():
             if run.bucket_id == bucket.bucket_id and run.is_exact and run.ended is None:
                 message = f"Restore {run.id} uses the window. Wait for it or cancel it, then shorten the window."
@@ -368,7 +368,7 @@ def _shown(run: RestoreRun) -> Restore:
         prefix=run.prefix.decode(),
         at=_time_text(run.at),
         dry_run=run.is_dry_run,
-        exact=run.is_exact,
+        exact=run.is_exact and not done.has_unknown_history,
         requester=run.requester.arn,
         state=run.state,
         error=run.error,

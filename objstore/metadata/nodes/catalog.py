@@ -177,9 +177,11 @@ class ClusterCatalog:
         delimiter: bytes,
         after: tuple[bytes, VersionId | None],
         limit: int,
+        with_arrivals: bool = False,
     ) -> VersionsPage:
         """See `Catalog`."""
         shape = {"prefix": prefix, "delimiter": delimiter, "after": after, "limit": limit}
+        shape["with_arrivals"] = with_arrivals
         return await self._list("list_versions", _VERSIONS, VERSION_PAGES, bucket, shape)
 
     async def list_uploads(

@@ -190,12 +190,18 @@ class ReplicatedCatalog:
         delimiter: bytes,
         after: tuple[bytes, VersionId | None],
         limit: int,
+        with_arrivals: bool = False,
     ) -> VersionsPage:
         """See `Catalog`."""
         return await self._look_through(
             bucket,
             lambda: self._reads.list_versions(
-                bucket, prefix=prefix, delimiter=delimiter, after=after, limit=limit
+                bucket,
+                prefix=prefix,
+                delimiter=delimiter,
+                after=after,
+                limit=limit,
+                with_arrivals=with_arrivals,
             ),
         )
 

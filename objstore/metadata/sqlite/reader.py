@@ -193,19 +193,31 @@ class CatalogReader:
         return self._execute(sql.list_current(len(shards)), terms).fetchall()
 
     def scan_versions(
-        self, shards: Sequence[int], start: Position, upper: bytes, limit: int
+        self,
+        shards: Sequence[int],
+        start: Position,
+        upper: bytes,
+        limit: int,
+        columns: str = sql.VERSION_COLUMNS,
     ) -> list[Row]:
         """Return rows of all versions, newest first within a key; the last column is the sequence."""
         key = start.key
         rows: list[Row] = []
         if start.sub is not None:
             inside = (key, start.sub, upper, limit, *shards)
-            rows = self._execute(sql.list_versions_of_key(len(shards)), inside).fetchall()
+            rows = self._execute(sql.list_versions_of_key(len(shards), columns), inside).fetchall()
             key += b"\x00"
         if len(rows) < limit:
             rest = (key, None, upper, limit - len(rows), *shards)
-            rows += self._execute(sql.list_versions(len(shards)), rest).fetchall()
+            rows += self._execute(sql.list_versions(len(shards), columns), rest).fetchall()
         return rows
+
+    def scan_arrivals(
+        self, shards: Sequence[int], start: Position, upper: bytes, limit: int
+    ) -> list[Row]:
+        """Return the rows of `scan_versions`, with the time of arrival in place of the size."""
+        rows = self.scan_versions(shards, start, upper, limit, sql.RECORD_COLUMNS)
+        return [(*row[:3], _arrival(row[3]), *row[4:]) for row in rows]
 
     def scan_uploads(
         self, shards: Sequence[int], start: Position, upper: bytes, limit: int
@@ -335,6 +347,14 @@ def _version(key: bytes, row: tuple[Any, ...]) -> ObjectVersion:
     if inline_id is None:
         return version
     return msgspec.structs.replace(version, body=_inline(digest, data))
+
+
+def _arrival(record: bytes) -> int:
+    try:
+        version = VERSION_CODEC.decode(record)
+    except CorruptRecord:
+        return -1
+    return version.arrived or version.last_modified
 
 
 def _inline(digest: bytes | None, data: bytes | None) -> InlineBody:

@@ -243,7 +243,8 @@ SHARDS_AT_ONCE: Final = 32
 _LIST: Final = (
     "key, last_modified, etag, size, storage_class, checksum_algorithm, checksum_type, owner"
 )
-_LIST_VERSION: Final = f"{_LIST}, version_id, is_delete_marker, sequence"
+VERSION_COLUMNS: Final = f"{_LIST}, version_id, is_delete_marker, sequence"
+RECORD_COLUMNS: Final = VERSION_COLUMNS.replace("size", "record")
 
 
 def _merged(shards: int, columns: str, tables: str, where: str, order: str) -> str:
@@ -261,15 +262,15 @@ def list_current(shards: int) -> str:
 
 
 @cache
-def list_versions(shards: int) -> str:
+def list_versions(shards: int, columns: str = VERSION_COLUMNS) -> str:
     where = "key>=?1 AND key<?3"
-    return _merged(shards, _LIST_VERSION, "objects versions", where, "key, sequence DESC")
+    return _merged(shards, columns, "objects versions", where, "key, sequence DESC")
 
 
 @cache
-def list_versions_of_key(shards: int) -> str:
+def list_versions_of_key(shards: int, columns: str = VERSION_COLUMNS) -> str:
     where = "key=?1 AND sequence<?2"
-    return _merged(shards, _LIST_VERSION, "objects versions", where, "sequence DESC")
+    return _merged(shards, columns, "objects versions", where, "sequence DESC")
 
 
 @cache

@@ -20,7 +20,7 @@ from objstore.metadata.state_machine.commands import (
     UnfenceShard,
 )
 from objstore.metadata.state_machine.object_lock import has_object_lock
-from objstore.metadata.state_machine.retired import release_all
+from objstore.metadata.state_machine.retired import drop_totals, release_all
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
 from objstore.model.errors import (
     BucketNotEmpty,
@@ -88,6 +88,7 @@ def drop_shard(state: CatalogState, command: DropShard) -> Done:
     if shard is not None:
         if shard.is_open:
             raise OperationAborted("the shard is not closed")
+        drop_totals(state, shard)
         state.drop_shard(shard)
     return DONE
 
@@ -134,6 +135,7 @@ def drop_fenced_shard(state: CatalogState, command: DropFencedShard) -> Done:
         raise OperationAborted
     if shard.usage.uploads:
         state.remove_uploads(shard, command.at)
+    drop_totals(state, shard)
     state.drop_shard(shard)
     return DONE
 

@@ -197,7 +197,10 @@ def _insert(
         _forget(state, shard, replaced, lost, command.at)
     inline = body.data if type(body) is InlineBody else b""
     final = replace(
-        version, sequence=_sequence(state, newer, older), body=EMPTY_INLINE if inline else body
+        version,
+        sequence=_sequence(state, newer, older),
+        body=EMPTY_INLINE if inline else body,
+        arrived=command.at,
     )
     row = version_row(final, state.add_inline(inline) if inline else None)
     _add(state, shard, row, is_latest=newer is None)

@@ -44,7 +44,7 @@ from objstore.metadata.state_machine.records import (
     version_of,
     version_row,
 )
-from objstore.metadata.state_machine.retired import retire
+from objstore.metadata.state_machine.retired import arrival_after, retire
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
 from objstore.model.changes import Cause
 from objstore.model.errors import (
@@ -185,6 +185,7 @@ def install(
         last_modified=last_modified,
         sequence=sequence,
         body=EMPTY_INLINE if inline else body,
+        arrived=None if last_modified == at else arrival_after(latest, at),
     )
     if current is not None and current is not replaced:
         state.put_noncurrent(shard, current)
@@ -247,6 +248,7 @@ def _leave_marker(
         last_modified=_after(latest, command.at),
         sequence=state.next_sequence(),
         is_delete_marker=True,
+        arrived=arrival_after(latest, command.at),
     )
     if current is not None:
         state.remove_current(shard, key)

@@ -2,23 +2,27 @@
 
 A retired row keeps its inline bytes, its extent and its parts, and remains their only owner. It has an entry in the due index,
 so the lifecycle job releases it when the window has passed in trusted time. Retired rows do not count as usage.
+
+The totals row also has the time since which the partition has kept every removed version. A restore relies on that time, because
+it changes in the same command that releases a version.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from objstore.metadata.state_machine.records import DueEntry, VersionRow, version_of, version_row
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
 from objstore.model.bucket_settings import BucketSettings
-from objstore.model.errors import BucketNotEmpty
+from objstore.model.errors import BucketNotEmpty, CorruptRecord
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.names import NULL_VERSION, CanonicalId, DataId, ObjectKey, VersionId
 from objstore.model.objects import ExtentBody, ObjectVersion, PartsBody
 from objstore.model.restore_window import (
+    NEVER,
     RETIRED,
     TOTALS_KEY,
     parse_retired_id,
@@ -28,7 +32,10 @@ from objstore.model.restore_window import (
 )
 
 __all__ = [
+    "arrival_after",
+    "drop_totals",
     "expire_retired",
+    "follow_window",
     "release_all",
     "retire",
     "retired_owner",
@@ -45,15 +52,53 @@ _RELEASED_AT_ONCE: Final = 1000
 _BEFORE_ALL: Final = -(2**62)
 
 
+class _Totals(NamedTuple):
+    versions: int = 0
+    size_bytes: int = 0
+    complete_since: Instant = NEVER
+
+
+def arrival_after(latest: VersionRow | None, at: Instant) -> Instant | None:
+    """Return the arrival of a local write whose date has to follow that of a merged version from the future, or else None."""
+    if latest is None or latest.last_modified < at:
+        return None
+    try:
+        arrived = version_of(latest).arrived
+    except CorruptRecord:  # A damaged version must not prevent its replacement.
+        return None
+    return None if arrived is None else Instant(max(at, arrived + 1))
+
+
+def follow_window(
+    state: CatalogState, shard: BucketPartition, before: BucketSettings | None, at: Instant
+) -> None:
+    """Update the time since which the partition is complete, after a change of its settings."""
+    window = None if shard.settings is None else shard.settings.restore_window
+    if window is None and not window_ms(before):
+        return
+    totals = _totals(state, shard)
+    since = NEVER
+    if window is not None:
+        since = max(window.since, totals.complete_since if window_ms(before) else at)
+    _save_totals(state, shard, totals._replace(complete_since=since))
+
+
+def drop_totals(state: CatalogState, shard: BucketPartition) -> None:
+    """Remove the totals row of a bucket partition that is being dropped."""
+    if window_ms(shard.settings):
+        _save_totals(state, shard, _Totals())
+
+
 def retire(state: CatalogState, shard: BucketPartition, row: VersionRow, at: Instant) -> bool:
     """Keep a version that is being removed. Return False if the bucket has no window."""
     if not window_ms(shard.settings):
         return False
+    version = version_of(row)
     # A successor is at least 1 millisecond newer. An earlier time would leave a gap in which the key seems deleted.
-    retired_at = Instant(max(at, row.last_modified + 1))
+    retired_at = Instant(max(at, (version.arrived or row.last_modified) + 1))
     sequence = state.next_sequence()
     version = replace(
-        version_of(row),
+        version,
         key=ObjectKey(RETIRED + row.key),
         version_id=retired_id(retired_at, sequence, row.version_id),
         sequence=sequence,
@@ -61,7 +106,8 @@ def retire(state: CatalogState, shard: BucketPartition, row: VersionRow, at: Ins
     retired = version_row(version, row.inline_id)
     state.put_noncurrent(shard, retired)
     schedule_retired(state, shard, retired)
-    _add_to_totals(state, shard, 1, row.size)
+    count, size, since = _totals(state, shard)
+    _save_totals(state, shard, _Totals(count + 1, size + row.size, since))
     return True
 
 
@@ -87,7 +133,7 @@ def expire_retired(
 
 def release_all(state: CatalogState, shard: BucketPartition, at: Instant) -> None:
     """Prepare the deletion of an otherwise empty bucket partition. Raises `BucketNotEmpty` before any write."""
-    count = 0 if shard.settings is None else _totals(state, shard)[0]
+    count = 0 if shard.settings is None else _totals(state, shard).versions
     if not count:
         return
     if window_ms(shard.settings) or count > _RELEASED_AT_ONCE:
@@ -154,22 +200,26 @@ def _release(
         state.add_garbage(version.body.extent, at)
     elif type(version.body) is PartsBody:
         state.remove_parts(shard, version.body.upload_id, numbers=None, since=at)
-    _add_to_totals(state, shard, -1, -row.size)
+    count, size, since = _totals(state, shard)
+    since = max(since, parse_retired_id(row.version_id)[0])
+    _save_totals(state, shard, _Totals(count - 1, size - row.size, since))
 
 
-def _totals(state: CatalogState, shard: BucketPartition) -> tuple[int, int]:
+def _totals(state: CatalogState, shard: BucketPartition) -> _Totals:
     row = state.noncurrent(shard, TOTALS_KEY, NULL_VERSION)
-    return (0, 0) if row is None else parse_totals(row.etag)
+    if row is None:
+        return _Totals()
+    return _Totals(*parse_totals(row.etag), Instant(row.last_modified))
 
 
-def _add_to_totals(state: CatalogState, shard: BucketPartition, count: int, size: int) -> None:
+def _save_totals(state: CatalogState, shard: BucketPartition, totals: _Totals) -> None:
     """The totals are stored as a delete marker, so that a version listing returns those of every partition."""
-    old_count, old_size = _totals(state, shard)
-    etag = totals_text(old_count + count, old_size + size)
+    count, size, since = totals
+    etag = totals_text(count, size)
     marker = ObjectVersion(
-        TOTALS_KEY, NULL_VERSION, Instant(0), CanonicalId(""), is_delete_marker=True, etag=etag
+        TOTALS_KEY, NULL_VERSION, since, CanonicalId(""), is_delete_marker=True, etag=etag
     )
-    if old_count + count:
-        state.put_noncurrent(shard, version_row(marker, None))
-    else:
+    if totals == _Totals():
         state.remove_noncurrent(shard, version_row(marker, None))
+    else:
+        state.put_noncurrent(shard, version_row(marker, None))

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from objstore.metadata.state_machine.changes import follow_settings
 from objstore.metadata.state_machine.commands import ApplySettings, Done
+from objstore.metadata.state_machine.retired import follow_window
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
 from objstore.model.errors import OperationAborted
 from objstore.model.objects import Versioning
@@ -29,6 +30,7 @@ def apply_settings(state: CatalogState, shard: BucketPartition, command: ApplySe
     shard.settings = new
     state.save_settings(shard)
     follow_settings(state, shard, new)
+    follow_window(state, shard, old, command.at)
     if new.lock is not None and shard.versioning is not Versioning.ENABLED:
         shard.versioning = Versioning.ENABLED
         state.save_shard(shard)

@@ -1,7 +1,8 @@
 """The history of keys, read from version listings: what each key held at two points in time, and what it holds now.
 
-A version exists from its last-modified time until it is retired. The state of a key at some time is the newest version that
-existed then. Memory does not grow with the number of versions of a key.
+A version exists from its arrival until it is retired. A local write arrives at its last-modified time, and an imported or
+replicated version when it is merged. The state of a key at some time is the newest version that existed then.
+Memory does not grow with the number of versions of a key.
 """
 
 from __future__ import annotations
@@ -22,12 +23,13 @@ PAGE_ROWS: Final = 500
 
 
 class Listed(NamedTuple):
-    """A listed version or delete marker. The first two fields identify it, and order the versions of a key."""
+    """A listed version or delete marker. The first four fields identify it, and order the versions of a key."""
 
     last_modified: int
     version_id: VersionId
-    is_delete_marker: bool
     etag: str
+    arrived: int
+    is_delete_marker: bool
     address: tuple[ObjectKey, VersionId]
     """The key and ID of its catalog row, which differ for a retired version."""
 
@@ -41,6 +43,8 @@ class KeyHistory(Struct):
     at_start: Listed | None = None
     """When the restore began."""
     current: Listed | None = None
+    is_damaged: bool = False
+    """Whether the arrival of a version is unknown, because its record cannot be read."""
 
 
 class HistoryScan:
@@ -78,6 +82,7 @@ class HistoryScan:
                 delimiter=b"",
                 after=marker,
                 limit=PAGE_ROWS,
+                with_arrivals=True,
             )
             for row in page.rows:
                 key = ObjectKey(row[0][len(space) :])
@@ -90,10 +95,11 @@ class HistoryScan:
 
     def _add(self, history: KeyHistory, row: tuple[Any, ...], *, is_retired: bool) -> None:
         until, version_id = parse_retired_id(row[8]) if is_retired else (ANY_TIME_MS, row[8])
-        version = Listed(row[1], version_id, row[10], row[2], (row[0], row[8]))
-        if version.last_modified <= self._at < until:
+        version = Listed(row[1], version_id, row[2], row[3], row[10], (row[0], row[8]))
+        history.is_damaged |= version.arrived < 0 and self._at < until
+        if version.arrived <= self._at < until:
             history.target = _newer(history.target, version)
-        if version.last_modified <= self._started < until:
+        if version.arrived <= self._started < until:
             history.at_start = _newer(history.at_start, version)
         if not is_retired:
             history.current = _newer(history.current, version)
@@ -101,4 +107,4 @@ class HistoryScan:
 
 def _newer(old: Listed | None, new: Listed) -> Listed:
     """Of two listings of one version, the later one has its present address."""
-    return new if old is None or new[:2] >= old[:2] else old
+    return new if old is None or new[:4] >= old[:4] else old

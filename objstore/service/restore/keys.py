@@ -8,7 +8,7 @@ from typing import NamedTuple, cast
 
 from objstore.metadata.catalog import Catalog
 from objstore.model.encryption import EncryptionMode
-from objstore.model.errors import NoSuchVersion, PreconditionFailed
+from objstore.model.errors import CorruptRecord, NoSuchVersion, PreconditionFailed
 from objstore.model.objects import BucketRecord, ObjectVersion
 from objstore.service.account_quota import AccountQuotas
 from objstore.service.ports import BodySource, Call
@@ -36,7 +36,7 @@ class _Sized(NamedTuple):
 
 def is_untouched(history: KeyHistory) -> bool:
     """Return whether the listing alone shows that a key did not change between the target time and the start."""
-    return _identity(history.target) == _identity(history.at_start)
+    return not history.is_damaged and _identity(history.target) == _identity(history.at_start)
 
 
 @dataclass(frozen=True)
@@ -53,6 +53,8 @@ class KeyRestorer:
 
     async def restore(self, history: KeyHistory) -> KeyChange | None:
         """Return None if the key needs no change. Raises `PreconditionFailed` if a client changed it during the restore."""
+        if history.is_damaged:
+            raise CorruptRecord("the arrival of a version is unknown")
         key, target = history.key, history.target
         source = await self._find(target)
         if await self._is_equal(source, target, history.at_start):
@@ -64,8 +66,7 @@ class KeyRestorer:
             raise PreconditionFailed
         current = (await self.catalog.find(self.bucket, key, with_data=False)).version
         current = None if current is None or current.is_delete_marker else current
-        seen = None if current is None else (current.last_modified, current.version_id)
-        if seen != _identity(history.current):
+        if _identity_of(current) != _identity(history.current):
             raise PreconditionFailed
         to = Destination(self.run, self.bucket, key, current, self.checkpoint)
         if source is not None and target is not None:
@@ -91,7 +92,10 @@ class KeyRestorer:
         if listed is None or listed.is_delete_marker:
             return None
         version = (await self.catalog.find(self.bucket, *listed.address)).version
-        if version is None or version.last_modified != listed.last_modified:
+        if version is None or (version.last_modified, version.etag) != (
+            listed.last_modified,
+            listed.etag,
+        ):
             if listed.address[1] == listed.version_id:  # A client has replaced or deleted it.
                 raise PreconditionFailed
             raise NoSuchVersion("The version has left the restore window.")
@@ -109,10 +113,15 @@ class KeyRestorer:
         return found is not None and _attributes(found) == _attributes(source)
 
 
-def _identity(listed: Listed | None) -> tuple[int, str] | None:
-    if listed is None or listed.is_delete_marker:
+def _identity(listed: Listed | None) -> tuple[int, str, str, int] | None:
+    return None if listed is None or listed.is_delete_marker else listed[:4]
+
+
+def _identity_of(version: ObjectVersion | None) -> tuple[int, str, str, int] | None:
+    if version is None:
         return None
-    return listed.last_modified, listed.version_id
+    arrived = version.arrived or version.last_modified
+    return version.last_modified, version.version_id, version.etag, arrived
 
 
 def _attributes(version: ObjectVersion) -> tuple[object, ...]:

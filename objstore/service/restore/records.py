@@ -65,6 +65,8 @@ class Progress(Struct, array_like=True):
     """The first changed keys, each with its restored size, or None if it was deleted."""
     failures: list[tuple[bytes, str, str]] = []
     """The first failed or skipped keys, each with a code and a message."""
+    has_unknown_history: bool = False
+    """Whether a damaged record hid what a key held."""
 
     def add_change(self, key: bytes, size: int | None) -> None:
         self.deleted += size is None

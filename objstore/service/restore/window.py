@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Sequence
 from typing import Any, Final, TypeVar, cast
 
 from msgspec.structs import replace
@@ -75,12 +75,23 @@ class RestoreWindows:
             return window
 
     async def usage(self, bucket: BucketRecord) -> tuple[int, int]:
-        """Return the number and the bytes of the retired versions. This reads one row of each partition."""
+        """Return the number and the bytes of the retired versions."""
+        totals = [parse_totals(row[2]) for row in await self._totals(bucket)]
+        return sum(count for count, _ in totals), sum(size for _, size in totals)
+
+    async def is_complete(self, bucket: BucketRecord, at: Instant) -> bool:
+        """Return whether every partition still has all versions that were removed after a time.
+
+        The configuration cannot show that: this node's copy may be stale, and versions expire by the clocks of other nodes.
+        """
+        return sum(row[1] <= at for row in await self._totals(bucket)) == bucket.spread
+
+    async def _totals(self, bucket: BucketRecord) -> Sequence[tuple[Any, ...]]:
+        """Read the totals row of each partition that has one."""
         page = await self._catalog.list_versions(
             bucket, prefix=TOTALS_KEY, delimiter=b"", after=(b"", None), limit=PARTITIONS_COUNT
         )
-        totals = [parse_totals(row[2]) for row in page.rows]
-        return sum(count for count, _ in totals), sum(size for _, size in totals)
+        return page.rows
 
 
 def with_commit_times(catalog: _Catalog, clock: Clock) -> _Catalog:

@@ -47,7 +47,14 @@ class RestoreClient:
         body = f"<VersioningConfiguration><Status>{status}</Status></VersioningConfiguration>"
         await self.ok("PUT", "", body.encode(), versioning="")
 
-    async def upload(self, key: str, parts: list[bytes], headers: Any = ()) -> None:
+    def provenance(self, version_id: str, offset_ms: int) -> dict[str, str]:
+        """Return the headers that merge a version which is dated relative to now."""
+        date = self.web.clock.at + offset_ms
+        return {"x-amz-merge-version-id": version_id, "x-amz-merge-mtime": str(date)}
+
+    async def upload(
+        self, key: str, parts: list[bytes], headers: Any = (), merge: Any = ()
+    ) -> None:
         upload = (await self.ok("POST", key, b"", headers, uploads="")).element("UploadId")
         listed = ""
         for number, part in enumerate(parts, 1):
@@ -61,7 +68,7 @@ class RestoreClient:
                 f"<ChecksumSHA256>{checksum}</ChecksumSHA256></Part>" if checksum else "</Part>"
             )
         body = f"<CompleteMultipartUpload>{listed}</CompleteMultipartUpload>"
-        await self.ok("POST", key, body.encode(), uploadId=upload)
+        await self.ok("POST", key, body.encode(), merge, uploadId=upload)
 
     async def contents(self) -> dict[str, bytes]:
         keys = re.findall("<Key>(.*?)</Key>", (await self.ok("GET")).body.decode())
