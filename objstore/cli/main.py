@@ -20,7 +20,8 @@ import click
 from objstore import machine
 from objstore.cli.errors import print_startup_error
 from objstore.cli.output import echo
-from objstore.config.settings import GROUP_TITLES, Kind, SettingRow, Settings, setting_rows
+from objstore.config.setting_table import Kind, SettingRow
+from objstore.config.settings import GROUP_TITLES, Settings, setting_rows
 from objstore.model.startup import StartupError
 
 if TYPE_CHECKING:

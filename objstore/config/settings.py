@@ -8,28 +8,27 @@ Settings are plain data: this module opens, creates and changes nothing. `objsto
 point to, reports all problems at once and changes nothing.
 """
 
+# ruff: noqa: RUF009 - `setting` returns a dataclass field
+
 from __future__ import annotations
 
-from collections.abc import Iterator
-from dataclasses import MISSING, dataclass, field, fields, replace
-from enum import Enum
+from dataclasses import dataclass, replace
 from functools import cache
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
+from objstore.config.setting_table import Kind, SettingRow, rows_of, setting
 from objstore.model.limits import INLINE_BYTES_ALONE, MIB
 
 __all__ = [
     "GROUP_TITLES",
     "AccessSettings",
     "ClusterSettings",
-    "Kind",
     "KmsSettings",
     "ListenSettings",
     "LogSettings",
     "S3Settings",
     "Secret",
-    "SettingRow",
     "Settings",
     "StorageSettings",
     "UserSettings",
@@ -79,94 +78,6 @@ class Secret:
         return hash((Secret, self._text))
 
 
-class Kind(Enum):
-    """How the text of a setting is read; the value is the word that the help shows."""
-
-    PATH = "PATH"
-    PATHS = "PATH..."
-    ADDRESS = "HOST:PORT"
-    TEXT = "TEXT"
-    TEXTS = "TEXT..."
-    SECRET = "SECRET"  # noqa: S105 - the word for the help, not a password
-    FLAG = "true|false"
-    COUNT = "COUNT"
-    BYTES = "BYTES"
-    SECONDS = "SECONDS"
-    CHOICE = "CHOICE"
-    USERS = "TABLE..."
-
-
-class _Setting(NamedTuple):
-    """What a field says about its setting (kept in the field's metadata)."""
-
-    kind: Kind
-    meaning: str
-    danger: str = ""
-    choices: tuple[str, ...] = ()
-    flag: str = ""
-    renamed: str = ""
-
-
-class SettingRow(NamedTuple):
-    """One setting, as the sources, the help and the documentation see it."""
-
-    name: str
-    group: str
-    kind: Kind
-    default: Any
-    meaning: str
-    danger: str
-    choices: tuple[str, ...]
-    flag: str
-    renamed: str = ""
-    """The documented name, if it replaced `name`. Then `name`, `env` and `flag` remain as aliases."""
-
-    @property
-    def names(self) -> tuple[str, ...]:
-        """The TOML keys, with the documented one first."""
-        return (self.renamed, self.name) if self.renamed else (self.name,)
-
-    @property
-    def envs(self) -> tuple[str, ...]:
-        """The environment variables, with the documented one first."""
-        return tuple(f"OBJSTORE_{name.upper()}" for name in self.names) if self.env else ()
-
-    @property
-    def flags(self) -> tuple[str, ...]:
-        """The command-line flags, with the documented one first."""
-        if self.renamed:
-            return f"--{self.renamed.replace('_', '-')}", self.flag
-        return (self.flag,) if self.flag else ()
-
-    @property
-    def env(self) -> str:
-        """Name in the environment; empty for tables, which only the file can hold."""
-        if self.kind is Kind.USERS:
-            return ""
-        return f"OBJSTORE_{self.name.upper()}"
-
-    @property
-    def takes_file(self) -> bool:
-        """Whether the value may be read from a file named by `<name>_file` (keys and secrets)."""
-        return self.kind is Kind.SECRET or self.name == "root_access_key"
-
-
-def _setting(  # noqa: PLR0913 - one parameter per column of the table
-    kind: Kind,
-    meaning: str,
-    *,
-    default: Any = None,
-    danger: str = "",
-    choices: tuple[str, ...] = (),
-    flag: str | None = None,
-    renamed: str = "",
-) -> Any:
-    described = _Setting(
-        kind, meaning, danger, choices, flag if flag is not None else "auto", renamed
-    )
-    return field(default=default, metadata={"setting": described})
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UserSettings:
     """A user who exists from the first request on (`[[users]]` in the TOML file)."""
@@ -180,28 +91,28 @@ class UserSettings:
 class ListenSettings:
     """Listening addresses, TLS and connection limits."""
 
-    address: str = _setting(
+    address: str = setting(
         Kind.ADDRESS,
         "Address of the S3 API. `:9000` listens on all IPv4 and IPv6 addresses. Port 0 picks a free port.",
         default="127.0.0.1:9000",
         danger="Without TLS, requests and objects are sent unencrypted.",
     )
-    console_address: str = _setting(
+    console_address: str = setting(
         Kind.ADDRESS,
         "Address of the web console; empty disables it. If the port is in use, the server starts without the console.",
         default="127.0.0.1:9001",
         danger="Without TLS, keys are sent unencrypted at sign-in.",
     )
-    tls_cert: Path | None = _setting(
+    tls_cert: Path | None = setting(
         Kind.PATH,
         "TLS certificate chain in PEM format, server certificate first. Requires `tls_key`. SIGHUP reloads both files.",
     )
-    tls_key: Path | None = _setting(
+    tls_key: Path | None = setting(
         Kind.PATH,
         "TLS private key in PEM format, without a passphrase. Requires `tls_cert`.",
         danger="Anyone who can read the file can impersonate the server. Use mode 0600.",
     )
-    domains: tuple[str, ...] = _setting(
+    domains: tuple[str, ...] = setting(
         Kind.TEXTS,
         "Base domains for virtual-hosted-style requests: with `s3.example.com`, the host `photos.s3.example.com` addresses "
         "the bucket `photos`. `localhost`, the hostname, and the hosts of `address` and `public_url` work without this "
@@ -209,7 +120,7 @@ class ListenSettings:
         default=(),
         flag="--domain",
     )
-    website_domains: tuple[str, ...] = _setting(
+    website_domains: tuple[str, ...] = setting(
         Kind.TEXTS,
         "Domains for static websites on the S3 port: with `web.example.com`, the host `docs.web.example.com` serves the bucket "
         "`docs`, and the host `web.example.com` serves the bucket of that name. With `*`, every host that is not a name of the "
@@ -218,13 +129,13 @@ class ListenSettings:
         flag="--website-domain",
         danger="With `*`, S3 clients can use only IP addresses, names without dots, and the names in `domains` and `public_url`.",
     )
-    public_url: str = _setting(
+    public_url: str = setting(
         Kind.TEXT,
         "URL at which clients reach the server, if a proxy or NAT makes it differ from `address`. It is used in responses "
         "that contain a URL, and to verify signatures if the proxy rewrites the `Host` header.",
         default="",
     )
-    trusted_proxies: tuple[str, ...] = _setting(
+    trusted_proxies: tuple[str, ...] = setting(
         Kind.TEXTS,
         "IP addresses or CIDR ranges of reverse proxies. For requests from them, `X-Forwarded-For` gives the client address "
         "and `X-Forwarded-Proto` the scheme, for policies, the console and logs.",
@@ -232,7 +143,7 @@ class ListenSettings:
         flag="--trusted-proxy",
         danger="Every listed host can claim any client address and HTTPS. Each proxy must set both headers itself.",
     )
-    connections_max: int = _setting(
+    connections_max: int = setting(
         Kind.COUNT,
         "Maximum number of open connections. It is divided among the processes, but applies to each if `workers` is set. At "
         "the limit, a new connection replaces the one that has been idle longest. If none is idle, it gets 503 SlowDown "
@@ -241,28 +152,28 @@ class ListenSettings:
         default=4096,
         danger="Each connection needs a file descriptor and up to 2 MiB of buffers.",
     )
-    idle_timeout_s: float = _setting(
+    idle_timeout_s: float = setting(
         Kind.SECONDS, "Time after which an idle connection is closed.", default=75.0
     )
-    head_timeout_s: float = _setting(
+    head_timeout_s: float = setting(
         Kind.SECONDS,
         "Time limit for receiving the headers of a request, counted from its first byte or from the start of the connection.",
         renamed="header_timeout_s",
         default=20.0,
         danger="A high value lets a few slow clients occupy all connections.",
     )
-    stall_timeout_s: float = _setting(
+    stall_timeout_s: float = setting(
         Kind.SECONDS,
         "Time after which an upload or download that makes no progress is aborted.",
         default=60.0,
     )
-    drain_delay_s: float = _setting(
+    drain_delay_s: float = setting(
         Kind.SECONDS,
         "After SIGTERM, how long the server keeps accepting requests while `/_/health/ready` returns 503. Set it slightly "
         "above the time that your load balancer needs to remove a server.",
         default=0.0,
     )
-    drain_deadline_s: float = _setting(
+    drain_deadline_s: float = setting(
         Kind.SECONDS,
         "After SIGTERM, how long in-flight requests may take before they are aborted.",
         default=30.0,
@@ -275,70 +186,70 @@ class ListenSettings:
 class S3Settings:
     """The behavior of the S3 API."""
 
-    region: str = _setting(
+    region: str = setting(
         Kind.TEXT,
         "The region that the server reports and that clients sign requests for.",
         default="us-east-1",
         danger="After a change, clients that check the region fail until they are reconfigured.",
     )
-    region_strict: bool = _setting(
+    region_strict: bool = setting(
         Kind.FLAG,
         "Reject requests that are signed for another region. By default, any region is accepted.",
         default=False,
     )
-    buckets: tuple[str, ...] = _setting(
+    buckets: tuple[str, ...] = setting(
         Kind.TEXTS,
         "Buckets to create at startup, as `NAME` or `NAME:ACCESS`. ACCESS is the anonymous access level: `none`, `download` "
         "(read and list), `upload` (write and delete) or `public` (both). Existing buckets are not changed.",
         default=(),
         flag="--bucket",
     )
-    takes_acls: bool = _setting(
+    takes_acls: bool = setting(
         Kind.FLAG,
         "Enable ACLs on new buckets (object ownership `BucketOwnerPreferred`), for applications that upload with "
         "`public-read`. By default ACLs are disabled, as in AWS.",
         renamed="enable_acls",
         default=False,
     )
-    signature_v2: bool = _setting(
+    signature_v2: bool = setting(
         Kind.FLAG,
         "Accept Signature Version 2 in the `Authorization` header, for old clients. It does not sign the body or all query "
         "parameters, so use it with TLS. Presigned Version 2 URLs are always accepted.",
         default=False,
     )
-    ignore_canned_acls: bool = _setting(
+    ignore_canned_acls: bool = setting(
         Kind.FLAG,
         "Ignore a public `x-amz-acl` header where ACLs are disabled, as MinIO does. The object stays private. "
         "AWS rejects the request.",
         default=False,
     )
-    list_accessible_buckets: bool = _setting(
+    list_accessible_buckets: bool = setting(
         Kind.FLAG,
         "Let a user without `s3:ListAllMyBuckets` list the buckets on which it has `s3:ListBucket` or `s3:GetBucketLocation`, "
         "as MinIO does. An explicit Deny still applies. AWS rejects the request.",
         default=False,
     )
-    allow_lock_without_checksum: bool = _setting(
+    allow_lock_without_checksum: bool = setting(
         Kind.FLAG,
         "Accept an upload that object lock will protect although it has neither `Content-MD5` nor a checksum, as MinIO does. "
         "AWS rejects the request.",
         default=False,
     )
-    allow_sse_c_over_http: bool = _setting(
+    allow_sse_c_over_http: bool = setting(
         Kind.FLAG,
         "Accept SSE-C requests over plain HTTP from any client, for example in a service mesh that encrypts connections. By "
         "default they need HTTPS, as in AWS, or a direct connection from this machine.",
         default=False,
         danger="Anyone who can read the network traffic gets the customer keys.",
     )
-    default_cors_origins: tuple[str, ...] = _setting(
+    default_cors_origins: tuple[str, ...] = setting(
         Kind.TEXTS,
         "Origins that CORS allows for buckets without CORS rules, with all methods and headers. Each may contain one `*`.",
         default=(),
         flag="--default-cors-origin",
         danger="Web pages of these origins can use public buckets from any browser that reaches the server.",
     )
-    default_storage_class: str = _setting(
+    default_storage_class: str = setting(
         Kind.CHOICE,
         "Storage class of uploads that specify none. `REDUCED_REDUNDANCY` survives the loss of one drive or node; on three of "
         "them it uses 1.5 times the object size instead of 3 times. Existing objects are not changed. Use the same value on "
@@ -347,18 +258,18 @@ class S3Settings:
         choices=("STANDARD", "REDUCED_REDUNDANCY"),
         danger="With `REDUCED_REDUNDANCY`, a second failure before the rebuild has finished loses data.",
     )
-    access_log_flush_s: float = _setting(
+    access_log_flush_s: float = setting(
         Kind.SECONDS,
         "The longest time that a server access log record waits in memory before it is written to its target bucket.",
         default=60.0,
     )
-    lifecycle_day_s: float = _setting(
+    lifecycle_day_s: float = setting(
         Kind.SECONDS,
         "For tests: the length of a day in lifecycle rules. The value is stored with each configuration that this node saves.",
         default=86_400.0,
         danger="Rules saved with a shorter day delete data early, also after a restart without this setting.",
     )
-    lifecycle_min_transition_bytes: int = _setting(
+    lifecycle_min_transition_bytes: int = setting(
         Kind.BYTES,
         "For tests: the size below which lifecycle rules without a size filter do not transition an object. The value is "
         "stored with each configuration that this node saves.",
@@ -375,53 +286,53 @@ class S3Settings:
 class StorageSettings:
     """Data directories and storage layout."""
 
-    dirs: tuple[Path, ...] = _setting(
+    dirs: tuple[Path, ...] = setting(
         Kind.PATHS,
         "Data directories, one per drive. Missing directories are created only at the first start.",
         default=(),
         flag="",
         danger="Two directories on one disk count as two drives, but fail together.",
     )
-    store_id: str = _setting(
+    store_id: str = setting(
         Kind.TEXT,
         "Start only if the directories contain the store with this ID (`cluster_id` in `/_/health/cluster`). This prevents a "
         "new, empty store from being created when a volume is not mounted.",
         default="",
     )
-    bucket_directories: bool = _setting(
+    bucket_directories: bool = setting(
         Kind.FLAG,
         "Create a bucket for each empty subdirectory of a data directory, as MinIO does after `mkdir`.",
         default=False,
     )
-    inline_limit_bytes: int | None = _setting(
+    inline_limit_bytes: int | None = setting(
         Kind.BYTES,
         "Objects up to this size are stored in the catalog, which takes one write and one fsync. The maximum is 128 KiB. The "
         "default is 128 KiB with one or two directories, and 16 KiB with a replicated catalog.",
         danger="Inline data is copied to every catalog replica and enlarges the catalog.",
     )
-    block_bytes: int = _setting(
+    block_bytes: int = setting(
         Kind.BYTES,
         "Size of the blocks into which new objects are split: a power of two from 64 KiB to 64 MiB.",
         default=4 * MIB,
         danger="Each in-flight upload buffers about two blocks. When few uploads run, they share up to 24 MiB more.",
     )
-    trash_retention_s: float = _setting(
+    trash_retention_s: float = setting(
         Kind.SECONDS,
         "How long the files of deleted objects are kept before their space is freed.",
         default=float(_DAY_S),
         danger="0 frees space immediately, which rules out recovering the files after an operator error.",
     )
-    change_log_age_s: float = _setting(
+    change_log_age_s: float = setting(
         Kind.SECONDS,
         "How long a change waits in a bucket's change log for a notification or replication target.",
         default=7.0 * _DAY_S,
     )
-    change_log_bytes: int = _setting(
+    change_log_bytes: int = setting(
         Kind.BYTES,
         "The size limit of each bucket's change log. Beyond it the oldest changes are dropped, and their readers are told.",
         default=1024 * MIB,
     )
-    abort_idle_uploads_s: float = _setting(
+    abort_idle_uploads_s: float = setting(
         Kind.SECONDS,
         "Abort a multipart upload in any bucket when it has received no part for this long. With 0, only a client or a "
         "lifecycle rule aborts an upload. In a cluster, give all nodes the same value.",
@@ -429,33 +340,33 @@ class StorageSettings:
         danger="A client cannot resume an aborted upload. The time counts from the start of the last complete part, so it must "
         "exceed the time that two parts can take.",
     )
-    sweep_age_s: float = _setting(
+    sweep_age_s: float = setting(
         Kind.SECONDS,
         "Minimum age of orphaned shard files that the sweep removes, counted from the start of their write. A standalone "
         "server also removes those from before its last start.",
         default=float(_DAY_S),
         danger="An upload or part that takes longer than this is rejected when it finishes.",
     )
-    sweep_every_s: float = _setting(
+    sweep_every_s: float = setting(
         Kind.SECONDS,
         "Interval between sweeps for orphaned shard files.",
         renamed="sweep_interval_s",
         default=6 * 3_600.0,
         danger="A sweep lists every file and reads the whole catalog, at a throttled rate.",
     )
-    scrub_interval_s: float = _setting(
+    scrub_interval_s: float = setting(
         Kind.SECONDS,
         "Interval between the starts of two scrub passes, which verify all data and repair it. 0 turns scheduled passes off.",
         default=14.0 * _DAY_S,
         danger="Without the scrub, damage in data that no client reads can accumulate until it cannot be repaired.",
     )
-    scrub_rate_bytes: int = _setting(
+    scrub_rate_bytes: int = setting(
         Kind.BYTES,
         "Maximum number of bytes per second that the scrub reads from each drive.",
         default=64 * MIB,
         danger="At a low rate, a pass can take longer than the interval.",
     )
-    reserve_bytes: int = _setting(
+    reserve_bytes: int = setting(
         Kind.BYTES,
         "Free space to keep on each drive. Below it, writes are rejected and deletes still work. 0 selects 2% of the "
         "filesystem, at least 1 GiB and at most 10%.",
@@ -473,32 +384,32 @@ class StorageSettings:
 class AccessSettings:
     """Static credentials and OIDC. Without root keys, the first start generates and stores a random pair."""
 
-    root_access_key: str = _setting(
+    root_access_key: str = setting(
         Kind.TEXT,
         "The root access key. `root_access_key_file` reads it from a file.",
         default="",
         flag="",
     )
-    root_secret_key: Secret = _setting(
+    root_secret_key: Secret = setting(
         Kind.SECRET,
         "The root secret key, at least 8 characters. `root_secret_key_file` reads it from a file.",
         default=Secret(""),
         flag="",
         danger="Root has all permissions. Prefer the file, because other processes of the same user can read the environment.",
     )
-    users: tuple[UserSettings, ...] = _setting(
+    users: tuple[UserSettings, ...] = setting(
         Kind.USERS,
         "Static users: tables with `name`, `access_key`, and `secret_key` or `secret_key_file`. TOML only.",
         default=(),
         flag="",
     )
-    ignore_unknown_roles: bool = _setting(
+    ignore_unknown_roles: bool = setting(
         Kind.FLAG,
         "While the caller's account has no roles, `AssumeRole` ignores an unknown `RoleArn` and grants the caller's own "
         "permissions, as MinIO does.",
         default=False,
     )
-    issuer_key_hosts: tuple[str, ...] = _setting(
+    issuer_key_hosts: tuple[str, ...] = setting(
         Kind.TEXTS,
         "Hosts (`HOST` or `HOST:PORT`) from which the signing keys (JWKS) of OIDC providers may be fetched, in addition to "
         "the provider's own host. Google needs `www.googleapis.com`.",
@@ -506,7 +417,7 @@ class AccessSettings:
         flag="--issuer-key-host",
         danger="An OIDC provider can make the server send requests to these hosts.",
     )
-    issuer_secrets_file: Path | None = _setting(
+    issuer_secrets_file: Path | None = setting(
         Kind.PATH,
         "File with the OIDC client secrets for console sign-in. Each line has a provider URL, a space and the secret. It is "
         "read at every sign-in.",
@@ -518,61 +429,61 @@ class AccessSettings:
 class KmsSettings:
     """The master keys of server-side encryption. All nodes of a cluster need the same values."""
 
-    kms_default_key: str = _setting(
+    kms_default_key: str = setting(
         Kind.TEXT,
         "Name of the master key for SSE-S3, and for SSE-KMS requests that name no key. It is created at first use.",
         default="objstore-default",
     )
-    kms_keys: tuple[str, ...] = _setting(
+    kms_keys: tuple[str, ...] = setting(
         Kind.TEXTS,
         "Names of further master keys that are created at first use.",
         default=(),
         flag="--kms-key",
     )
-    auto_encryption: bool = _setting(
+    auto_encryption: bool = setting(
         Kind.FLAG,
         "Encrypt new objects with SSE-S3 if neither the request nor the bucket chooses an encryption. Existing objects are not "
         "changed.",
         default=False,
     )
-    kms_secret_key_file: Path | None = _setting(
+    kms_secret_key_file: Path | None = setting(
         Kind.PATH,
         "File with the secret key that encrypts the local key ring: 32 bytes in base64 or hex. Further lines hold previous "
         "keys. Keep it off the data drives. Without a secret key, the drives alone are enough to decrypt objects.",
         danger="Backups do not contain this key. If it is lost, so are all objects that use SSE-S3 or SSE-KMS.",
     )
-    kms_secret_key: Secret = _setting(
+    kms_secret_key: Secret = setting(
         Kind.SECRET,
         "The secret key itself, instead of `kms_secret_key_file`.",
         default=Secret(""),
         flag="",
         danger="Prefer the file, because other processes of the same user can read the environment.",
     )
-    vault_address: str = _setting(
+    vault_address: str = setting(
         Kind.TEXT,
         "URL of a Vault server. New master keys then live in its transit engine instead of the local key ring.",
         default="",
         danger="Encrypted objects are unavailable while Vault is. Without `https`, the token and data keys are sent unencrypted.",
     )
-    vault_mount: str = _setting(Kind.TEXT, "Path of Vault's transit engine.", default="transit")
-    vault_namespace: str = _setting(Kind.TEXT, "Vault namespace.", default="")
-    vault_ca_file: Path | None = _setting(
+    vault_mount: str = setting(Kind.TEXT, "Path of Vault's transit engine.", default="transit")
+    vault_namespace: str = setting(Kind.TEXT, "Vault namespace.", default="")
+    vault_ca_file: Path | None = setting(
         Kind.PATH, "CA certificates for Vault in PEM format, instead of those of the system."
     )
-    vault_token_file: Path | None = _setting(
+    vault_token_file: Path | None = setting(
         Kind.PATH,
         "File with a Vault token. It is read again when Vault rejects the token, so Vault Agent can replace it.",
     )
-    vault_token: Secret = _setting(
+    vault_token: Secret = setting(
         Kind.SECRET,
         "The token itself, instead of `vault_token_file`. The server renews a renewable token.",
         default=Secret(""),
         flag="",
     )
-    vault_role_id: str = _setting(
+    vault_role_id: str = setting(
         Kind.TEXT, "Role ID for Vault's AppRole login, instead of a token.", default=""
     )
-    vault_secret_id: Secret = _setting(
+    vault_secret_id: Secret = setting(
         Kind.SECRET,
         "Secret ID for the AppRole login. `vault_secret_id_file` reads it from a file.",
         default=Secret(""),
@@ -584,24 +495,24 @@ class KmsSettings:
 class ClusterSettings:
     """Cluster membership."""
 
-    peer_address: str = _setting(
+    peer_address: str = setting(
         Kind.ADDRESS,
         "Address at which other nodes reach this node: an IP address or hostname of this machine, and a port.",
         default="",
     )
-    join: tuple[str, ...] = _setting(
+    join: tuple[str, ...] = setting(
         Kind.TEXTS,
         "Seeds: the addresses of one or more running nodes, or a DNS name that resolves to them. The default port is that of "
         "`peer_address`. To create a cluster, give its first nodes the same list of all of them, or one name that resolves to at "
         "least three. The first node of a list may bring its standalone store.",
         default=(),
     )
-    cluster_secret_file: Path | None = _setting(
+    cluster_secret_file: Path | None = setting(
         Kind.PATH,
         "File with the cluster secret, which `objstore-node cluster secret` generates. All nodes need the same secret.",
         danger="Anyone who can read the file can join the cluster. Use mode 0600.",
     )
-    control: str = _setting(
+    control: str = setting(
         Kind.TEXT,
         "The cluster's control store. With `own`, one, three or five nodes run the installed `etcd` on the two ports above "
         "that of `peer_address`. `etcd://HOST:2379,...` selects an external etcd, with the optional parts `user:password@`, "
@@ -610,13 +521,13 @@ class ClusterSettings:
         danger="All users of a machine can see command lines. Put a URL with a password into the environment or the settings "
         "file.",
     )
-    witness: bool = _setting(
+    witness: bool = setting(
         Kind.FLAG,
         "Run as a witness: a node that votes and stores only metadata and small objects. Use it as the third node next to two "
         "data nodes. It needs a directory.",
         default=False,
     )
-    zone: str = _setting(
+    zone: str = setting(
         Kind.TEXT,
         "The failure zone of this node, such as a rack or a room. Copies, shards and catalog replicas are spread over the zones. "
         "Changing it moves data. Without it a node keeps its last zone; a node that never had one is in `zone-1`.",
@@ -628,24 +539,24 @@ class ClusterSettings:
 class LogSettings:
     """What is told to standard error."""
 
-    log_level: str = _setting(
+    log_level: str = setting(
         Kind.CHOICE,
         "Minimum severity of logged events. `debug` also logs every request.",
         default="info",
         choices=("debug", "info", "warning", "error"),
     )
-    log_format: str = _setting(
+    log_format: str = setting(
         Kind.CHOICE,
         "Log format: `console` is plain text, and `json` is one JSON object per line.",
         default="console",
         choices=("console", "json"),
     )
-    audit_log: str = _setting(
+    audit_log: str = setting(
         Kind.TEXT,
         "File to which the audit log is appended, one JSON line per request, or `-` for standard output. Empty disables it.",
         default="",
     )
-    traces: bool = _setting(
+    traces: bool = setting(
         Kind.FLAG,
         "Export OpenTelemetry traces, configured by the standard `OTEL_*` variables. Requires the extra `objstore[otel]`.",
         default=False,
@@ -663,7 +574,7 @@ class Settings:
     kms: KmsSettings = KmsSettings()
     cluster: ClusterSettings = ClusterSettings()
     log: LogSettings = LogSettings()
-    workers: int = _setting(
+    workers: int = setting(
         Kind.COUNT,
         "Number of server processes. 0 chooses one for each available CPU, at most 16 and at most one for each 512 MiB of "
         "memory, or one with `dev` or `witness`. Container and systemd limits count. The main process commits all changes, "
@@ -671,7 +582,7 @@ class Settings:
         default=0,
         danger="Each process uses about 60 MiB of memory when idle. With an explicit number, `max_connections` applies to each.",
     )
-    dev: bool = _setting(
+    dev: bool = setting(
         Kind.FLAG,
         "Development mode: the root keys are `objstore` and `objstore-dev`, only loopback addresses are allowed, and data is "
         "temporary unless a directory is given.",
@@ -683,28 +594,7 @@ class Settings:
 @cache
 def setting_rows() -> tuple[SettingRow, ...]:
     """Return all settings in the order of the documentation."""
-    return tuple(_rows_of(Settings, ""))
-
-
-def _rows_of(part: type, group: str) -> Iterator[SettingRow]:
-    for item in fields(part):
-        described = item.metadata.get("setting")
-        if described is None:
-            yield from _rows_of(type(item.default), item.name)
-            continue
-        default = None if item.default is MISSING else item.default
-        flag = described.flag if described.flag != "auto" else "--" + item.name.replace("_", "-")
-        yield SettingRow(
-            item.name,
-            group,
-            described.kind,
-            default,
-            described.meaning,
-            described.danger,
-            described.choices,
-            flag,
-            described.renamed,
-        )
+    return tuple(rows_of(Settings, ""))
 
 
 def build_settings(values: dict[str, Any]) -> Settings:

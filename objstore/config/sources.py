@@ -16,15 +16,8 @@ from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
-from objstore.config.settings import (
-    Kind,
-    Secret,
-    SettingRow,
-    Settings,
-    UserSettings,
-    build_settings,
-    setting_rows,
-)
+from objstore.config.setting_table import Kind, SettingRow
+from objstore.config.settings import Secret, Settings, UserSettings, build_settings, setting_rows
 from objstore.config.text import decode, name_odd_character, plain, unquoted
 from objstore.model.startup import StartupError
 

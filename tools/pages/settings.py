@@ -6,7 +6,8 @@ from collections.abc import Iterator
 from itertools import groupby
 from pathlib import Path
 
-from objstore.config.settings import GROUP_TITLES, Kind, Secret, SettingRow, setting_rows
+from objstore.config.setting_table import Kind, SettingRow
+from objstore.config.settings import GROUP_TITLES, Secret, setting_rows
 
 __all__ = ["settings_page"]
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 import dataclasses
 from pathlib import Path
 
-from objstore.config.settings import Kind, Secret, Settings, build_settings, setting_rows
+from objstore.config.setting_table import Kind
+from objstore.config.settings import Secret, Settings, build_settings, setting_rows
 from tools.pages.settings import settings_page
 
 ROOT = Path(__file__).parents[3]
