@@ -4,10 +4,11 @@
 """
 
 from objstore.metadata.catalog import Catalog, ListPage, UploadsPage, VersionsPage, VersionState
-from objstore.metadata.lookups import CatalogStore, SqlCatalog
+from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.partitioning import PARTITIONS_COUNT, partition_of, partitions_of
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.metadata.sqlite.reader import CatalogReader
+from objstore.metadata.stores import CatalogStore
 from objstore.observability.catalog_stats import CatalogStats
 
 __all__ = [

@@ -10,9 +10,8 @@ import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from functools import partial
 from operator import attrgetter
-from pathlib import Path
-from types import MappingProxyType, TracebackType
-from typing import Any, Final, Protocol, Self, TypeVar
+from types import MappingProxyType
+from typing import Any, Final, TypeVar
 
 import xxhash
 
@@ -40,7 +39,7 @@ from objstore.metadata.sqlite.reference_walk import Reference, ReferencePosition
 from objstore.metadata.sqlite.statements import SHARDS_AT_ONCE
 from objstore.metadata.state_machine.commands import Command, CommandResult, Garbage
 from objstore.metadata.state_machine.records import UPLOAD_CODEC, RepairItem, RepairPosition
-from objstore.metadata.unreplicated.writer import CatalogWriter
+from objstore.metadata.stores import FixedStores, Store, Stores
 from objstore.model.changes import LogPage
 from objstore.model.errors import (
     BucketNotEmpty,
@@ -61,9 +60,8 @@ from objstore.model.objects import (
     Usage,
     Versioning,
 )
-from objstore.observability.catalog_stats import CatalogStats
 
-__all__ = ["CatalogStore", "SqlCatalog", "Store", "Stores", "Writer", "sum_usages"]
+__all__ = ["SqlCatalog", "sum_usages"]
 
 P = TypeVar("P")
 
@@ -74,95 +72,6 @@ SCANS_PER_TURN: Final = 8
 """Scans that a page may make before it lets the event loop go on."""
 
 _Scan = Callable[[CatalogReader, Sequence[int], Position, bytes, int], Sequence[Row]]
-
-
-class Writer(Protocol):
-    """Commits commands to a catalog file: `CatalogWriter`, or a proxy for the process that owns the file."""
-
-    def submit(self, partition: PartitionId, command: Command) -> Awaitable[CommandResult]:
-        """Queue a command; the awaitable has its result once that is durable."""
-        ...
-
-
-class Store(Protocol):
-    """The writer and the reader of one catalog file in this process."""
-
-    @property
-    def writer(self) -> Writer: ...
-
-    @property
-    def reader(self) -> CatalogReader:
-        """The reader of this event loop."""
-        ...
-
-
-class Stores(Protocol):
-    """Maps each partition to the catalog file that currently serves its reads and writes."""
-
-    def at(self, partition: PartitionId) -> Store:
-        """Return the store of a partition; raise `Unavailable` where there is none at the moment."""
-        ...
-
-    def scans(self) -> Iterable[tuple[CatalogReader, PartitionId]]:
-        """Return the partitions that have state, each with who reads it."""
-        ...
-
-
-class _ByModulo:
-    """A fixed number of files, each with its share of the partitions."""
-
-    def __init__(self, stores: Sequence[Store]) -> None:
-        self._stores = tuple(stores)
-
-    def at(self, partition: PartitionId) -> Store:
-        """See `Stores`."""
-        return self._stores[partition % len(self._stores)]
-
-    def scans(self) -> Iterable[tuple[CatalogReader, PartitionId]]:
-        """See `Stores`."""
-        for store in self._stores:
-            for partition in store.reader.partitions():
-                yield store.reader, partition
-
-
-class CatalogStore:
-    """One catalogue file: its writer, and the reader of this event loop."""
-
-    def __init__(
-        self,
-        path: Path,
-        *,
-        on_fatal: Callable[[Exception], None],
-        is_shared: bool = False,
-        is_dedicated: bool = False,
-        kept_bytes: int = 0,
-        reserve_bytes: int | None = 0,
-    ) -> None:
-        """Open the file; `is_shared` tells that other processes read it, the rest is as for `CatalogWriter`."""
-        self.writer = CatalogWriter(
-            path, on_fatal=on_fatal, kept_bytes=kept_bytes, reserve_bytes=reserve_bytes
-        )
-        self.reader = CatalogReader(path)
-        self._is_shared = is_shared
-        self._is_dedicated = is_dedicated
-
-    @property
-    def stats(self) -> CatalogStats:
-        """What the writer measures."""
-        return self.writer.stats
-
-    async def __aenter__(self) -> Self:
-        self.writer.start(None if self._is_shared else self.reader, is_dedicated=self._is_dedicated)
-        return self
-
-    async def __aexit__(
-        self,
-        _kind: type[BaseException] | None,
-        _error: BaseException | None,
-        _trace: TracebackType | None,
-    ) -> None:
-        self.reader.close()
-        await self.writer.close()
 
 
 class _ShardsCursor:
@@ -183,7 +92,7 @@ class SqlCatalog:
     ) -> None:
         """Listings and usage cover only the partitions `among`, which must belong to the bucket; None for all."""
         self._among = among
-        self._stores = _ByModulo(stores) if isinstance(stores, Sequence) else stores
+        self._stores = FixedStores(stores) if isinstance(stores, Sequence) else stores
 
     async def submit(self, bucket: BucketRecord, key: ObjectKey, command: Command) -> CommandResult:
         """See `Catalog`."""

@@ -24,7 +24,7 @@ from objstore.metadata.catalog import (
     VersionsPage,
     VersionState,
 )
-from objstore.metadata.lookups import SqlCatalog, Store, Stores
+from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.partitioning import partition_of, partitions_of
 from objstore.metadata.replicas.host import RETRY_TIMEOUT_S
 from objstore.metadata.replicas.read_lane import FileFault, ReadLane
@@ -32,6 +32,7 @@ from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.sqlite.reference_walk import Reference, ReferencePosition
 from objstore.metadata.state_machine.commands import Command, CommandResult, Garbage
 from objstore.metadata.state_machine.records import RepairItem, RepairPosition
+from objstore.metadata.stores import Store, Stores
 from objstore.model.changes import LogPage
 from objstore.model.errors import (
     Corrupt,

@@ -18,7 +18,6 @@ import apsw
 import structlog
 
 from objstore.consensus import Epoch, ReplicaId
-from objstore.metadata.lookups import Store
 from objstore.metadata.replicas.events import (
     Aligned,
     Damaged,
@@ -41,6 +40,7 @@ from objstore.metadata.replicas.statistics import ReplicaStatistics, replica_sta
 from objstore.metadata.replicas.store import ReplicaStore
 from objstore.metadata.replicas.trust import ReplicaTrust, is_unreadable
 from objstore.metadata.sqlite.reader import CatalogReader
+from objstore.metadata.stores import Store
 from objstore.model.errors import Corrupt, CorruptRecord, DriveUnavailable, StorageFull
 from objstore.model.names import PartitionId
 

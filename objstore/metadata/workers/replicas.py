@@ -15,11 +15,11 @@ from typing import Final
 
 import apsw
 
-from objstore.metadata.lookups import Store
 from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.metadata.replicas.trust import is_unreadable
 from objstore.metadata.sqlite.file import identity_of
 from objstore.metadata.sqlite.reader import CatalogReader
+from objstore.metadata.stores import Store
 from objstore.metadata.workers.serving_board import (
     FILES,
     SERVING_WORD,

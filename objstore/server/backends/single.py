@@ -16,8 +16,9 @@ from objstore.config.settings import Settings
 from objstore.drives.catalog_monitor import CatalogDriveMonitor
 from objstore.drives.degraded import Availability
 from objstore.drives.directories import DataDirectories
-from objstore.metadata.lookups import CatalogStore, SqlCatalog
+from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
+from objstore.metadata.stores import CatalogStore
 from objstore.model.errors import ObjstoreError
 from objstore.model.limits import INLINE_BYTES_ALONE
 from objstore.model.startup import StartupError

@@ -8,12 +8,13 @@ import random
 import pytest
 from msgspec.structs import replace
 
-from objstore.metadata.lookups import CatalogStore, SqlCatalog
+from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.pages import CURRENT_PAGES, UPLOAD_PAGES, VERSION_PAGES, merged_page
 from objstore.metadata.partitioning import partition_of, partitions_of
 from objstore.metadata.sqlite import statements
 from objstore.metadata.sqlite.file import open_catalog_reader
 from objstore.metadata.state_machine.commands import OpenShard, SetVersioning
+from objstore.metadata.stores import CatalogStore
 from objstore.model.objects import Versioning
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 

@@ -12,7 +12,8 @@ from objstore.clock import SystemClock
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.config.root_keys import KeyOrigin, RootKeys
 from objstore.config.settings import Secret, build_settings
-from objstore.metadata.lookups import CatalogStore, SqlCatalog
+from objstore.metadata.lookups import SqlCatalog
+from objstore.metadata.stores import CatalogStore
 from objstore.model.instant import Instant
 from objstore.observability.metrics import Metrics
 from objstore.server.gateway.build import GatewayParts, open_gateway

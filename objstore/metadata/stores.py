@@ -1,0 +1,105 @@
+"""The catalog files that a process reaches, and the mapping from partitions to them."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from pathlib import Path
+from types import TracebackType
+from typing import Protocol, Self
+
+from objstore.metadata.sqlite.reader import CatalogReader
+from objstore.metadata.state_machine.commands import Command, CommandResult
+from objstore.metadata.unreplicated.writer import CatalogWriter
+from objstore.model.names import PartitionId
+from objstore.observability.catalog_stats import CatalogStats
+
+__all__ = ["CatalogStore", "FixedStores", "Store", "Stores", "Writer"]
+
+
+class Writer(Protocol):
+    """Commits commands to a catalog file: `CatalogWriter`, or a proxy for the process that owns the file."""
+
+    def submit(self, partition: PartitionId, command: Command) -> Awaitable[CommandResult]:
+        """Queue a command; the awaitable has its result once that is durable."""
+        ...
+
+
+class Store(Protocol):
+    """The writer and the reader of one catalog file in this process."""
+
+    @property
+    def writer(self) -> Writer: ...
+
+    @property
+    def reader(self) -> CatalogReader:
+        """The reader of this event loop."""
+        ...
+
+
+class Stores(Protocol):
+    """Maps each partition to the catalog file that currently serves its reads and writes."""
+
+    def at(self, partition: PartitionId) -> Store:
+        """Return the store of a partition; raise `Unavailable` where there is none at the moment."""
+        ...
+
+    def scans(self) -> Iterable[tuple[CatalogReader, PartitionId]]:
+        """Return the partitions that have state, each with who reads it."""
+        ...
+
+
+class FixedStores:
+    """A fixed number of files, each with its share of the partitions."""
+
+    def __init__(self, stores: Sequence[Store]) -> None:
+        self._stores = tuple(stores)
+
+    def at(self, partition: PartitionId) -> Store:
+        """See `Stores`."""
+        return self._stores[partition % len(self._stores)]
+
+    def scans(self) -> Iterable[tuple[CatalogReader, PartitionId]]:
+        """See `Stores`."""
+        for store in self._stores:
+            for partition in store.reader.partitions():
+                yield store.reader, partition
+
+
+class CatalogStore:
+    """One catalog file: its writer, and the reader of this event loop."""
+
+    def __init__(
+        self,
+        path: Path,
+        *,
+        on_fatal: Callable[[Exception], None],
+        is_shared: bool = False,
+        is_dedicated: bool = False,
+        kept_bytes: int = 0,
+        reserve_bytes: int | None = 0,
+    ) -> None:
+        """Open the file; `is_shared` tells that other processes read it, the rest is as for `CatalogWriter`."""
+        self.writer = CatalogWriter(
+            path, on_fatal=on_fatal, kept_bytes=kept_bytes, reserve_bytes=reserve_bytes
+        )
+        self.reader = CatalogReader(path)
+        self._is_shared = is_shared
+        self._is_dedicated = is_dedicated
+
+    @property
+    def stats(self) -> CatalogStats:
+        """What the writer measures."""
+        return self.writer.stats
+
+    async def __aenter__(self) -> Self:
+        self.writer.start(None if self._is_shared else self.reader, is_dedicated=self._is_dedicated)
+        return self
+
+    async def __aexit__(
+        self,
+        _kind: type[BaseException] | None,
+        _error: BaseException | None,
+        _trace: TracebackType | None,
+    ) -> None:
+        self.reader.close()
+        await self.writer.close()
