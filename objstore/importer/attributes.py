@@ -23,7 +23,13 @@ def md5_header(body: bytes) -> dict[str, str]:
 
 
 async def update_attributes(
-    source: Source, destination: RemoteBucket, claim: Claim, now: Instant, *, overwrite: bool
+    source: Source,
+    destination: RemoteBucket,
+    claim: Claim,
+    now: Instant,
+    *,
+    stored_id: str,
+    overwrite: bool,
 ) -> Attributes:
     """Apply what changed at the source since the claim, and return the source's attributes.
 
@@ -32,7 +38,7 @@ async def update_attributes(
     wanted = await source.attributes(claim.version)
     if wanted == claim.attributes:
         return wanted
-    copy = claim.version._replace(source_id=claim.version.version_id)
+    copy = claim.version._replace(source_id=stored_id)
     present = await destination.attributes(copy)
     conflicts = []
     for name, before, new, there in zip(

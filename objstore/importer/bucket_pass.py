@@ -9,6 +9,7 @@ from typing import Final
 
 from objstore.importer.attributes import md5_header, update_attributes
 from objstore.importer.buckets import AFTER_OBJECTS, BEFORE_OBJECTS, BucketSetup, inspect_bucket
+from objstore.importer.history import KeyView, history_id, view_of
 from objstore.importer.journal import Journal
 from objstore.importer.options import ImportOptions
 from objstore.importer.plan import Action, Step, plan_key
@@ -27,10 +28,6 @@ from objstore.s3.xml import document, tag
 __all__ = ["BucketPass", "Context"]
 
 _CLOCK_SKEW_MS: Final = 5 * 60_000
-_LOSES_HISTORY: Final = (
-    "it changed or was deleted at a source without versioning, and the versioned destination "
-    "would lose its imported copy permanently; --overwrite allows that"
-)
 _OUTAGES_MAX: Final = 32
 """A pass ends when this many versions in a row have failed because a server is unavailable."""
 
@@ -177,32 +174,25 @@ class BucketPass:
         else:
             present = await self._destination.history(key)
         date_max = self._context.clock.now() + _CLOCK_SKEW_MS
+        view = view_of(present, [*listed, *(claim.version for claim in claims)])
+        limits = {"date_min": view.date_min, "date_max": date_max}
         steps = list(
-            plan_key(listed, present, claims, date_max=date_max, overwrite=self._options.overwrite)
+            plan_key(listed, view.present, claims, **limits, overwrite=self._options.overwrite)
         )
-        if self._protects_history and any(claim.is_done for claim in claims):
-            steps = [self._protected(step) for step in steps]
         copies = [step.claim for step in steps if step.action is Action.COPY]
         if copies and not self._is_read_only:
             for claim in copies:
                 self._journal.save(self.name, claim)
             await self._journal.flush()
-        perform = self._predict if self._is_read_only else self._perform
+        perform = self._predict if self._is_read_only else partial(self._perform, view, claims)
         for step in steps:
             await self._attempt(step.claim.version, partial(perform, step))
 
     @property
-    def _protects_history(self) -> bool:
-        """A source without versioning changes null versions in place, which a versioned destination must not do silently."""
+    def _keeps_history(self) -> bool:
+        """A source without versioning changes null versions in place, which a versioned destination must not do."""
         is_unversioned = self._remote is None or not self._remote.versioning
-        is_versioned = self._destination.versioning == "Enabled"
-        return is_unversioned and is_versioned and not self._options.overwrite
-
-    def _protected(self, step: Step) -> Step:
-        deletes = step.action is Action.DELETE and not self._options.no_delete
-        if step.claim.version.version_id == NULL and (deletes or step.action is Action.COPY):
-            return Step(Action.CONFLICT, step.claim, _LOSES_HISTORY)
-        return step
+        return is_unversioned and self._destination.versioning == "Enabled"
 
     async def _attempt(self, version: Version, action: Callable[[], Awaitable[None]]) -> None:
         try:
@@ -217,21 +207,22 @@ class BucketPass:
         else:
             self._outages = 0
 
-    async def _perform(self, step: Step) -> None:
+    async def _perform(self, view: KeyView, claims: list[Claim], step: Step) -> None:
         claim, progress = step.claim, self._report.progress
         if step.action is Action.COPY:
-            self._journal.save(self.name, await self._transfer.copy(claim))
+            version_id = view.new_id(claim, claims, keeps_history=self._keeps_history)
+            self._journal.save(self.name, await self._transfer.copy(claim, version_id))
             progress.versions_copied += 1
             progress.bytes_copied += claim.version.size
         elif step.action is Action.KEEP:
-            await self._keep(claim)
+            await self._keep(claim, view.stored_id(claim.version))
         elif step.action is Action.CONFLICT:
             raise ItemError(step.reason)
         elif step.action is Action.FORGET:
             if self.is_complete:
                 self._journal.release(self.name, claim.version)
         elif self.is_complete and not self._options.no_delete:
-            await self._context.retry(partial(self._delete, claim))
+            await self._context.retry(partial(self._delete, claim, view))
 
     async def _predict(self, step: Step) -> None:
         version, progress = step.claim.version, self._report.progress
@@ -243,7 +234,7 @@ class BucketPass:
         elif step.action is Action.DELETE and self.is_complete and not self._options.no_delete:
             progress.deleted += 1
 
-    async def _keep(self, claim: Claim) -> None:
+    async def _keep(self, claim: Claim, stored_id: str) -> None:
         version, written = claim.version, claim.attributes
         differs = version.tags not in (None, written.tags) or version.lock not in (
             None,
@@ -258,6 +249,7 @@ class BucketPass:
                 self._destination,
                 claim,
                 now,
+                stored_id=stored_id,
                 overwrite=self._options.overwrite,
             )
             claim = claim._replace(attributes=await self._context.retry(update))
@@ -265,14 +257,20 @@ class BucketPass:
         if not claim.is_done or claim.attributes != written:
             self._journal.save(self.name, claim._replace(is_done=True))
 
-    async def _delete(self, claim: Claim) -> None:
+    async def _delete(self, claim: Claim, view: KeyView) -> None:
         version = claim.version
         if not await self._source.is_deleted(version):
             raise ItemError(
                 "the source no longer lists it, but does not confirm its deletion; it is kept"
             )
         copy = version._replace(source_id=version.version_id, etag=claim.stored_etag)
-        if await _delete_version(self._destination, copy):
+        if version.version_id != NULL or not (self._keeps_history or view.has_history):
+            self._report.progress.deleted += await _delete_version(self._destination, copy)
+        elif view.newest and view.newest.is_latest:
+            # A client's write after the listing is newer than the marker, and so stays current.
+            date = max(self._destination.listed_at - 1, claim.stored_mtime + 1)
+            marker = Claim(version._replace(is_marker=True, etag=""), date, "")
+            await self._transfer.copy(marker, history_id(date))
             self._report.progress.deleted += 1
         self._journal.release(self.name, version)
 
@@ -281,6 +279,7 @@ class BucketPass:
         present = self._journal.history("present", self.name, key)
         if listed or self.is_complete:
             claims, now = self._journal.claims(self.name, key), self._context.clock.now()
+            present = view_of(present, listed).present
             for found in compare_listings(listed, present, claims, now):
                 await self._attempt(found[0], partial(self._verify, *found))
 

@@ -44,9 +44,13 @@ def plan_key(
     claims: Sequence[Claim],
     *,
     date_max: int,
+    date_min: int = 1,
     overwrite: bool = False,
 ) -> Iterator[Step]:
-    """Yield the steps in order. `listed` is oldest first, and dates are limited to `date_max`."""
+    """Yield the steps in order. `listed` is oldest first, and dates are limited to `date_max`.
+
+    A null version is dated `date_min` or later.
+    """
     there = {version.version_id: version for version in present}
     by_id: dict[str, list[Claim]] = {}
     for claim in claims:
@@ -63,6 +67,8 @@ def plan_key(
     earliest, hidden_from = 1, min(foreign, default=None)
     for version in listed:
         date = max(min(version.mtime, date_max), earliest)
+        if version.version_id == NULL:
+            date = max(date, date_min)
         own = by_id.get(version.version_id, [])
         step = _step(version, date, there.get(version.version_id), own, overwrite=overwrite)
         date = step.claim.stored_mtime

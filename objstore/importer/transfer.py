@@ -70,11 +70,11 @@ class Transfer:
     def __post_init__(self) -> None:
         self._batcher = MergeBatcher(self.client, self.bucket)
 
-    async def copy(self, claim: Claim) -> Claim:
-        """Store a version, with retries, and return the finished claim."""
+    async def copy(self, claim: Claim, version_id: str) -> Claim:
+        """Store a version under an ID, with retries, and return the finished claim."""
         version = claim.version
         merge = merge_headers(
-            Provenance(VersionId(version.version_id), Instant(claim.stored_mtime), version.etag)
+            Provenance(VersionId(version_id), Instant(claim.stored_mtime), version.etag)
         )
         if version.is_marker:
             request = partial(

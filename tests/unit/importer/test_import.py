@@ -246,20 +246,78 @@ def test_directory(server, s3, target, run_import, tmp_path, pattern, monkeypatc
     assert len(bodies(s3, target)) == 3
 
 
-def test_files_do_not_destroy_copies_in_a_versioned_bucket(s3, target, run_import, tmp_path):
+def history(s3, bucket, key):
+    """Return the bodies of a key's versions, oldest first."""
+    rows = s3.list_object_versions(Bucket=bucket, Prefix=key)["Versions"]
+    reads = (s3.get_object(Bucket=bucket, Key=key, VersionId=row["VersionId"]) for row in rows)
+    return [read["Body"].read() for read in reads][::-1]
+
+
+def test_files_build_a_history_in_a_versioned_bucket(s3, target, run_import, tmp_path):
+    """Every state of the file has an earlier date than the one before."""
     s3.create_bucket(Bucket=target)
     set_versioning(s3, target)
     root = tmp_path / "files"
     root.mkdir()
-    for name in ("changed", "deleted"):
-        (root / name).write_text("old")
+    (root / "other").touch()
+    for age, body in enumerate([b"1", b"2", None, b"1", b"3"]):
+        (root / "k").unlink(missing_ok=True)
+        if body:
+            (root / "k").write_bytes(body)
+            os.utime(root / "k", (1e9, 1e9 - age))
+        assert run_import(root).code == 0
+        assert bodies(s3, target).get("k") == body
+        assert run_import(root, "--verify", "--deep").code == 0
+    assert run_import(root).summary["versions_copied"] == 0
+    assert history(s3, target, "k") == [b"1", b"2", b"1", b"3"]
+
+
+def test_an_unversioned_bucket_builds_a_history(s3, bucket, source, target, run_import, tmp_path):
+    s3.create_bucket(Bucket=target)
+    set_versioning(s3, target)
+    for body in (b"1", b"2"):
+        for key in ("tagged", "both", "deleted"):
+            s3.put_object(Bucket=bucket, Key=key, Body=body)
+        assert run_import(source).code == 0
+    shutil.rmtree(tmp_path / "state")
+    assert run_import(source).summary["versions_copied"] == 0
+    for key in ("both", "deleted"):
+        s3.put_object(Bucket=target, Key=key, Body=b"client")
+    s3.put_object(Bucket=bucket, Key="both", Body=b"3")
+    s3.delete_object(Bucket=bucket, Key="deleted")
+    set_tag(s3, bucket, "tagged", "new")
+    assert set(run_import(source).failures) == {"both"}
+    assert history(s3, target, "deleted") == [b"1", b"2", b"client"]
+    assert bodies(s3, target) == {"tagged": b"2", "both": b"client", "deleted": b"client"}
+    assert s3.get_object_tagging(Bucket=target, Key="tagged")["TagSet"][0]["Value"] == "new"
+
+    set_versioning(s3, bucket)
+    s3.put_object(Bucket=bucket, Key="tagged", Body=b"3")
+    assert run_import(source, "--overwrite").code == 0
+    assert history(s3, target, "tagged") == [b"1", b"2", b"3"]
+
+
+@pytest.mark.parametrize("body", [b"first", b"later"])
+def test_an_interrupted_copy_adds_one_version(s3, target, run_import, tmp_path, monkeypatch, body):
+    copy, root = transfer.Transfer.copy, tmp_path / "files"
+
+    async def lose_the_response(*arguments):
+        await copy(*arguments)
+        raise ValueError("interrupted")
+
+    s3.create_bucket(Bucket=target)
+    set_versioning(s3, target)
+    root.mkdir()
+    (root / "k").write_bytes(b"first")
+    os.utime(root / "k", (1e9, 1e9))
+    if body == b"later":
+        run_import(root)
+        (root / "k").write_bytes(body)
+    with monkeypatch.context() as patch:
+        patch.setattr(transfer.Transfer, "copy", lose_the_response)
+        assert run_import(root).code == 1
     assert run_import(root).code == 0
-    (root / "changed").write_text("newer")
-    (root / "deleted").unlink()
-    assert set(run_import(root).failures) == {"changed", "deleted"}
-    assert bodies(s3, target) == {"changed": b"old", "deleted": b"old"}
-    assert run_import(root, "--overwrite").code == 0
-    assert bodies(s3, target) == {"changed": b"newer"}
+    assert history(s3, target, "k") == sorted({b"first", body})
 
 
 def test_unreadable_files_and_directories(s3, target, run_import, tmp_path, monkeypatch):
