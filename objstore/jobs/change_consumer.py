@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from objstore.metadata.catalog import Catalog
 from objstore.model.changes import Change, Cursor, LogPage
-from objstore.model.errors import Corrupt, NotLeader, ObjstoreError
+from objstore.model.errors import Corrupt, NoSuchBucket, NotLeader, ObjstoreError
 from objstore.model.instant import Instant
 from objstore.model.names import BucketId, PartitionId
 from objstore.model.objects import BucketRecord
@@ -199,7 +199,7 @@ class ConsumerTask:
             self._again_s = 0.0
 
     def _fail(self, error: Exception) -> None:
-        if isinstance(error, NotLeader):
+        if isinstance(error, NotLeader | NoSuchBucket):  # The job is about to cancel this task.
             return
         is_expected = isinstance(error, ObjstoreError | OutboundError | OSError)
         cause = (str(error) or type(error).__name__)[:_ERROR_CHARS_MAX]

@@ -205,6 +205,8 @@ class ChangeLogJob(Job):
             self._assign(log, group)
             if log.upkeep is None or log.upkeep.done():
                 log.upkeep = group.create_task(self._keep(log))
+            else:
+                self._poll_soon()  # Cursors may have moved since that save began.
 
     def _assign(self, log: _LedLog, group: asyncio.TaskGroup) -> None:
         """Make the running tasks match the stored cursors."""
@@ -214,6 +216,7 @@ class ChangeLogJob(Job):
             # A cursor that is ahead was moved by another leader in the meantime.
             if (
                 stored is None
+                or running.done()
                 or stored.revision != task.cursor.revision
                 or stored.position > task.cursor.position
             ):

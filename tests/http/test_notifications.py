@@ -6,16 +6,22 @@ import asyncio
 import base64
 import hashlib
 import json
+import socket
 import ssl
 import sys
 from contextlib import asynccontextmanager
 
 import pytest
+from structlog.testing import capture_logs
 
-from objstore.jobs import change_consumer
+from objstore.console.admin import targets
+from objstore.jobs import change_consumer, change_log
+from objstore.model.targets import Target
+from objstore.outbound.errors import OutboundError
+from objstore.outbound.senders.pool import send_once
+from objstore.outbound.senders.sender import Message
 from objstore.service import notifications
 from objstore.testing.events import EventReceiver
-from objstore.testing.ports import free_port
 from tests.kit.clients.browser import Browser
 from tests.kit.clients.certificates import make_certificates
 
@@ -32,6 +38,16 @@ def _quick(monkeypatch):
     monkeypatch.setattr(change_consumer, "_BACKOFF_S_FIRST", 0.01)
     monkeypatch.setattr(change_consumer.ChangeConsumer, "backoff_s_max", 0.05)
     monkeypatch.setattr(notifications, "_WAIT_S", 0)
+    monkeypatch.setattr(change_log, "_SAVE_S", 0.05)
+    monkeypatch.setattr(targets, "_PROBE_S", 60)
+
+
+@pytest.fixture
+def closed():
+    """Return a URL that refuses connections. Its port stays bound, so that no other test can listen on it."""
+    with socket.socket() as holder:
+        holder.bind(("127.0.0.1", 0))
+        yield f"http://127.0.0.1:{holder.getsockname()[1]}/"
 
 
 @pytest.fixture
@@ -89,7 +105,7 @@ async def put(web, path, query=(), body=b"", headers=()):
     return answer
 
 
-def test_targets_hide_their_secrets(run, receiver, tmp_path):
+def test_targets_hide_their_secrets(run, receiver, closed, tmp_path):
     async def story(web):
         url = receiver.url.replace("//", "//user:url-secret@") + "in?key=query-secret"
         status, added = await add(web, url, auth_token="token-secret", buckets="b*x, other")
@@ -97,7 +113,6 @@ def test_targets_hide_their_secrets(run, receiver, tmp_path):
         assert (added["url"], added["secrets"]) == (f"{receiver.url}in", ["auth_token"])
         again = {"name": "hook", "kind": "webhook", "url": receiver.url}
         assert (await api(web, "POST", "targets", again))[1]["code"] == "TargetExists"
-        closed = f"http://127.0.0.1:{free_port()}"
         await add(web, closed, name="down", buckets="other")
         await add(web, closed, name="site", kind="s3", access_key="a", secret_key="s3-secret")
         _, listed = await api(web, "GET", "targets")
@@ -236,10 +251,12 @@ def test_records_of_each_kind_of_write(run, receiver, directories):
     run(story, directories=directories)
 
 
-def test_events_wait_through_an_outage_a_restart_and_a_removed_target(opener, receiver, tmp_path):
+def test_events_wait_through_an_outage_a_restart_and_a_removed_target(
+    opener, receiver, closed, tmp_path
+):
     async def story():
         async with opener(tmp_path / "d") as web:
-            await add(web, f"http://127.0.0.1:{free_port()}/")
+            await add(web, closed)
             await configure(web, rule(CREATED))
             for size in range(5):
                 for key in "abcd":
@@ -258,6 +275,39 @@ def test_events_wait_through_an_outage_a_restart_and_a_removed_target(opener, re
         assert max(len(message["Records"]) for message in receiver.messages) == 3
 
     asyncio.run(story())
+
+
+def test_failed_requests_do_not_turn_a_later_timeout_into_a_cancellation(receiver):
+    async def story():
+        receiver.status = 500
+        messages = [Message(key, b"{}") for key in "ab"]
+        with pytest.raises(OutboundError, match="HTTP 500"):
+            await send_once(Target("hook", "webhook", receiver.url), messages)
+        assert asyncio.current_task().cancelling() == 0
+
+    asyncio.run(story())
+
+
+def test_bucket_deletion_is_no_delivery_failure(run, receiver, monkeypatch):
+    # The consumer then reads its log again before the job can cancel it.
+    monkeypatch.setattr(change_log, "_REFRESH_GAP_S", 0.2)
+    monkeypatch.setattr(change_log, "_ACTIVE_POLL_S", 0.05)
+
+    async def story(web):
+        (job,) = (job for job in web.node.jobs if job.name == "changes")
+        await add(web, receiver.url)
+        await configure(web, rule(REMOVED))
+        await put(web, "/box/a")
+        await web.ask("DELETE", "/box/a")
+        with capture_logs() as logs:
+            assert (await web.ask("DELETE", "/box")).status == 204
+            async with asyncio.timeout(60):
+                while await job.status():  # noqa: ASYNC110 - the job has no event for it
+                    await asyncio.sleep(0.01)
+        assert "change_delivery_failed" not in [one["event"] for one in logs]
+        assert len(receiver.records) == 1
+
+    run(story)
 
 
 @asynccontextmanager

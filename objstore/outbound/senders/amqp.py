@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
@@ -12,7 +11,7 @@ from urllib.parse import quote
 import aio_pika
 
 from objstore.model.targets import Target
-from objstore.outbound.senders.sender import Message, Sender
+from objstore.outbound.senders.sender import Message, Sender, finish_all
 
 __all__ = ["SENDER"]
 
@@ -45,15 +44,12 @@ class AmqpSender(Sender):
 
     async def send(self, messages: Sequence[Message]) -> None:
         key, mandatory = self.target.option("routing_key"), self.target.flag("mandatory")
-        results = await asyncio.gather(
-            *(self._exchange.publish(_encoded(one), key, mandatory=mandatory) for one in messages),
-            return_exceptions=True,
-        )
-        for result in results:
-            if isinstance(result, aio_pika.exceptions.PublishError):
-                raise ConnectionError(f"no queue is bound to the routing key {key!r}")
-            if isinstance(result, BaseException):
-                raise result
+        try:
+            await finish_all(
+                self._exchange.publish(_encoded(one), key, mandatory=mandatory) for one in messages
+            )
+        except aio_pika.exceptions.PublishError as error:
+            raise ConnectionError(f"no queue is bound to the routing key {key!r}") from error
 
     async def close(self) -> None:
         await self._stack.aclose()

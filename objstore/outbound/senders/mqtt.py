@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import sys
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
@@ -11,7 +10,7 @@ from typing import Final
 import aiomqtt
 
 from objstore.model.targets import Target
-from objstore.outbound.senders.sender import Message, Sender
+from objstore.outbound.senders.sender import Message, Sender, finish_all
 
 __all__ = ["SENDER"]
 
@@ -43,9 +42,7 @@ class MqttSender(Sender):
 
     async def send(self, messages: Sequence[Message]) -> None:
         topic, qos = self.target.option("topic"), int(self.target.option("qos"))
-        async with asyncio.TaskGroup() as tasks:
-            for message in messages:
-                tasks.create_task(self._client.publish(topic, message.body, qos))
+        await finish_all([self._client.publish(topic, one.body, qos) for one in messages])
 
     async def close(self) -> None:
         await self._stack.aclose()

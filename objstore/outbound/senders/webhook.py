@@ -17,7 +17,7 @@ import httptools
 from objstore import __version__
 from objstore.model.targets import Target
 from objstore.outbound.errors import OutboundError
-from objstore.outbound.senders.sender import Message, Sender
+from objstore.outbound.senders.sender import Message, Sender, finish_all
 
 __all__ = ["SENDER"]
 
@@ -150,9 +150,7 @@ class WebhookSender(Sender):
         if lanes == 1:
             await self._post_all(groups)
             return
-        async with asyncio.TaskGroup() as tasks:
-            for _ in range(lanes):
-                tasks.create_task(self._post_all(groups))
+        await finish_all([self._post_all(groups) for _ in range(lanes)])
 
     async def close(self) -> None:
         self._is_closed = True
