@@ -152,7 +152,11 @@ class ConsumerTask:
         """Handle one batch or one gap, and return whether more changes are waiting."""
         page, damaged = await self._read()
         stored = page.state.cursors.get(self._name)
-        if stored is None or stored.revision != self.cursor.revision:
+        if (
+            stored is None
+            or stored.revision != self.cursor.revision
+            or stored.position > self.cursor.position
+        ):
             self._again_s = None
             return False  # The job is about to cancel this task.
         if self.consumer.has_own_work and page.state.revision != self._revision:

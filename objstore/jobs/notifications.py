@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from msgspec.structs import astuple
 
 from objstore.jobs.change_consumer import ChangeBatch, ChangeConsumer
 from objstore.model.changes import Change
+from objstore.model.targets import Target
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.senders.pool import SenderPool
 from objstore.outbound.senders.sender import Message
 from objstore.s3.configurations.notification import NOTIFICATION, consumer_of
 from objstore.s3.events import EventEncoder
 from objstore.service.configurations import ConfigurationService
+from objstore.service.failed_events import failure_mark
 from objstore.service.targets import TargetRegistry
 
 __all__ = ["NotificationConsumer"]
@@ -43,21 +47,32 @@ class NotificationConsumer(ChangeConsumer):
             cause = f"the bucket has no target {name}; add it again, or remove its rules"
             raise OutboundError(cause, retryable=True)
         encoder = EventEncoder(batch.bucket, rules, is_minio=target.option("format") == "minio")
-        changes: list[Change] = []
-        messages: list[Message] = []
-        for change in batch.changes:
-            if event := encoder.encode(change):
-                changes.append(change)
-                messages.append(Message(*astuple(event)))
-        if not messages:
-            return
-        try:
-            await self._senders.send(target, messages)
-        except OutboundError:
-            sent = next((i for i, one in enumerate(messages) if not one.is_sent), len(messages))
-            if sent:
-                batch.acknowledge(changes[sent - 1])
-            raise
+        events = [
+            (change, Message(*astuple(event)))
+            for change in batch.changes
+            if (event := encoder.encode(change))
+        ]
+        if batch.state:  # Otherwise each retry would repeat the events behind the one that fails.
+            await self._send_singly(batch, target, events[:1])
+        if messages := [message for _, message in events if not message.is_sent]:
+            try:
+                await self._senders.send(target, messages)
+            except OutboundError:
+                await self._send_singly(batch, target, events)
+
+    async def _send_singly(
+        self, batch: ChangeBatch, target: Target, events: Sequence[tuple[Change, Message]]
+    ) -> None:
+        """Stop the cursor directly before the first event that fails, and name that event."""
+        for change, message in events:
+            try:
+                if not message.is_sent:
+                    await self._senders.send(target, [message])
+            except OutboundError as error:
+                batch.acknowledged, batch.state = change.number - 1, failure_mark(change.number)
+                cause = f"{error} (key {change.key.decode(errors='replace')!r})"
+                raise OutboundError(cause, retryable=True) from error
+        batch.state = b""
 
     async def close(self) -> None:
         await self._senders.close()

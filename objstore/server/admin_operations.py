@@ -22,6 +22,7 @@ from objstore.observability.health import Readiness
 from objstore.server.backends.interface import Backend
 from objstore.server.request_path import RequestPath
 from objstore.server.restore import restore_windows
+from objstore.service.failed_events import FailedEvents
 from objstore.service.imports import ImportReports
 
 __all__ = ["store_operations"]
@@ -59,8 +60,9 @@ def store_operations(
         gives=Explanation,
         action="objstore:ExplainObject",
     )
+    failed_events = FailedEvents(backend.catalog, path.parts.ids)
     yield from TargetsApi(
-        path.gateway.targets, path.gateway.registry, path.parts.clock
+        path.gateway.targets, path.gateway.registry, failed_events, path.parts.clock
     ).operations()
     yield from import_operations(ImportReports(backend.control), path.parts.clock)
     yield activity_operation(activity)

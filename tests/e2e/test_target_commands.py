@@ -46,6 +46,8 @@ def test_target_commands(store, tmp_path):
         assert run("test hook") == (0, "hook: OK\n")
     assert run("test hook")[0] == 1
     assert "OFFLINE" in run("list")[1]
+    with store.bucket() as bucket:
+        assert "Failing keys in this bucket: none" in run(f"skip hook {bucket} key")[1]
     assert run("remove hook") == (0, "")
     assert [one["status"] for one in json.loads(run("list --json")[1])["targets"]] == ["online"]
 

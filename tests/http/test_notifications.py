@@ -129,6 +129,8 @@ def test_targets_hide_their_secrets(run, receiver, closed, tmp_path):
         assert (await ann.api("GET", "targets"))[0] == 403
         assert (await ann.api("POST", "targets", again))[0] == 403
         assert (await ann.api("POST", "targets/hook/test", {}))[0] == 403
+        event = {"bucket": "box", "key": "a"}
+        assert (await ann.api("POST", "targets/hook/skip", event))[0] == 403
         assert (await ann.api("DELETE", "targets/hook"))[0] == 403
         assert (await ann.api("GET", "buckets/box/notification-targets"))[0] == 403
         assert [(await api(web, "DELETE", "targets/down"))[0] for _ in "12"] == [200, 404]
@@ -286,6 +288,46 @@ def test_failed_requests_do_not_turn_a_later_timeout_into_a_cancellation(receive
         assert asyncio.current_task().cancelling() == 0
 
     asyncio.run(story())
+
+
+@pytest.mark.parametrize("batch", ["1", "10"])
+def test_rejected_event_is_named_and_can_be_skipped(run, monkeypatch, batch):
+    accept, attempts = EventReceiver._accept, []
+
+    def reject_large(receiver, body):
+        if b"large" not in body:
+            return accept(receiver, body)
+        attempts.append(body)
+        return 413
+
+    monkeypatch.setattr(EventReceiver, "_accept", reject_large)
+    monkeypatch.setattr(change_log, "_ACTIVE_POLL_S", 0.05)
+
+    async def skip(web, key, bucket="box"):
+        return await api(web, "POST", "targets/hook/skip", {"bucket": bucket, "key": key})
+
+    async def story(web):
+        await add(web, receiver.url, batch=batch)
+        await configure(web, rule(CREATED, prefix="a"))
+        assert "this bucket: none" in (await skip(web, "a-large"))[1]["message"]
+        await api(web, "DELETE", "targets/hook")
+        for key in ("a1", "a1", "other", "a-large", "a2", "a1"):
+            await put(web, f"/box/{key}")
+        await add(web, receiver.url, batch=batch)
+        await failure(web, "HTTP 413 (key 'a-large')")
+        seen, tried = len(receiver.messages), len(attempts)
+        await until(lambda: len(attempts) > tried + 1)
+        assert len(receiver.messages) == seen
+        assert "this bucket: 'a-large'" in (await skip(web, "a1"))[1]["message"]
+        assert (await skip(web, "a-large", "missing"))[0] == 404
+        assert [(await skip(web, "a-large"))[0] for _ in "12"] == [200, 400]
+        records = await asyncio.to_thread(receiver.wait, 4)
+        assert sorted(one["s3"]["object"]["key"] for one in records) == ["a1", "a1", "a1", "a2"]
+        (status,) = (await api(web, "GET", "buckets/box/change-feed"))[1]["consumers"]
+        assert (status["lost"], status["error"]) == (1, "")
+
+    with EventReceiver() as receiver:
+        run(story)
 
 
 def test_bucket_deletion_is_no_delivery_failure(run, receiver, monkeypatch):

@@ -100,6 +100,20 @@ async def test(client: AdminClient, name: str) -> int:
 
 @admin_command(
     target,
+    "skip",
+    "Discard one event that a target rejects, so that the bucket's later events are sent.\n\n"
+    "KEY is the object key in the delivery error. For any other key, the command lists the failing keys and discards nothing.",
+    "  objstore-node target skip thumbnails photos 2026/cat.jpg",
+)
+@click.argument("name")
+@click.argument("bucket")
+@click.argument("key")
+async def skip(client: AdminClient, name: str, bucket: str, key: str) -> None:
+    await client.api("POST", f"targets/{quote(name, safe='')}/skip", {"bucket": bucket, "key": key})
+
+
+@admin_command(
+    target,
     "remove",
     "Remove a target.\n\nBuckets that still name it keep their undelivered changes until it is added again.",
     "  objstore-node target remove thumbnails",

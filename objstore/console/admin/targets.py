@@ -13,7 +13,9 @@ from objstore.console.errors import ConsoleError
 from objstore.console.principal import AdminPrincipal
 from objstore.model.errors import NoSuchBucket
 from objstore.model.instant import Clock
+from objstore.model.objects import BucketRecord
 from objstore.model.targets import KINDS, Target
+from objstore.service.failed_events import FailedEvents
 from objstore.service.registry import BucketRegistry
 from objstore.service.target_checks import target_problem
 from objstore.service.targets import TargetRegistry
@@ -98,6 +100,14 @@ class TargetTest(msgspec.Struct, frozen=True):
     error: str
 
 
+class FailedEvent(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The event on which a target is failing."""
+
+    name: str
+    bucket: str
+    key: str
+
+
 class TargetBucket(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The bucket that would use the targets."""
 
@@ -121,7 +131,10 @@ class TargetArns(msgspec.Struct, frozen=True):
 class TargetsApi:
     """The handlers and their rows in the operation table."""
 
-    def __init__(self, targets: TargetRegistry, buckets: BucketRegistry, clock: Clock) -> None:
+    def __init__(
+        self, targets: TargetRegistry, buckets: BucketRegistry, failed: FailedEvents, clock: Clock
+    ) -> None:
+        self._failed = failed
         self._targets = targets
         self._buckets = buckets
         self._clock = clock
@@ -152,6 +165,14 @@ class TargetsApi:
             serve=self._test,
             takes=TargetName,
             gives=TargetTest,
+            action=_MANAGE,
+        )
+        yield Operation(
+            method="POST",
+            path="targets/{name}/skip",
+            meaning="Discard one event that a target rejects, so that the bucket's later events are sent.",
+            serve=self._skip,
+            takes=FailedEvent,
             action=_MANAGE,
         )
         yield Operation(
@@ -205,15 +226,24 @@ class TargetsApi:
         problem = await target_problem(target, self._clock, sends=True, timeout_s=_TEST_S)
         return TargetTest(not problem, problem)
 
+    async def _skip(self, principal: AdminPrincipal, event: FailedEvent) -> Nothing:
+        bucket = await self._bucket(event.bucket)
+        await self._failed.skip(bucket, event.name, event.key, principal.now)
+        return Nothing()
+
+    async def _bucket(self, name: str) -> BucketRecord:
+        bucket = await self._buckets.find(name)
+        if bucket is None:
+            raise NoSuchBucket(bucket_name=name)
+        return bucket
+
     async def _remove(self, _principal: AdminPrincipal, request: TargetName) -> Nothing:
         if not await self._targets.remove(request.name):
             raise _no_such_target(request.name)
         return Nothing()
 
     async def _of_bucket(self, principal: AdminPrincipal, request: TargetBucket) -> TargetArns:
-        bucket = await self._buckets.find(request.bucket)
-        if bucket is None:
-            raise NoSuchBucket(bucket_name=request.bucket)
+        bucket = await self._bucket(request.bucket)
         principal.require("PutBucketNotificationConfiguration", bucket)
         return TargetArns(
             [

@@ -19,8 +19,8 @@ __all__ = ["Message", "Sender", "finish_all"]
 async def finish_all(calls: Iterable[Awaitable[object]]) -> None:
     """Wait for all calls, then raise the first error.
 
-    Do not use `asyncio.TaskGroup` here. Before Python 3.13, a failed child can hide the caller's cancellation, or leave the caller
-    marked as cancelled.
+    Do not use `asyncio.TaskGroup` here. Before Python 3.13, a failed child can hide the caller's cancellation, or leave the
+    caller marked as cancelled.
     """
     for result in await asyncio.gather(*calls, return_exceptions=True):
         if isinstance(result, BaseException):
