@@ -162,6 +162,8 @@ class Progress(Struct, array_like=True):
     unlisted: int = 0
     """The number of further failures. Only their versions record them, and a scan retries them."""
     rescan_at: Instant = Instant(0)
+    lost_deletes: int = 0
+    """An upper bound of the version deletions that will never be sent. Every change in a gap of the log may be one."""
 
     def start_scan(self, wanted: Scan) -> None:
         """Start a scan, or start the running one over. Every scan retries the unlisted failures, and counts them again."""

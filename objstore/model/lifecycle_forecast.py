@@ -30,8 +30,9 @@ Effect: TypeAlias = Literal[
     "transition",
     "abort_upload",
     "locked",
+    "awaits_replication",
 ]
-"""`locked` stands for a deletion that object lock prevents."""
+"""`locked` stands for a deletion that object lock prevents, and `awaits_replication` for a due one that waits for a replica."""
 
 _NEVER: Final = Instant(2**62)
 _NO_ID: Final = VersionId("")
@@ -69,6 +70,7 @@ class KeySummary(Struct, array_like=True):
     """For a current version that expires: that time, its removal time and the rule."""
     emptied: Instant = Instant(0)
     """The time at which only the marker is left."""
+    is_marker_held: bool = False
 
 
 class KeyForecast:
@@ -82,16 +84,24 @@ class KeyForecast:
         self._versioning = versioning
         self._period = period
 
-    def add(self, version: ObjectVersion) -> list[Event]:
-        """Return the events of the next version."""
+    def add(self, version: ObjectVersion, *, is_held: bool = False) -> list[Event]:
+        """Return the events of the next version. If replication holds it now, it is assumed to be sent before later actions."""
         summary = self.summary
         is_current = not summary.successors
         if is_current and version.is_delete_marker:
             summary.marker = (version.last_modified, version.version_id)
+            summary.is_marker_held = is_held
             summary.successors.append((version.last_modified, _NEVER))
             return []
         future = self._as_current if is_current else self._as_noncurrent
         events = list(future(version))
+        if (
+            is_held
+            and events
+            and events[0].effect != "transition"
+            and events[0].at <= self._period.start
+        ):
+            events = [events[0]._replace(effect="awaits_replication")]
         removed = _removal_time(events)
         if removed == _NEVER and is_protected(version.lock, self._period.end):
             unlocked = list(future(replace(version, lock=None)))
@@ -121,6 +131,8 @@ class KeyForecast:
         at = max(due.at, summary.emptied, self._period.start)
         if at > self._period.end:
             return []
+        if summary.is_marker_held and due.at <= self._period.start:
+            return [Event(at, "awaits_replication", due.rule_id, version_id)]
         return [Event(at, "remove_delete_marker", due.rule_id, version_id)]
 
     def _note_expiration(self, events: list[Event], removed: Instant) -> None:

@@ -6,6 +6,8 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any, Final, TypeAlias
 
+from msgspec.structs import replace
+
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.partitioning import partition_of
 from objstore.model.bucket_replication import Replication, ReplicationStatus, status_of
@@ -51,9 +53,16 @@ class BucketReplicationService:
         async def put(call: Call, request: Configuration) -> Any:
             if isinstance(request.value, Replication):
                 await self._validate(call, request.value)
+                request = replace(request, value=await self._with_resyncs(call, request.value))
             return await handler(call, request)
 
         return put
+
+    async def _with_resyncs(self, call: Call, new: Replication) -> Replication:
+        """Keep the resync requests of the remaining destinations, because a partition may not have seen them yet."""
+        old = await self._configurations.read(call.bucket, REPLICATION)
+        resyncs = () if old is None else old.resyncs
+        return replace(new, resyncs=tuple(r for r in resyncs if r[0] in new.by_destination))
 
     async def _validate(self, call: Call, replication: Replication) -> None:
         if await self._registry.versioning.get(call.bucket, call.now) is not Versioning.ENABLED:
@@ -94,6 +103,16 @@ class BucketReplicationService:
     ) -> ReplicationStatus | None:
         if version.origin is not None and version.origin.is_replica:
             return ReplicationStatus.REPLICA
+        return await self._delivery_status(bucket, version)
+
+    async def is_waiting(self, bucket: BucketRecord, version: ObjectVersion) -> bool:
+        """Return whether a destination lacks a version or its latest change, so that lifecycle rules keep it."""
+        status = await self._delivery_status(bucket, version)
+        return status in {ReplicationStatus.PENDING, ReplicationStatus.FAILED}
+
+    async def _delivery_status(
+        self, bucket: BucketRecord, version: ObjectVersion
+    ) -> ReplicationStatus | None:
         replication = await self._configurations.read(bucket, REPLICATION)
         if replication is None:
             return None

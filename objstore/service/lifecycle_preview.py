@@ -22,6 +22,7 @@ from objstore.model.limits import LIST_KEYS_MAX, PARTS_MAX
 from objstore.model.names import CanonicalId, ObjectKey, UploadId, VersionId
 from objstore.model.objects import BucketRecord, ObjectVersion, Upload, Versioning
 from objstore.s3.outputs import VersionRow
+from objstore.service.bucket_replication import BucketReplicationService
 
 __all__ = ["Position", "PreviewScan", "Scope"]
 
@@ -41,6 +42,8 @@ class Scope(Struct, frozen=True):
     lifecycle: Lifecycle
     prefix: bytes
     includes_uploads: bool
+    replication: BucketReplicationService | None = None
+    """Set if the bucket has replication rules."""
 
 
 class Position(Struct, array_like=True):
@@ -125,9 +128,13 @@ class PreviewScan:
         if forecast is None:
             return
         version: ObjectVersion | None = _listed(row)
-        if not row[10] and (self._may_be_locked or forecast.rules.has_tag_filters):
-            version = (await self._catalog.find(self._scope.bucket, key, VersionId(row[8]))).version
-        for event in () if version is None else forecast.add(version):
+        bucket, replication = self._scope.bucket, self._scope.replication
+        if replication or (not row[10] and (self._may_be_locked or forecast.rules.has_tag_filters)):
+            version = (await self._catalog.find(bucket, key, VersionId(row[8]))).version
+        if version is None:
+            return
+        is_held = replication is not None and await replication.is_waiting(bucket, version)
+        for event in forecast.add(version, is_held=is_held):
             self._report(key, event)
 
     def _open(self, summary: KeySummary) -> KeyForecast | None:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import http.client
+import json
 import os
 import socket
 import threading
 import uuid
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from datetime import UTC, datetime, timedelta
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -211,7 +213,7 @@ def test_scans_cover_existing_objects_a_gap_and_a_resync(link):
     one.create_bucket(Bucket=bucket)
     one.put_object(Bucket=bucket, Key="null", Body=b"unversioned")
     one.put_bucket_versioning(Bucket=bucket, VersioningConfiguration=ON)
-    replicate(one, bucket, "peer", rule(bucket, ExistingObjectReplication=ON))
+    replicate(one, bucket, "peer", rule(bucket, ExistingObjectReplication=ON), deletes=True)
     wait_for_status(one, bucket, "null", "COMPLETED")
     link.connect(secret_key="rejected-secret-key")
     for _ in range(4):
@@ -221,7 +223,7 @@ def test_scans_cover_existing_objects_a_gap_and_a_resync(link):
     wait_until(lambda: "secret key" in report(link.a, bucket)["error"], "the cause")
     link.a.kill()
     link.a.start()
-    wait_until(lambda: report(link.a, bucket)["lost"], "the gap")
+    wait_until(lambda: report(link.a, bucket)["lost_deletes"], "the gap")
     link.connect()
     wait_until(lambda: not report(link.a, bucket)["is_scanning"], "the scan")
     wait_for_equal(link, bucket)
@@ -259,11 +261,56 @@ def test_rejected_objects_are_listed_kept_and_retried(link):
     assert found["failed"] == 31
     assert "SSE-C" in causes["customer"]
     assert "Lock" in causes["x29"]
+    (due,) = admin(link.a, "lifecycle-preview", {"bucket": bucket, "prefix": "x1"})["results"]
+    assert (due["action"], due["count"]) == ("awaits_replication", 11)
     two.put_object_lock_configuration(
         Bucket=bucket, ObjectLockConfiguration={"ObjectLockEnabled": "Enabled"}
     )
     wait_until(lambda: two.list_objects_v2(Bucket=bucket)["KeyCount"] == 31, "the retries")
     wait_until(lambda: not one.list_objects_v2(Bucket=bucket, Prefix="x")["KeyCount"], "the expiry")
+
+
+def test_failed_deletions_hold_the_log_unless_a_lock_causes_them(link):
+    one, two = link.one, link.two
+    bucket = new_bucket(one, two, ObjectLockEnabledForBucket=True)
+    replicate(one, bucket, "peer", deletes=True)
+    versions = [
+        {"Key": key, "VersionId": one.put_object(Bucket=bucket, Key=key)["VersionId"]}
+        for key in map(str, range(30))
+    ]
+    wait_for_equal(link, bucket)
+    denial = {
+        "Effect": "Deny",
+        "Principal": "*",
+        "Action": "s3:DeleteObjectVersion",
+        "Resource": f"arn:aws:s3:::{bucket}/*",
+    }
+    two.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Statement": [denial]}))
+    for version in versions[:27]:
+        two.put_object_legal_hold(Bucket=bucket, **version, LegalHold={"Status": "ON"})
+    for version in versions:
+        one.delete_object(Bucket=bucket, **version)
+    one.put_object(Bucket=bucket, Key="later")
+    wait_until(lambda: "deletions fail" in report(link.a, bucket)["error"], "the cause")
+    two.delete_bucket_policy(Bucket=bucket)
+    wait_for_status(one, bucket, "later", "COMPLETED")
+    found = report(link.a, bucket)
+    assert (found["failed"], found["lost_deletes"], found["error"]) == (25, 2, "")
+    kept = {row[0] for row in history(two, bucket)["Versions"]}
+    assert kept == {"later", *map(str, range(27))}
+
+
+def test_a_resync_keeps_simultaneous_rule_changes(link):
+    bucket = new_bucket(link.one, link.two)
+    replicate(link.one, bucket, "peer")
+    with ThreadPoolExecutor(1) as pool:
+        for name in map(str, range(15)):
+            change = pool.submit(replicate, link.one, bucket, "peer", rule(bucket, ID=name))
+            while not change.done():
+                admin(link.a, f"buckets/{bucket}/replication/resync", {})
+            change.result()
+            saved = link.one.get_bucket_replication(Bucket=bucket)["ReplicationConfiguration"]
+            assert saved["Rules"][0]["ID"] == name
 
 
 @contextmanager

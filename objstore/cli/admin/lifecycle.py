@@ -27,6 +27,7 @@ _ACTIONS: Final = {
     "transition": ("transitions {} to {}", "version"),
     "abort_upload": ("aborts {}", "incomplete upload"),
     "locked": ("cannot delete {} because of object lock", "version"),
+    "awaits_replication": ("waits for the replication of {}", "version"),
 }
 
 

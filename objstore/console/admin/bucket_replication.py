@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from typing import Final, Literal
 
 from msgspec import Struct
@@ -12,12 +13,13 @@ from objstore.console.admin.operation import Nothing, Operation
 from objstore.console.errors import ConsoleError
 from objstore.console.principal import AdminPrincipal
 from objstore.metadata.catalog import Catalog
-from objstore.model.bucket_replication import Failure, consumer_name, progress_of
-from objstore.model.errors import NoSuchReplicationConfiguration
+from objstore.model.bucket_replication import Failure, Replication, consumer_name, progress_of
+from objstore.model.errors import NoSuchReplicationConfiguration, OperationAborted
 from objstore.model.instant import MS_PER_SECOND
 from objstore.model.objects import BucketRecord
 from objstore.s3.configurations.bucket_replication import REPLICATION
 from objstore.service.change_log import consumer_statuses, log_ends
+from objstore.service.configuration_items import key_in_use
 from objstore.service.configurations import ConfigurationService
 from objstore.service.registry import BucketRegistry
 from objstore.service.targets import TargetRegistry
@@ -25,6 +27,7 @@ from objstore.service.targets import TargetRegistry
 __all__ = ["BucketReplicationApi"]
 
 _FAILURES_MAX: Final = 100
+_RESYNC_TRIES: Final = 4
 
 
 class ReplicatedBucket(Struct, frozen=True, forbid_unknown_fields=True):
@@ -64,6 +67,8 @@ class DestinationStatus(Struct, frozen=True):
     """Why the backlog is waiting; empty while the destination works."""
     lost: int
     """Changes that left the log before they were sent. A scan has replaced them."""
+    lost_deletes: int
+    """An upper bound of the version deletions that will never be sent. The destination keeps these versions."""
     is_scanning: bool
     scanned: int
     failed: int
@@ -164,6 +169,7 @@ class BucketReplicationApi:
                     / MS_PER_SECOND,
                     error=status.error,
                     lost=status.lost,
+                    lost_deletes=sum(part.lost_deletes for part in parts),
                     is_scanning=any(p.scan or replication.due_scan(destination, p) for p in parts),
                     scanned=sum(part.scanned for part in parts),
                     failed=len(failures) + sum(part.unlisted for part in parts),
@@ -173,6 +179,13 @@ class BucketReplicationApi:
         return ReplicationReport(found)
 
     async def _resync(self, principal: AdminPrincipal, request: ResyncRequest) -> Nothing:
+        for _ in range(_RESYNC_TRIES - 1):
+            with suppress(OperationAborted):
+                return await self._try_resync(principal, request)
+        return await self._try_resync(principal, request)
+
+    async def _try_resync(self, principal: AdminPrincipal, request: ResyncRequest) -> Nothing:
+        """Raises `OperationAborted` if another request has replaced the configuration since it was read."""
         bucket = await self._bucket(principal, request.bucket, "PutBucketReplication")
         replication = await self._configurations.read(bucket, REPLICATION)
         if replication is None:
@@ -183,7 +196,13 @@ class BucketReplicationApi:
             raise ConsoleError(400, "InvalidArgument", message)
         resyncs = dict(replication.resyncs) | dict.fromkeys(names, principal.now)
         changed = replace(replication, resyncs=tuple(sorted(resyncs.items())))
-        await self._configurations.write(bucket, REPLICATION, changed, principal.now)
+
+        def check_unchanged(_: Replication, present: BucketRecord) -> None:
+            if key_in_use(present, REPLICATION) != key_in_use(bucket, REPLICATION):
+                raise OperationAborted(bucket_name=bucket.name)
+
+        kind = replace(REPLICATION, validate=check_unchanged)
+        await self._configurations.write(bucket, kind, changed, principal.now)
         return Nothing()
 
     async def _list_targets(

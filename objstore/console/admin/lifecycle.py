@@ -25,6 +25,7 @@ from objstore.s3 import xml
 from objstore.s3.configurations.lifecycle import LIFECYCLE, parse_minimum_size
 from objstore.s3.configurations.lifecycle_parser import parse_lifecycle, parse_time
 from objstore.s3.dates import iso_date
+from objstore.service.bucket_replication import BucketReplicationService
 from objstore.service.lifecycle import LifecycleService
 from objstore.service.lifecycle_preview import Position, PreviewScan, Scope
 from objstore.service.registry import BucketRegistry
@@ -94,11 +95,16 @@ class LifecyclePreviews:
     """Serves dry runs."""
 
     def __init__(
-        self, registry: BucketRegistry, catalog: Catalog, lifecycle: LifecycleService
+        self,
+        registry: BucketRegistry,
+        catalog: Catalog,
+        lifecycle: LifecycleService,
+        replication: BucketReplicationService,
     ) -> None:
         self._registry = registry
         self._catalog = catalog
         self._lifecycle = lifecycle
+        self._replication = replication
 
     def operation(self) -> Operation:
         return Operation(
@@ -147,7 +153,10 @@ class LifecyclePreviews:
                 principal.require("ListMultipartUploads", bucket, query=query)
             except ConsoleError:
                 includes_uploads = False
-        return Scope(bucket, versioning, lifecycle, request.prefix.encode(), includes_uploads)
+        replication = self._replication if bucket.has_configuration("replication") else None
+        return Scope(
+            bucket, versioning, lifecycle, request.prefix.encode(), includes_uploads, replication
+        )
 
     async def _rules(self, bucket: BucketRecord, request: LifecyclePreviewRequest) -> Lifecycle:
         if request.rules is None:

@@ -132,7 +132,7 @@ export function withFilter(rule, filter) {
  * @typedef {object} Effect the versions or uploads to which one rule applies one action
  * @property {string} rule_id
  * @property {"delete_current" | "add_delete_marker" | "delete_noncurrent" | "remove_delete_marker" | "transition" |
- *   "abort_upload" | "locked"} action
+ *   "abort_upload" | "locked" | "awaits_replication"} action
  * @property {string} storage_class
  * @property {number} count
  * @property {number} bytes

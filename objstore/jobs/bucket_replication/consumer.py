@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, NamedTuple
 
+import structlog
 from msgspec import msgpack
 
 from objstore.jobs.change_consumer import ChangeBatch, ChangeConsumer, ChangeGap
@@ -26,6 +27,8 @@ if TYPE_CHECKING:
     from objstore.jobs.bucket_replication.delivery import DeliveryParts
 
 __all__ = ["BucketReplicationConsumer", "ReplicationParts"]
+
+_log = structlog.get_logger("objstore.worker")
 
 
 class ReplicationParts(NamedTuple):
@@ -51,7 +54,7 @@ class BucketReplicationConsumer(ChangeConsumer):
     def __init__(self, parts: ReplicationParts) -> None:
         self._parts = parts
         self._opened: DeliveryParts | None = None
-        self._done: dict[tuple[BucketId, PartitionId, str], dict[int, str]] = {}
+        self._done: dict[tuple[BucketId, PartitionId, str], dict[int, str | None]] = {}
         self._results: Counter[str] = Counter(completed=0, failed=0)
 
     async def deliver(self, batch: ChangeBatch) -> None:
@@ -77,6 +80,12 @@ class BucketReplicationConsumer(ChangeConsumer):
     async def on_gap(self, gap: ChangeGap) -> None:
         progress = progress_of(gap.state)
         progress.start_scan(Scan.MISSED)
+        replication = await self._parts.configurations.read(gap.bucket, REPLICATION)
+        destination = gap.consumer.partition(":")[2]
+        rules = () if replication is None else replication.by_destination.get(destination, ())
+        if any(rule.deletes for rule in rules):
+            progress.lost_deletes += gap.lost
+            _log.error("version_deletions_may_be_lost", bucket=gap.bucket.name, to=destination)
         gap.state = msgpack.encode(progress)
 
     async def close(self) -> None:

@@ -1,10 +1,14 @@
 """One round of replication for one destination and bucket partition: new changes, due retries, and a page of a scan.
 
 The log only names versions. Each is sent as it is stored now, so a repeated or late delivery never restores older tags or locks.
+
+A scan finds a failed write again, but only the log and the list of failures know of a deletion. A failed deletion that does not
+fit in that list therefore holds the cursor.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
@@ -24,6 +28,7 @@ from objstore.model.merge import NO_ORIGIN
 from objstore.model.names import ObjectKey, VersionId
 from objstore.model.object_lock import is_protected
 from objstore.model.objects import ObjectVersion
+from objstore.outbound.errors import OutboundError
 from objstore.service.ports import Ids
 
 __all__ = ["ITEMS_MAX", "Delivery", "DeliveryParts"]
@@ -37,6 +42,8 @@ _RESCAN_MS: Final = 900_000
 _WRITES: Final = frozenset({Cause.PUT, Cause.POST, Cause.COPY, Cause.COMPLETE, Cause.MARKER})
 _UPDATES: Final = frozenset({Cause.TAGS, Cause.TAGS_DELETE, Cause.RETENTION, Cause.LEGAL_HOLD})
 _SENT: Final = _WRITES | _UPDATES | {Cause.DELETE}
+_LOCKED: Final = re.compile("protected by object lock|WORM protected")
+"""The messages of objstore and MinIO, whose error codes also have other causes."""
 
 _Name = tuple[ObjectKey, VersionId]
 _Mark = tuple[ObjectKey, VersionId, bool | None]
@@ -62,11 +69,15 @@ class Delivery:
         self._rules = replication.by_destination[self._destination]
         self._progress = progress_of(batch.state)
         self._damaged: set[_Name] = set()
+        self._held: list[Item] = []
         self.sent: list[Item] = []
         """The items that this round has finished."""
 
-    async def run(self, done: dict[int, str]) -> None:
-        """`done` holds the changes that an interrupted round has sent, with their errors. Plain S3 would store them once more."""
+    async def run(self, done: dict[int, str | None]) -> None:
+        """`done` holds the changes beyond the cursor that an earlier round has sent. Plain S3 would store them once more.
+
+        Each has its error, or None once its result is recorded.
+        """
         batch, progress = self._batch, self._progress
         try:
             self._plan_scan()
@@ -76,6 +87,12 @@ class Delivery:
                 await self._scan()
         finally:
             batch.state = msgpack.encode(progress)
+        if self._held:
+            raise OutboundError(
+                f"more than {_FAILURES_MAX} version deletions fail, so later changes wait; "
+                f"correct the cause or disable DeleteReplication: {self._held[0].error}",
+                retryable=True,
+            )
         times = [failure.retry_at for failure in progress.failures]
         times += [progress.rescan_at] if progress.unlisted else []
         if progress.scan or times:
@@ -84,10 +101,14 @@ class Delivery:
 
     # --- changes
 
-    async def _send_changes(self, done: dict[int, str]) -> None:
+    async def _send_changes(self, done: dict[int, str | None]) -> None:
         batch = self._batch
         changes = [
-            change for change in batch.changes if change.cause in _SENT and not change.origin
+            change
+            for change in batch.changes
+            if change.cause in _SENT
+            and not change.origin
+            and done.get(change.number, "") is not None
         ]
         names = [(change.key, change.version_id) for change in changes]
         items, waiting = {}, set()
@@ -98,16 +119,27 @@ class Delivery:
                 continue
             items[change.number] = item
             if change.number in done:
-                item.finish(done[change.number])
+                item.finish(done[change.number] or "")
             else:
                 waiting.add(name)
         try:
             await self._send(list(items.values()))
-        finally:
+        except BaseException:
             done.update({number: item.error for number, item in items.items() if item.is_done})
-        if batch.changes:
+            raise
+        if self._held:
+            self._hold_cursor(items, done)
+        elif batch.changes:
             batch.acknowledge(batch.changes[-1])
-        done.clear()
+            done.clear()
+
+    def _hold_cursor(self, items: dict[int, Item], done: dict[int, str | None]) -> None:
+        """Stop before the first deletion that must be sent again."""
+        held = [number for number, item in items.items() if not item.is_done]
+        self._batch.acknowledged = held[0] - 1
+        done.update(dict.fromkeys(items))
+        for number in [number for number in done if number < held[0] or number in held]:
+            del done[number]
 
     def _item_of(self, change: Change, version: ObjectVersion | None) -> Item | None:
         if change.cause is Cause.DELETE:
@@ -172,9 +204,14 @@ class Delivery:
                 marks.append((version.key, version.version_id, bool(item.error)))
         if marks:
             await self._mark(marks)
+        self._note_results(items)
+
+    def _note_results(self, items: Sequence[Item]) -> None:
         for item in items:
             name = item.version.key, item.version.version_id
-            if item.error:
+            if item.error and item.is_delete and not self._can_list_deletion(name):
+                self._note_unlisted_deletion(item)
+            elif item.error:
                 self._note_failure(*name, item.error, is_delete=item.is_delete)
             elif self._progress.failures and self._forget_failure(*name):
                 self._progress.rescan_at = Instant(0)  # The cause of the others may be gone too.
@@ -198,6 +235,18 @@ class Delivery:
             failures.remove(found)
         return found
 
+    def _can_list_deletion(self, name: _Name) -> bool:
+        listed = [(f.key, f.version_id) for f in self._progress.failures if f.is_delete]
+        return len(listed) < _FAILURES_MAX or name in listed
+
+    def _note_unlisted_deletion(self, item: Item) -> None:
+        """Give up only if waiting could stop all replication for years."""
+        if item.is_unsupported or _LOCKED.search(item.error):
+            self._progress.lost_deletes += 1
+        else:
+            item.is_done = False
+            self._held.append(item)
+
     def _note_failure(
         self, key: ObjectKey, version_id: VersionId, cause: str, *, is_delete: bool
     ) -> None:
@@ -209,7 +258,6 @@ class Delivery:
             Failure(key, version_id, is_delete, cause[:_CAUSE_CHARS_MAX], since, attempts, retry_at)
         )
         if len(progress.failures) > _FAILURES_MAX:
-            # A scan finds a failed write again, but not a failed deletion.
             progress.failures.remove(min(progress.failures, key=lambda f: (f.is_delete, f.since)))
             if not progress.unlisted:
                 progress.rescan_at = Instant(now + _RESCAN_MS)

@@ -55,6 +55,7 @@ class S3Writer(Writer):
     async def _send(self, item: Item) -> None:
         version, uploader = item.version, self._uploader
         if item.is_delete:
+            item.is_unsupported = True
             cause = "the destination has its own version IDs; disable DeleteReplication for it"
             raise OutboundError(cause, retryable=False)
         found = None

@@ -60,6 +60,8 @@ class Item:
     is_done: bool = False
     is_skipped: bool = False
     """Whether the destination cannot take it, because it is no longer the current version."""
+    is_unsupported: bool = False
+    """Whether the destination can never carry out this deletion."""
     error: str = ""
 
     def finish(self, error: object = "") -> None:

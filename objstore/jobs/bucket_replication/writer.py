@@ -58,7 +58,8 @@ class Writer(ABC):
                 while not outages and (of_key := next(left, None)):
                     for item in of_key:
                         await self._try(item, send)
-            except (OutboundError, ObjstoreError) as error:
+            # A task group whose child fails leaves its parent task marked as cancelled.
+            except Exception as error:  # noqa: BLE001 - raised below
                 outages.append(error)
 
         async with asyncio.TaskGroup() as group:

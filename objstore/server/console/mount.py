@@ -165,7 +165,9 @@ def _operations(parts: GatewayParts, gateway: Gateway) -> Iterator[Operation]:
         gives=Found,
         is_long=True,
     )
-    yield LifecyclePreviews(registry, parts.catalog, services.lifecycle).operation()
+    yield LifecyclePreviews(
+        registry, parts.catalog, services.lifecycle, services.bucket_replication
+    ).operation()
     yield from ChangeFeedApi(registry, parts.catalog, gateway.feed).operations()
     yield from ReportsApi(registry, services.access_logs, services.inventories).operations()
     yield from BucketReplicationApi(

@@ -128,7 +128,7 @@ export function ReplicationStatus({ bucket }) {
   const loaded = useLoaded((signal) => readReplication(bucket, signal), [bucket]);
   usePolling(loaded, REFRESH_MS);
   const item = (/** @type {import("../data_services.js").Destination} */ destination) => {
-    const { name, is_scanning: isScanning, scanned, failures } = destination;
+    const { name, is_scanning: isScanning, scanned, failures, lost_deletes: lost } = destination;
     const question = { title: t("resync.title", { name: quoted(name) }), about: t("resync.about"), action: t("resync") };
     const run = () => confirm({ ...question, isDanger: false, run: () => resync(bucket, name).then(loaded.reload) });
     const rows = failures.map(({ key, cause, attempts }) => [key, cause, formatNumber(attempts)]);
@@ -136,6 +136,7 @@ export function ReplicationStatus({ bucket }) {
       Backlog,
       { ...destination, key: name, isBusy: isScanning, actions: [{ text: `${t("resync")}…`, icon: "retry", run }] },
       isScanning && h("p", null, t("dry-run.progress", { count: scanned })),
+      lost > 0 && h("p", null, t("replication.lost", { count: lost })),
       rows.length > 0 && h(KeyTable, { caption: t("pitr.count.failed"), columns: [t("cause"), t("replication.attempts")], rows }),
     );
   };
