@@ -172,24 +172,32 @@ def required_feature(value: Struct) -> Feature | None:
 
     This covers its type, its fields, and the fields of records that it holds directly, such as `PutVersion.version`.
     """
-    for read, default, feature in _probes(type(value)):
-        if read(value) != default:
-            return feature
-    return None
+    read, unused, features = _probes(type(value))
+    found = read(value)
+    if found == unused:
+        return None
+    return next(
+        f for f, one, default in zip(features, found, unused, strict=True) if one != default
+    )
 
 
 @cache
-def _probes(kind: type[Struct]) -> tuple[tuple[Callable[[Struct], object], object, Feature], ...]:
-    """Return the features that values of a type can use, highest level first, each with a getter and its result if unused."""
-    probes: list[tuple[Callable[[Struct], object], object, Feature]] = [
-        (attrgetter(field.name), field.default, field.feature) for field in gated_fields(kind)
-    ]
+def _probes(
+    kind: type[Struct],
+) -> tuple[Callable[[Struct], tuple[object, ...]], tuple[object, ...], tuple[Feature, ...]]:
+    """Return one getter for all that can use a feature, its result if nothing does, and the features, highest level first."""
+    probes = list(gated_fields(kind))
     if own := feature_of(kind.__name__):
-        probes.append((type, None, own))
+        probes.append(GatedField("__class__", None, own))
     for member in structs.fields(kind):
         if isinstance(member.type, type) and issubclass(member.type, Struct):
             probes += [
-                (attrgetter(f"{member.name}.{field.name}"), field.default, field.feature)
+                field._replace(name=f"{member.name}.{field.name}")
                 for field in gated_fields(member.type)
             ]
-    return tuple(sorted(probes, key=lambda probe: -probe[2].level))
+    if not probes:
+        return lambda _: (), (), ()
+    probes.sort(key=lambda probe: -probe.feature.level)
+    # `attrgetter` returns a tuple only for two or more names.
+    names, unused, features = zip(*probes, probes[-1], strict=True)
+    return attrgetter(*names), unused, features

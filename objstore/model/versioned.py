@@ -50,6 +50,7 @@ class RecordCodec(Generic[T]):
         self._decoder = msgspec.msgpack.Decoder(kind)
         is_struct = hasattr(kind, "__struct_fields__")
         self._gated = gated_fields(cast("type[msgspec.Struct]", kind))[::-1] if is_struct else ()
+        self._unused = tuple(field.default for field in self._gated[::-1])
         self._versions = {version, *(field.feature.level for field in self._gated)}
 
     def encode(self, record: T) -> bytes:
@@ -62,11 +63,14 @@ class RecordCodec(Generic[T]):
         """Return the version byte, and the record's values up to the last gated field that is set."""
         values = astuple(record)
         end = len(values)
+        base = end - len(self._unused)
+        if values[base:] == self._unused:
+            return self._prefix, values[:base]
         for field in self._gated:
             if values[end - 1] != field.default:
-                return bytes([field.feature.level]), values[:end]
+                break
             end -= 1
-        return self._prefix, values[:end]
+        return bytes([field.feature.level]), values[:end]
 
     def decode(self, data: bytes) -> T:
         """Return the record; raise `CorruptRecord` for damage, `UnknownFormat` for a newer version."""

@@ -11,6 +11,7 @@ from objstore.metadata.state_machine.commands import Command, CommandResult
 from objstore.model.features import SUPPORTED_LEVEL, required_feature
 from objstore.model.names import ObjectKey, PartitionId
 from objstore.model.objects import BucketRecord
+from objstore.service.catalog_wrapper import CatalogWrapper
 
 __all__ = ["gated_catalog"]
 
@@ -23,18 +24,15 @@ def gated_catalog(catalog: _Catalog, gate: FeatureGate) -> _Catalog:
     return cast("_Catalog", _GatedCatalog(catalog, gate))
 
 
-class _GatedCatalog:
+class _GatedCatalog(CatalogWrapper):
     def __init__(self, catalog: Catalog, gate: FeatureGate) -> None:
         self._catalog = catalog
         self._gate = gate
 
     def __getattr__(self, name: str) -> Any:
-        """Forward a read. Its method is cached, so that later calls cost nothing extra."""
         if name.startswith("submit"):
             raise AttributeError(f"{name} would bypass the feature gate")
-        method = getattr(self._catalog, name)
-        setattr(self, name, method)
-        return method
+        return super().__getattr__(name)
 
     async def submit(self, bucket: BucketRecord, key: ObjectKey, command: Command) -> CommandResult:
         if self._gate.known_level < SUPPORTED_LEVEL and (feature := required_feature(command)):

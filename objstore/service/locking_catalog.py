@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Awaitable
-from typing import Any, TypeVar, cast
+from typing import TypeVar, cast
 
 import structlog
 from msgspec.structs import replace
@@ -25,6 +25,7 @@ from objstore.model.objects import BucketRecord
 from objstore.model.trusted_time import ReadTrustedTime
 from objstore.observability.metrics import Metrics
 from objstore.s3.configurations.object_lock import has_object_lock
+from objstore.service.catalog_wrapper import CatalogWrapper
 from objstore.service.ports import Ids
 from objstore.service.versions import key_text
 
@@ -57,7 +58,7 @@ def with_object_lock(
     return cast("_Catalog", _LockingCatalog(catalog, ids, trusted_time, events))
 
 
-class _LockingCatalog:
+class _LockingCatalog(CatalogWrapper):
     def __init__(
         self, catalog: Catalog, ids: Ids, trusted_time: ReadTrustedTime, events: Counter[str]
     ) -> None:
@@ -65,12 +66,6 @@ class _LockingCatalog:
         self._ids = ids
         self._trusted_time = trusted_time
         self._events = events
-
-    def __getattr__(self, name: str) -> Any:
-        """Forward any other method. It is cached, so that later calls cost nothing extra."""
-        method = getattr(self._catalog, name)
-        setattr(self, name, method)
-        return method
 
     def submit(
         self, bucket: BucketRecord, key: ObjectKey, command: Command

@@ -11,7 +11,7 @@ all nodes respond. Otherwise it can be exceeded by the writes that unresponsive 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Any, Final, TypeVar, cast
+from typing import Final, TypeVar, cast
 
 import anyio
 from msgspec.structs import replace
@@ -29,6 +29,7 @@ from objstore.metadata.state_machine.commands import (
 from objstore.model.errors import OperationAborted, QuotaExceeded, SlowDown
 from objstore.model.names import CanonicalId, ObjectKey
 from objstore.model.objects import BucketRecord, Quota, Usage
+from objstore.service.catalog_wrapper import CatalogWrapper
 from objstore.service.ports import Ids
 from objstore.service.spread_deletion import SpreadDeletion, fence_holder
 from objstore.service.writes_in_flight import InFlight
@@ -49,17 +50,11 @@ def with_spread_writes(catalog: _Catalog, ids: Ids, in_flight: Callable[[], InFl
     return cast("_Catalog", _SpreadWrites(catalog, ids, in_flight))
 
 
-class _SpreadWrites:
+class _SpreadWrites(CatalogWrapper):
     def __init__(self, catalog: Catalog, ids: Ids, in_flight: Callable[[], InFlight]) -> None:
         self._catalog = catalog
         self._ids = ids
         self._in_flight = in_flight
-
-    def __getattr__(self, name: str) -> Any:
-        """Forward any other method. It is cached, so that later calls cost nothing extra."""
-        method = getattr(self._catalog, name)
-        setattr(self, name, method)
-        return method
 
     def submit(
         self, bucket: BucketRecord, key: ObjectKey, command: Command

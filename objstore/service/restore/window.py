@@ -23,6 +23,7 @@ from objstore.model.names import ObjectKey
 from objstore.model.objects import BucketRecord
 from objstore.model.restore_window import TOTALS_KEY, RestoreWindow, parse_totals
 from objstore.s3.configurations.restore_window import RESTORE_WINDOW
+from objstore.service.catalog_wrapper import CatalogWrapper
 from objstore.service.configurations import ConfigurationService
 from objstore.service.registry import BucketRegistry
 
@@ -102,16 +103,10 @@ def with_commit_times(catalog: _Catalog, clock: Clock) -> _Catalog:
     return cast("_Catalog", _CommitTimes(catalog, clock))
 
 
-class _CommitTimes:
+class _CommitTimes(CatalogWrapper):
     def __init__(self, catalog: Catalog, clock: Clock) -> None:
         self._catalog = catalog
         self._clock = clock
-
-    def __getattr__(self, name: str) -> Any:
-        """Forward any other method. It is cached, so that later calls cost nothing extra."""
-        method = getattr(self._catalog, name)
-        setattr(self, name, method)
-        return method
 
     def submit(
         self, bucket: BucketRecord, key: ObjectKey, command: Command
