@@ -46,7 +46,7 @@ from objstore.s3.outputs import (
     TaggingOutput,
 )
 from objstore.s3.signature.outcome import RegionPolicy
-from objstore.service.change_log import wait_for_consumers
+from objstore.service.change_log import prepare_deletion
 from objstore.service.configurations import ConfigurationService
 from objstore.service.ports import Call, Ids
 from objstore.service.registry import BUCKETS_AT_ONCE, BucketRegistry
@@ -186,7 +186,7 @@ class BucketService:
         Where versions are kept the refusal says so: what is in the way may be in no plain listing.
         """
         if any(name in LOGGED for name, _ in call.bucket.configurations):
-            await wait_for_consumers(self._catalog, call.bucket)
+            await prepare_deletion(self._catalog, call.bucket, self._ids, call.now)
         try:
             await self._registry.remove(call.bucket, call.now)
         except BucketNotEmpty as error:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Final
-
 import structlog
 from msgspec.structs import replace
 
@@ -12,12 +10,10 @@ from objstore.metadata.state_machine.commands import AdvanceLog
 from objstore.model.errors import InvalidArgument
 from objstore.model.instant import Instant
 from objstore.model.objects import BucketRecord
-from objstore.service.change_log import log_ends
+from objstore.service.change_log import NO_LIMIT, log_ends
 from objstore.service.ports import Ids
 
 __all__ = ["FailedEvents", "failure_mark"]
-
-_NO_LIMIT: Final = 2**62
 
 _log = structlog.get_logger("objstore.notifications")
 
@@ -67,7 +63,7 @@ class FailedEvents:
             cursors={name: moved},
             now=Instant(0),  # The job applies the limits of the log.
             age_s=0,
-            bytes_max=_NO_LIMIT,
+            bytes_max=NO_LIMIT,
         )
         await self._catalog.submit_to(partitions[key], command)
         _log.warning("event_skipped", bucket=bucket.name, target=target, key=key)

@@ -14,6 +14,7 @@ from click.testing import CliRunner
 
 from objstore.cli.main import cli
 from objstore.jobs.job import JobState
+from objstore.metadata.sqlite.state import SqlState
 from objstore.model.instant import MS_PER_DAY
 from objstore.testing import S3Server
 
@@ -198,6 +199,30 @@ def test_missing_changes_are_a_gap(run, cause):
         assert (page["changes"], await seen(web, page["token"], "key")) == ([], [("b",)])
 
     run(story, change_log_bytes=1000)
+
+
+def test_deletion_trims_a_long_log_in_steps(run, monkeypatch):
+    for module in ("metadata.state_machine.changes", "service.change_log"):
+        monkeypatch.setattr(f"objstore.{module}.TRIMMED_ROWS_MAX", 3)
+    drop, left = SqlState.drop_shard, []
+
+    def count_and_drop(state, shard):
+        left.append(shard.log.end - shard.log.state.trimmed)
+        drop(state, shard)
+
+    monkeypatch.setattr(SqlState, "drop_shard", count_and_drop)
+
+    async def story(web):
+        token = await start(web)
+        for _ in range(12):
+            await send(web, "PUT", "/box/a")
+        assert (await web.ask("DELETE", "/box")).code == "BucketNotEmpty"
+        await send(web, "DELETE", "/box/a")
+        assert len(await seen(web, token, "key")) == 13
+        await send(web, "DELETE", "/box")
+        assert left == [4]
+
+    run(story)
 
 
 def test_temporary_feed_ends_and_frees_its_log(run):
