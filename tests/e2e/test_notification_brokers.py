@@ -3,20 +3,22 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import json
 from collections import defaultdict
 
 import pytest
 
-from objstore.model.targets import Target
+from objstore.model.targets import KINDS, Target
 from objstore.outbound.errors import OutboundError
 from objstore.outbound.senders.pool import send_once
 from objstore.outbound.senders.sender import Message
 from objstore.testing import S3Server
 from objstore.testing.own_client import OwnClient
 from objstore.testing.raw_client import RawCall
+from tests.kit.clients.certificates import make_certificates
 from tests.kit.clients.notifications import subscribe
-from tests.kit.machines.brokers import BROKERS, Nats, Redis
+from tests.kit.machines.brokers import BROKERS, PASSWORD, Nats, Redis
 from tests.kit.machines.mixed_cluster import wait_until
 from tests.needs import require
 
@@ -54,6 +56,11 @@ def add(server, name, broker, **options):
     return admin(server, "POST", "targets", target | {"options": broker.options | options})
 
 
+def is_online(server, name):
+    targets = admin(server, "GET", "targets")["targets"]
+    return any((one["name"], one["status"]) == (name, "online") for one in targets)
+
+
 def status(server, bucket):
     return admin(server, "GET", f"buckets/{bucket}/change-feed")["consumers"][0]
 
@@ -86,7 +93,7 @@ def test_events_arrive_in_order(kind, kills, store, tmp_path):
         broker.wait_ready()
         asyncio.run(broker.prepare())
         added = add(store, bucket, broker, timeout="5" if kills else "60")
-        assert (added["status"], added["error"]) == ("online", "")
+        wait_until(lambda: is_online(store, bucket), "the probe, which has a short time limit")
         subscribe(s3, bucket, added["arn"])
         write(range(10))
         expect(10)
@@ -110,6 +117,49 @@ def test_events_arrive_in_order(kind, kills, store, tmp_path):
 def send(broker, *messages, **options):
     target = Target("t", broker.kind, broker.url, broker.options | options)
     asyncio.run(send_once(target, messages))
+
+
+@pytest.mark.extended
+@pytest.mark.filterwarnings("ignore:unclosed <ssl.SSLSocket:ResourceWarning")
+@pytest.mark.parametrize("kind", BROKERS)
+def test_tls_needs_a_trusted_certificate_for_the_host(kind, tmp_path):
+    REQUIRE[kind]()
+    files = make_certificates(tmp_path, names=("broker.example",))
+    ca, login = files.authority.read_text(), {}
+    mechanisms = [{}]
+    if kind == "kafka":
+        login = {"username": "ann", "password": PASSWORD}
+        mechanisms = [
+            {"sasl_mechanism": name} for name in ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512")
+        ]
+
+    def send_securely(host="127.0.0.1", **options):
+        url = f"{KINDS[kind].schemes[1]}://{host}:{broker.tls_port}"
+        target = Target("t", kind, url, broker.options | login | options)
+        asyncio.run(send_once(target, [Message("b/k", b"1")]))
+
+    with BROKERS[kind](tmp_path, files) as broker:
+        broker.wait_ready()
+        asyncio.run(broker.prepare())
+        for options in mechanisms:
+            send_securely(ca=ca, **options)
+        for options in ({}, {"host": "localhost", "ca": ca}):
+            with pytest.raises(OutboundError, match="certificate"):
+                send_securely(**options)
+        for options in mechanisms if login else ():
+            with pytest.raises(OutboundError, match=r"(?i)authentication"):
+                send_securely(ca=ca, password="wrong", **options)
+        wait_until(lambda: asyncio.run(broker.read()) == [b"1"] * len(mechanisms), "the messages")
+    gc.collect()  # The MQTT library leaves the socket of a failed handshake to the collector.
+
+
+def test_nats_tls_scheme_never_falls_back_to_plain_text(tmp_path):
+    require("nats")
+    with Nats(tmp_path) as broker:
+        broker.wait_ready()
+        broker.url = broker.url.replace("nats", "tls")
+        with pytest.raises(OutboundError, match="secure connection"):
+            send(broker)
 
 
 def test_nats_reports_rejections_and_publishes_without_jetstream(tmp_path):

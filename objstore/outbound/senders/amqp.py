@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import ssl
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
 from typing import Final
@@ -30,7 +31,14 @@ class AmqpSender(Sender):
         target = self.target
         login = ":".join(quote(part or "guest", safe="") for part in self.login())
         url = self.url._replace(netloc=f"{login}@{target.hosts}", query="").geturl()
-        connection = await aio_pika.connect(url, ssl_context=self.tls("amqps"))
+        try:
+            connection = await aio_pika.connect(url, ssl_context=self.tls("amqps"))
+        except aio_pika.exceptions.AMQPConnectionError as error:
+            if isinstance(
+                error.__cause__, ssl.SSLError
+            ):  # The wrapper reports its code as an errno.
+                raise error.__cause__ from None
+            raise
         self._stack.push_async_callback(connection.close)
         channel = await connection.channel(publisher_confirms=True, on_return_raises=True)
         name, kind = target.option("exchange"), target.option("exchange_type")

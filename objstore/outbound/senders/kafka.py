@@ -6,16 +6,33 @@ import asyncio
 import logging
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
+from contextvars import ContextVar
 from typing import Final
 
 from aiokafka import AIOKafkaProducer
+from aiokafka.errors import KafkaConnectionError
 
 from objstore.model.targets import Target
 from objstore.outbound.senders.sender import Message, Sender
 
 __all__ = ["SENDER"]
 
-logging.getLogger("aiokafka").setLevel(logging.CRITICAL)  # It logs each of its rapid retries.
+_logged_error: Final = ContextVar[Exception | None]("kafka_error", default=None)
+
+
+class _ErrorCapture(logging.Handler):
+    """Keeps the cause of a failed connection, which the library only logs. Its many other messages are dropped."""
+
+    def emit(self, record: logging.LogRecord) -> None:
+        for argument in record.args or ():
+            if isinstance(argument, Exception):
+                _logged_error.set(argument)
+
+
+_library_log: Final = logging.getLogger("aiokafka")
+_library_log.setLevel(logging.ERROR)
+_library_log.addHandler(_ErrorCapture())
+_library_log.propagate = False
 
 
 class KafkaSender(Sender):
@@ -40,7 +57,11 @@ class KafkaSender(Sender):
             sasl_plain_password=password,
         )
         self._stack.push_async_callback(self._stop)
-        await self._producer.start()
+        _logged_error.set(None)
+        try:
+            await self._producer.start()
+        except KafkaConnectionError as error:
+            raise _logged_error.get() or error from None
 
     async def send(self, messages: Sequence[Message]) -> None:
         topic = self.target.option("topic")

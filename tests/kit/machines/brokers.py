@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import getpass
 import os
 import signal
 import socket
+import ssl
 import subprocess
 import time
 import uuid
@@ -21,6 +23,7 @@ import aiomqtt
 import nats
 import redis
 
+from objstore.testing.endpoint import TlsFiles
 from objstore.testing.ports import free_port
 from tests import needs
 
@@ -34,7 +37,10 @@ class Broker(ABC):
     kind: ClassVar[str]
     options: ClassVar[dict[str, str]]
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, tls: TlsFiles | None = None) -> None:
+        self.tls = tls
+        """With TLS, Kafka also requires SASL. NATS then has no plain port; the others keep theirs for `prepare` and `read`."""
+        self.tls_port = free_port()
         self.folder = folder / self.kind
         self.folder.mkdir()
         self.port = free_port()
@@ -67,7 +73,9 @@ class Broker(ABC):
     def wait_ready(self) -> None:
         deadline = time.monotonic() + _START_S
         while self._process and self._process.poll() is None and time.monotonic() < deadline:
-            with suppress(OSError), socket.create_connection(("127.0.0.1", self.port), 1):
+            with suppress(OSError):
+                for port in (self.port, self.tls_port) if self.tls else (self.port,):
+                    socket.create_connection(("127.0.0.1", port), 1).close()
                 return
             time.sleep(0.02)
         raise AssertionError((self.folder / "log").read_text(errors="replace")[-3000:])
@@ -93,14 +101,21 @@ class Nats(Broker):
 
     def command(self) -> list[str]:
         listen = ["-a", "127.0.0.1", "-p", str(self.port), "--auth", PASSWORD]
+        if self.tls:
+            self.tls_port = self.port
+            listen += ["--tls", "--tlscert", str(self.tls.cert), "--tlskey", str(self.tls.key)]
         return [needs.program("nats-server"), *listen, "-js", "-sd", str(self.folder)]
 
+    async def _connect(self) -> Any:
+        context = self.tls and ssl.create_default_context(cafile=self.tls.authority)
+        return await nats.connect(self.url, token=PASSWORD, tls=context)
+
     async def prepare(self) -> None:
-        async with await nats.connect(self.url, token=PASSWORD) as client:
+        async with await self._connect() as client:
             await client.jetstream().add_stream(name="events", subjects=["events"])
 
     async def read(self) -> list[bytes]:
-        async with await nats.connect(self.url, token=PASSWORD) as client:
+        async with await self._connect() as client:
             stream = client.jetstream()
             count = (await stream.stream_info("events")).state.messages
             subscription = await stream.subscribe("events", ordered_consumer=True)
@@ -113,6 +128,9 @@ class Redis(Broker):
 
     def command(self) -> list[str]:
         listen = ["--bind", "127.0.0.1", "--port", str(self.port), "--requirepass", PASSWORD]
+        if self.tls:
+            listen += ["--tls-port", str(self.tls_port), "--tls-auth-clients", "no"]
+            listen += ["--tls-cert-file", str(self.tls.cert), "--tls-key-file", str(self.tls.key)]
         return [needs.program("redis-server"), *listen, "--appendonly", "yes", "--save", ""]
 
     def client(self) -> Any:
@@ -126,8 +144,8 @@ class Redis(Broker):
 class _DrainedBroker(Broker):
     """A broker that forgets each message once it is read."""
 
-    def __init__(self, folder: Path) -> None:
-        super().__init__(folder)
+    def __init__(self, folder: Path, tls: TlsFiles | None = None) -> None:
+        super().__init__(folder, tls)
         self.received: list[bytes] = []
 
 
@@ -137,6 +155,11 @@ class Mosquitto(_DrainedBroker):
 
     def command(self) -> list[str]:
         lines = [f"listener {self.port} 127.0.0.1", "allow_anonymous true", "max_queued_messages 0"]
+        if (
+            self.tls
+        ):  # Started as root, it would otherwise change to a user that cannot read the key.
+            lines += [f"user {getpass.getuser()}", f"listener {self.tls_port} 127.0.0.1"]
+            lines += [f"certfile {self.tls.cert}", f"keyfile {self.tls.key}"]
         (self.folder / "conf").write_text("\n".join(lines) + "\n")
         return [needs.program("mosquitto"), "-c", "conf"]
 
@@ -169,7 +192,14 @@ class RabbitMq(_DrainedBroker):
 
     def command(self) -> list[str]:
         (self.folder / "plugins").write_text("[].")
-        (self.folder / "rabbitmq.conf").write_text(f"listeners.tcp.1 = 127.0.0.1:{self.port}\n")
+        lines = [f"listeners.tcp.1 = 127.0.0.1:{self.port}"]
+        if self.tls:
+            lines += [
+                f"listeners.ssl.1 = 127.0.0.1:{self.tls_port}",
+                f"ssl_options.certfile = {self.tls.cert}",
+                f"ssl_options.keyfile = {self.tls.key}",
+            ]
+        (self.folder / "rabbitmq.conf").write_text("\n".join(lines) + "\n")
         self.environment = self.environment or {
             "HOME": str(self.folder),
             "ERL_EPMD_PORT": str(free_port()),
@@ -207,17 +237,35 @@ class Kafka(Broker):
         settings = self.folder / "server.properties"
         if not settings.exists():
             controller = f"127.0.0.1:{free_port()}"
+            secure = f",SASL_SSL://127.0.0.1:{self.tls_port}" if self.tls else ""
             settings.write_text(
                 "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=CONTROLLER\n"
-                f"listeners=PLAINTEXT://127.0.0.1:{self.port},CONTROLLER://{controller}\n"
+                f"listeners=PLAINTEXT://127.0.0.1:{self.port},CONTROLLER://{controller}{secure}\n"
                 f"controller.quorum.voters=1@{controller}\nlog.dirs={self.folder}/data\n"
                 "log.cleaner.dedupe.buffer.size=2097152\nbroker.session.timeout.ms=3000\n"
-                "broker.heartbeat.interval.ms=500\n"
+                "broker.heartbeat.interval.ms=500\n" + self._sasl_settings()
             )
             cluster = base64.b64encode(uuid.uuid4().bytes, b"AB").decode().rstrip("=")
             tool = [*java, "kafka.tools.StorageTool", "format", "-t", cluster, "-c", str(settings)]
+            for mechanism in ("SCRAM-SHA-256", "SCRAM-SHA-512") if self.tls else ():
+                tool += ["--add-scram", f"{mechanism}=[name=ann,password={PASSWORD}]"]
             subprocess.run(tool, check=True, capture_output=True)
         return [*java, "kafka.Kafka", str(settings)]
+
+    def _sasl_settings(self) -> str:
+        if not self.tls:
+            return ""
+        keystore = self.folder / "keystore.pem"
+        keystore.write_text(self.tls.key.read_text() + self.tls.cert.read_text())
+        listener, package = "listener.name.sasl_ssl", "org.apache.kafka.common.security"
+        scram = f"sasl.jaas.config={package}.scram.ScramLoginModule required;"
+        return (
+            f"ssl.keystore.type=PEM\nssl.keystore.location={keystore}\n"
+            "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_SSL:SASL_SSL\n"
+            "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512\n"
+            f'{listener}.plain.sasl.jaas.config={package}.plain.PlainLoginModule required user_ann="{PASSWORD}";\n'
+            f"{listener}.scram-sha-256.{scram}\n{listener}.scram-sha-512.{scram}\n"
+        )
 
     async def prepare(self) -> None:
         async with aiokafka.AIOKafkaProducer(bootstrap_servers=f"127.0.0.1:{self.port}") as client:
