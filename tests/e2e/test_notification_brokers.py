@@ -7,7 +7,9 @@ import gc
 import json
 from collections import defaultdict
 
+import aio_pika
 import pytest
+from aiokafka.admin import AIOKafkaAdminClient, NewTopic
 
 from objstore.model.targets import KINDS, Target
 from objstore.outbound.errors import OutboundError
@@ -18,7 +20,7 @@ from objstore.testing.own_client import OwnClient
 from objstore.testing.raw_client import RawCall
 from tests.kit.clients.certificates import make_certificates
 from tests.kit.clients.notifications import subscribe
-from tests.kit.machines.brokers import BROKERS, PASSWORD, Nats, Redis
+from tests.kit.machines.brokers import BROKERS, PASSWORD, Kafka, Nats, RabbitMq, Redis
 from tests.kit.machines.mixed_cluster import wait_until
 from tests.needs import require
 
@@ -151,6 +153,53 @@ def test_tls_needs_a_trusted_certificate_for_the_host(kind, tmp_path):
                 send_securely(ca=ca, password="wrong", **options)
         wait_until(lambda: asyncio.run(broker.read()) == [b"1"] * len(mechanisms), "the messages")
     gc.collect()  # The MQTT library leaves the socket of a failed handshake to the collector.
+
+
+@pytest.mark.extended
+def test_kafka_compacted_and_missing_topics(tmp_path):
+    require("kafka")
+
+    async def create_topic():
+        client = AIOKafkaAdminClient(bootstrap_servers=f"127.0.0.1:{broker.port}")
+        await client.start()
+        await client.create_topics([NewTopic("events", 1, 1, None, {"cleanup.policy": "compact"})])
+        await client.close()
+
+    broker = Kafka(tmp_path)
+    broker.more_settings = "auto.create.topics.enable=false\n"
+    with broker:
+        broker.wait_ready()
+        asyncio.run(create_topic())
+        send(broker, Message("", b"test"), timeout="60")
+        with pytest.raises(OutboundError, match="the topic missing does not exist"):
+            send(broker, Message("b/k", b"1"), topic="missing", timeout="3")
+
+
+@pytest.mark.extended
+def test_amqp_headers_of_minio_and_rejections(tmp_path):
+    require("amqp")
+    headers = {"minio-bucket": "b", "minio-event": "s3:ObjectCreated:Put"}
+    body = b'{"EventName":"s3:ObjectCreated:Put"}'
+
+    async def bind_short_queue():
+        async with await aio_pika.connect(broker.url) as connection:
+            channel = await connection.channel()
+            limits = {"x-max-length": 1, "x-overflow": "reject-publish"}
+            queue = await channel.declare_queue("short", durable=True, arguments=limits)
+            await queue.bind("amq.headers", arguments=headers)
+
+    with RabbitMq(tmp_path) as broker:
+        broker.wait_ready()
+        asyncio.run(bind_short_queue())
+        options = {"exchange": "amq.headers", "format": "minio"}
+        send(broker, Message("b/k", body), **options)
+        with pytest.raises(OutboundError, match="may be full"):
+            send(broker, Message("b/k", body), **options)
+        with pytest.raises(OutboundError, match="no queue is bound"):
+            send(broker, Message("other/k", body), **options)
+        broker.url += "/missing"
+        with pytest.raises(OutboundError, match="virtual host"):
+            send(broker)
 
 
 def test_nats_tls_scheme_never_falls_back_to_plain_text(tmp_path):

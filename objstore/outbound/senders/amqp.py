@@ -6,10 +6,11 @@ import logging
 import ssl
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
-from typing import Final
+from typing import Any, Final
 from urllib.parse import quote
 
 import aio_pika
+import msgspec
 
 from objstore.model.targets import Target
 from objstore.outbound.senders.sender import Message, Sender, finish_all
@@ -39,6 +40,12 @@ class AmqpSender(Sender):
             ):  # The wrapper reports its code as an errno.
                 raise error.__cause__ from None
             raise
+        except aio_pika.exceptions.InvalidFrameError as error:
+            if "Connection.OpenOk" not in str(error):
+                raise
+            raise ConnectionError(
+                "the virtual host does not exist, or the user may not use it"
+            ) from error
         self._stack.push_async_callback(connection.close)
         channel = await connection.channel(publisher_confirms=True, on_return_raises=True)
         name, kind = target.option("exchange"), target.option("exchange_type")
@@ -54,18 +61,28 @@ class AmqpSender(Sender):
         key, mandatory = self.target.option("routing_key"), self.target.flag("mandatory")
         try:
             await finish_all(
-                self._exchange.publish(_encoded(one), key, mandatory=mandatory) for one in messages
+                self._exchange.publish(self._encoded(one), key, mandatory=mandatory)
+                for one in messages
             )
         except aio_pika.exceptions.PublishError as error:
             raise ConnectionError(f"no queue is bound to the routing key {key!r}") from error
+        except aio_pika.exceptions.DeliveryError as error:
+            raise ConnectionError("the broker rejected the event; its queue may be full") from error
 
     async def close(self) -> None:
         await self._stack.aclose()
 
-
-def _encoded(message: Message) -> aio_pika.Message:
-    mode = aio_pika.DeliveryMode.PERSISTENT
-    return aio_pika.Message(message.body, content_type="application/json", delivery_mode=mode)
+    def _encoded(self, message: Message) -> aio_pika.Message:
+        headers: dict[str, Any] = {}
+        if message.key and self.target.option("format") == "minio":
+            headers["minio-bucket"] = message.key.partition("/")[0]
+            headers["minio-event"] = msgspec.json.decode(message.body)["EventName"]
+        return aio_pika.Message(
+            message.body,
+            headers=headers,
+            content_type="application/json",
+            delivery_mode=aio_pika.DeliveryMode.PERSISTENT,
+        )
 
 
 SENDER: Final = AmqpSender

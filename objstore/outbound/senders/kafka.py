@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
@@ -10,13 +9,15 @@ from contextvars import ContextVar
 from typing import Final
 
 from aiokafka import AIOKafkaProducer
-from aiokafka.errors import KafkaConnectionError
+from aiokafka.errors import KafkaConnectionError, UnknownTopicOrPartitionError
 
 from objstore.model.targets import Target
-from objstore.outbound.senders.sender import Message, Sender
+from objstore.outbound.senders.sender import Message, Sender, finish_all
 
 __all__ = ["SENDER"]
 
+_TEST_KEY: Final = b"s3:TestEvent"
+"""A compacted topic rejects messages without a key."""
 _logged_error: Final = ContextVar[Exception | None]("kafka_error", default=None)
 
 
@@ -30,7 +31,7 @@ class _ErrorCapture(logging.Handler):
 
 
 _library_log: Final = logging.getLogger("aiokafka")
-_library_log.setLevel(logging.ERROR)
+_library_log.setLevel(logging.WARNING)
 _library_log.addHandler(_ErrorCapture())
 _library_log.propagate = False
 
@@ -65,11 +66,18 @@ class KafkaSender(Sender):
 
     async def send(self, messages: Sequence[Message]) -> None:
         topic = self.target.option("topic")
-        pending = [
-            await self._producer.send(topic, message.body, message.key.encode() or None)
-            for message in messages
-        ]
-        await asyncio.gather(*pending)
+        try:
+            pending = [
+                await self._producer.send(topic, message.body, message.key.encode() or _TEST_KEY)
+                for message in messages
+            ]
+        except UnknownTopicOrPartitionError as error:
+            raise ConnectionError(f"the topic {topic} does not exist") from error
+        await finish_all(pending)
+
+    def deadline_s(self) -> float:
+        """The library looks for a missing topic until the timeout, and then reports it."""
+        return self.timeout_s + 2
 
     async def close(self) -> None:
         await self._stack.aclose()

@@ -229,6 +229,7 @@ class RabbitMq(_DrainedBroker):
 
 class Kafka(Broker):
     kind = "kafka"
+    more_settings = ""
     options: ClassVar = {"topic": "events"}
 
     def command(self) -> list[str]:
@@ -243,7 +244,7 @@ class Kafka(Broker):
                 f"listeners=PLAINTEXT://127.0.0.1:{self.port},CONTROLLER://{controller}{secure}\n"
                 f"controller.quorum.voters=1@{controller}\nlog.dirs={self.folder}/data\n"
                 "log.cleaner.dedupe.buffer.size=2097152\nbroker.session.timeout.ms=3000\n"
-                "broker.heartbeat.interval.ms=500\n" + self._sasl_settings()
+                "broker.heartbeat.interval.ms=500\n" + self._sasl_settings() + self.more_settings
             )
             cluster = base64.b64encode(uuid.uuid4().bytes, b"AB").decode().rstrip("=")
             tool = [*java, "kafka.tools.StorageTool", "format", "-t", cluster, "-c", str(settings)]
