@@ -79,6 +79,29 @@ def back_up_under_load(cluster, to):
     return before
 
 
+def retire_objects(cluster):
+    """Fill a restore window, and return a time before the objects were deleted and another was written."""
+    client = cluster.client(0, attempts=5)
+    client.create_bucket(Bucket="window")
+    for number in range(KEYS):
+        client.put_object(Bucket="window", Key=str(number), Body=body(number))
+    window = cluster.admin(0, "restore-window", "PUT", {"bucket": "window", "seconds": 3600})
+    client.put_object(Bucket="window", Key="later", Body=b"")
+    for number in range(KEYS):
+        client.delete_object(Bucket="window", Key=str(number))
+    return window["earliest"]
+
+
+def check_retired_objects(cluster, at):
+    run = cluster.admin(1, "restores", "POST", {"bucket": "window", "at": at})
+    path, client = f"restores/{run['id']}?bucket=window", cluster.client(1, attempts=5)
+    wait_until(lambda: cluster.admin(1, path)["state"] != "running", "the restore")
+    run = cluster.admin(1, path)
+    assert (run["state"], run["restored"], run["deleted"]) == ("done", KEYS, 1), run
+    for number in range(KEYS):
+        assert client.get_object(Bucket="window", Key=str(number))["Body"].read() == body(number)
+
+
 def test_a_lost_cluster_returns_from_a_backup_taken_under_load():
     require("etcd")
     with quick_directory() as folder:
@@ -93,6 +116,7 @@ def test_a_lost_cluster_returns_from_a_backup_taken_under_load():
                 Bucket="objects", Key="secret", Body=body(1), ServerSideEncryption="AES256"
             )
             old.admin(1, "master-keys/objstore-default/rotate", "POST", {})
+            at = retire_objects(old)
             contents = contents_of(client)
             before = back_up_under_load(old, folder / "backups")
         shutil.rmtree(folder / "old")
@@ -122,4 +146,5 @@ def test_a_lost_cluster_returns_from_a_backup_taken_under_load():
         with MixedCluster(folder / "new") as new:
             new.start_all()
             verify(new, 2)
+            check_retired_objects(new, at)
             go_on_with_upload(new.client(1, attempts=5))

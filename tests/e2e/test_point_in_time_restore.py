@@ -9,9 +9,11 @@ import pytest
 from click.testing import CliRunner
 
 from objstore.cli.main import cli
+from objstore.clock import SystemClock
 from objstore.testing import S3Server
 from objstore.testing.own_client import OwnClient
 from objstore.testing.raw_client import RawCall
+from tests.kit.clients.restore import time_text
 from tests.kit.machines.mixed_cluster import wait_until
 
 pytestmark = pytest.mark.system
@@ -25,6 +27,9 @@ restore.STEP_S, restore._CONCURRENCY, copy = 0.3, 2, RestoreWriter.copy
 
 async def slow(*arguments):
     await copy(*arguments)
+    while arguments[1].key == b"endless":
+        await arguments[1].checkpoint()
+        await asyncio.sleep(0.01)
     await asyncio.sleep(0.05)
 
 RestoreWriter.copy = slow
@@ -40,9 +45,10 @@ def api(server, method, path, **values):
         return json.loads(client.ask(RawCall(method, f"/_/api/v1/{path}", query, body=body)).body)
 
 
-def command(*words):
-    result = CliRunner().invoke(cli, list(map(str, words)), catch_exceptions=False)
+def command(*words, env=None):
+    result = CliRunner().invoke(cli, list(map(str, words)), env=env, catch_exceptions=False)
     assert result.exit_code == 0, result.output
+    return result.stdout
 
 
 def test_a_restore_from_a_backup_survives_kills(tmp_path):
@@ -75,3 +81,30 @@ def test_a_restore_from_a_backup_survives_kills(tmp_path):
             old
         )
         assert {key: s3.get_object(Bucket="box", Key=key)["Body"].read() for key in old} == old
+        check_cancel(server)
+
+
+def check_cancel(server):
+    s3, keys = server.client(), ["early", "earlier", "endless", "f", "later"]
+    for key in keys:
+        s3.put_object(Bucket="box", Key=key, Body=b"old")
+    at = time_text(SystemClock().now())
+    root = {
+        "OBJSTORE_ROOT_ACCESS_KEY": server.access_key,
+        "OBJSTORE_ROOT_SECRET_KEY": server.secret_key,
+    }
+
+    def pitr(name, *more):
+        return command("pitr", name, "box", *more, "--url", server.endpoint_url, env=root)
+
+    def present():
+        return {one["Key"] for one in s3.list_objects_v2(Bucket="box")["Contents"]} & set(keys)
+
+    pitr("status")  # This also separates the deletions from `at`.
+    s3.delete_objects(Bucket="box", Delete={"Objects": [{"Key": key} for key in keys]})
+    name = pitr("restore", "--at", at, "--no-wait").split()[0]
+    wait_until(lambda: len(present()) == 4, "the first keys")
+    report = pitr("cancel", name)
+    assert "(cancelled)" in report
+    assert "To undo it" in report
+    assert "later" not in present()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 from contextlib import closing
 from random import Random
@@ -16,6 +17,7 @@ from objstore.service.restore import history
 from objstore.service.restore.keys import KeyRestorer
 from objstore.service.restore.window import RestoreWindows
 from tests.http.conftest import Clock
+from tests.kit.clients.iam import Iam, Session
 from tests.kit.clients.restore import HOUR_S, RestoreClient, counts
 from tests.kit.s3_twin.arena import quick_directory
 
@@ -191,5 +193,38 @@ def test_versions_that_expire_during_a_restore_cause_no_deletion(play, monkeypat
         run = await client.restore(at)
         assert await client.contents() == {"a": b"old", "b": b"new", "c": b"new"}
         assert (run["state"], run["failed"]) == (("failed", 0) if page_rows == 1 else ("done", 2))
+
+    play(story)
+
+
+def test_a_restore_stops_when_its_session_expires(play, monkeypatch):
+    monkeypatch.setattr(restore_job, "_CONCURRENCY", 1)
+    restore = KeyRestorer.restore
+
+    async def story(client):
+        async def then_expire(self, key):
+            change = await restore(self, key)
+            client.web.clock.at += 901_000
+            return change
+
+        await client.window(HOUR_S)
+        at = client.mark()
+        for key in "abc":
+            await client.ok("PUT", key, b"new")
+        granted = await Iam(client.web, service="sts").do("AssumeRole", DurationSeconds="900")
+        session, body = Session(client.web, granted), json.dumps({"bucket": "box", "at": at})
+        monkeypatch.setattr(KeyRestorer, "restore", then_expire)
+        started = await client.web.as_user(*session.keys).ask(
+            "POST",
+            "/_/api/v1/restores",
+            (),
+            [("x-amz-security-token", session.token)],
+            body.encode(),
+        )
+        run = await client.finish(json.loads(started.body))
+        assert (run["state"], run["deleted"]) == ("failed", 1)
+        assert "expired" in run["error"]
+        monkeypatch.undo()
+        assert counts(await client.restore(at)) == {"deleted": 2, "unchanged": 1}
 
     play(story)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
+import shutil
 from random import Random
 
 import anyio
@@ -197,6 +199,41 @@ def test_a_rebalance_moves_retired_data(store, monkeypatch, when):
     for path in shard_files(directories[:1]):
         path.unlink()
     play(restore, 2)
+
+
+def test_retired_data_survives_the_replacement_of_every_drive(store):
+    """Each empty directory gets its replica from a snapshot, and its shards from a rebuild."""
+    play, directories = store
+
+    async def is_settled(client):
+        metrics = (await client.web.ask("GET", "/_/metrics")).body
+        is_rebuilt = all(len(shard_files([one])) == 2 for one in directories[:3])
+        return is_rebuilt and re.search(rb"(?m)^objstore_data_in_place 1", metrics)
+
+    async def settle(client):
+        async with asyncio.timeout(60):
+            while not await is_settled(client):  # noqa: ASYNC110 - there is no event
+                await asyncio.sleep(0.05)
+        await ScrubClient(client.web).replicated(directories[:3])
+
+    async def write(client):
+        at = await retire_old(client)
+        await settle(client)
+        return at
+
+    async def restore(client):
+        assert await held(client) == (4, sum(map(len, OLD.values())))
+        assert counts(await client.restore(at)) == {"restored": 4}
+        assert await client.contents() == OLD
+        await client.advance(HOUR_S + 1)
+        assert await held(client) == (0, 0)
+
+    at = play(write, 3)
+    for number, old in enumerate(directories[:3]):
+        shutil.rmtree(old)
+        directories[number] = old.with_name(f"new{number}")
+        play(settle, 3)
+    play(restore, 3)
 
 
 def test_key_rotation_rewraps_retired_versions(store, monkeypatch):
