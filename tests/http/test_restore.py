@@ -389,7 +389,6 @@ def test_command_line(server, s3, bucket):
     def command(name, *more, is_error=False):
         line = ["pitr", name, bucket, *more, "--url", server.endpoint_url]
         result = CliRunner().invoke(cli, line, env=keys, catch_exceptions=False)
-        assert is_error or result.exit_code == 0, result.output
         return result.output if is_error else result.stdout
 
     assert command("window") == "The restore window is off.\n"

@@ -85,7 +85,7 @@ class RestoreWindows:
 
         The configuration cannot show that: this node's copy may be stale, and versions expire by the clocks of other nodes.
         """
-        return sum(row[1] <= at for row in await self._totals(bucket)) == bucket.spread
+        return len([row for row in await self._totals(bucket) if row[1] <= at]) == bucket.spread
 
     async def _totals(self, bucket: BucketRecord) -> Sequence[tuple[Any, ...]]:
         """Read the totals row of each partition that has one."""
