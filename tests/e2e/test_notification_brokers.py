@@ -122,7 +122,7 @@ def send(broker, *messages, **options):
 
 
 @pytest.mark.extended
-@pytest.mark.filterwarnings("ignore:unclosed <ssl.SSLSocket:ResourceWarning")
+@pytest.mark.filterwarnings("ignore:unclosed:ResourceWarning")
 @pytest.mark.parametrize("kind", BROKERS)
 def test_tls_needs_a_trusted_certificate_for_the_host(kind, tmp_path):
     REQUIRE[kind]()
@@ -152,7 +152,7 @@ def test_tls_needs_a_trusted_certificate_for_the_host(kind, tmp_path):
             with pytest.raises(OutboundError, match=r"(?i)authentication"):
                 send_securely(ca=ca, password="wrong", **options)
         wait_until(lambda: asyncio.run(broker.read()) == [b"1"] * len(mechanisms), "the messages")
-    gc.collect()  # The MQTT library leaves the socket of a failed handshake to the collector.
+    gc.collect()  # The MQTT and Kafka libraries can leave the socket of a failed login open.
 
 
 @pytest.mark.extended
