@@ -269,6 +269,7 @@ def test_a_restore_ends_early(play, before, monkeypatch, cause):
             if cause == "cancel":
                 (run,) = (await client.api("GET", "restores"))["restores"]
                 await client.api("DELETE", f"restores/{run['id']}")
+                assert "being cancelled" in str(await client.start(at))
             elif cause == "window":
                 assert "uses the window" in str(await client.window(0))
                 await client.advance(2 * HOUR_S)

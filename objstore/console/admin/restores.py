@@ -261,6 +261,8 @@ class RestoreViews:
                 and not (run.is_dry_run or new.is_dry_run)
             ):
                 message = f"Restore {run.id} is changing the same keys. Wait for it or cancel it."
+                if run.is_cancel_requested:
+                    message = f"Restore {run.id} is being cancelled. Try again when it has ended."
                 raise ConsoleError(409, "RestoreInProgress", message)
 
     async def _list(self, principal: AdminPrincipal, request: RestoreBucket) -> Restores:
