@@ -1,11 +1,11 @@
 """The cost and the lag of bucket replication between two sites on this machine.
 
-The cases alternate in rounds, and the medians are reported. The destination shares the CPUs with the source, which lowers the
-source's rate. The source's CPU time for a write, including its replication, shows the cost without that effect. A round's time
+The cases alternate in rounds, as in `notification_bench`. The destination shares the CPUs with the source, which lowers the
+source's rate. The source's CPU time for a write, including its replication, depends less on that. A round's time
 includes the drain: the wait for its last replica. The lag runs from the start of a sampled PUT until the destination serves the
 object.
 
-Usage: python -m benchmarks.replication_bench [--seconds 3] [--rounds 5] [--connections 64] [--workers 1]
+Usage: python -m benchmarks.replication_bench [--seconds 8] [--rounds 8] [--connections 64] [--workers 1]
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from time import perf_counter
 
 import uvloop
 
-from benchmarks.notification_bench import cpu_s
+from benchmarks.notification_bench import costs, cpu_s
 from objstore.testing import S3Server
 from objstore.testing.raw_client import RawCall, RawClient
 from tests.kit.clients.bucket_replication import new_bucket, replicate, set_target
@@ -80,21 +80,21 @@ async def measure(source, destination, options):
     set_target(source, "peer", destination)
     replicate(clients[0], buckets["replicated"], "peer")
     results = {case: [] for case in buckets}
-    for _ in range(options.rounds):
-        for case, bucket in buckets.items():
-            row = await load(source, destination, bucket, options, is_replicated=case != "none")
+    for number in range(options.rounds):
+        for case in list(buckets)[:: -1 if number % 2 else 1]:
+            is_replicated = case != "none"
+            row = await load(
+                source, destination, buckets[case], options, is_replicated=is_replicated
+            )
             results[case].append(row[:4])
-    medians = {case: list(map(median, zip(*rows, strict=True))) for case, rows in results.items()}
-    peak, base_cpu, *_ = medians["none"]
+    peak, cpu, *_ = map(median, zip(*results["none"], strict=True))
+    *_, remote, drain_s = map(median, zip(*results["replicated"], strict=True))
+    print(f"Without a rule: {peak:.0f} PUT/s, {cpu * 1e6:.0f} us of CPU time per PUT")
+    print(f"With a rule: {costs(results['none'], results['replicated'])}")
     print(
-        f"{'bucket':11} {'PUT/s':>7} {'cost':>6} {'source CPU':>11} {'cost':>6} destination CPU   drain"
+        f"The destination uses {remote * 1e6:.0f} us per PUT, and has the last one {drain_s * 1e3:.0f} ms after the source"
     )
-    for case, (rate, cpu, remote, drain_s) in medians.items():
-        print(
-            f"{case:11} {rate:7.0f} {1 - rate / peak:6.1%} {cpu * 1e6:8.0f} us {cpu / base_cpu - 1:6.1%} "
-            f"{remote * 1e6:12.0f} us {drain_s * 1e3:4.0f} ms"
-        )
-    options.seconds *= 4
+    options.seconds *= 2
     rate, *_, lags = await load(
         source, destination, buckets["replicated"], options, is_replicated=True, rate=peak / 2
     )
@@ -106,8 +106,8 @@ async def measure(source, destination, options):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--seconds", type=float, default=3)
-    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--seconds", type=float, default=8)
+    parser.add_argument("--rounds", type=int, default=8)
     parser.add_argument("--connections", type=int, default=64)
     parser.add_argument("--workers", default="1")
     options = parser.parse_args()
