@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import gc
 import json
 from collections import defaultdict
 
@@ -122,9 +121,8 @@ def send(broker, *messages, **options):
 
 
 @pytest.mark.extended
-@pytest.mark.filterwarnings("ignore:unclosed:ResourceWarning")
 @pytest.mark.parametrize("kind", BROKERS)
-def test_tls_needs_a_trusted_certificate_for_the_host(kind, tmp_path):
+def test_tls_needs_a_trusted_certificate_for_the_host(kind, store, tmp_path):
     REQUIRE[kind]()
     files = make_certificates(tmp_path, names=("broker.example",))
     ca, login = files.authority.read_text(), {}
@@ -135,24 +133,23 @@ def test_tls_needs_a_trusted_certificate_for_the_host(kind, tmp_path):
             {"sasl_mechanism": name} for name in ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512")
         ]
 
-    def send_securely(host="127.0.0.1", **options):
+    def problem(host="127.0.0.1", **options):
         url = f"{KINDS[kind].schemes[1]}://{host}:{broker.tls_port}"
-        target = Target("t", kind, url, broker.options | login | options)
-        asyncio.run(send_once(target, [Message("b/k", b"1")]))
+        target = {"name": "secure", "kind": kind, "url": url, "replace": True}
+        admin(store, "POST", "targets", target | {"options": broker.options | login | options})
+        return admin(store, "POST", "targets/secure/test", {})["error"]
 
     with BROKERS[kind](tmp_path, files) as broker:
         broker.wait_ready()
         asyncio.run(broker.prepare())
         for options in mechanisms:
-            send_securely(ca=ca, **options)
-        for options in ({}, {"host": "localhost", "ca": ca}):
-            with pytest.raises(OutboundError, match="certificate"):
-                send_securely(**options)
+            assert problem(ca=ca, **options) == ""
+        assert "certificate" in problem()
+        assert "certificate" in problem("localhost", ca=ca)
         for options in mechanisms if login else ():
-            with pytest.raises(OutboundError, match=r"(?i)authentication"):
-                send_securely(ca=ca, password="wrong", **options)
-        wait_until(lambda: asyncio.run(broker.read()) == [b"1"] * len(mechanisms), "the messages")
-    gc.collect()  # The MQTT and Kafka libraries can leave the socket of a failed login open.
+            assert "Authentication failed" in problem(ca=ca, password="wrong", **options)
+        admin(store, "DELETE", "targets/secure")
+        wait_until(lambda: len(asyncio.run(broker.read())) == len(mechanisms), "the messages")
 
 
 @pytest.mark.extended
