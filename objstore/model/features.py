@@ -18,7 +18,6 @@ from msgspec import Struct, structs
 
 __all__ = [
     "BASE_LEVEL",
-    "CHANGE_LOG",
     "ENCRYPTION",
     "FEATURES",
     "INVENTORY",
@@ -97,15 +96,6 @@ ENCRYPTION: Final = Feature(
 OUTBOUND_TARGETS: Final = Feature("outbound targets", 2, ())
 """The control-store items below `targets/`, which the backups of older releases omit."""
 
-CHANGE_LOG: Final = Feature(
-    "the change log",
-    2,
-    (
-        *("?change-feed", "BucketSettings.consumers", "BucketSettings.feed", "AdvanceLog"),
-        *("PutVersion.actor", "CompleteUpload.actor", "DeleteKey.actor", "DeleteVersion.actor"),
-    ),
-)
-
 FEATURES: Final = (
     OUTBOUND_TARGETS,
     SPREAD_BUCKETS,
@@ -125,7 +115,14 @@ FEATURES: Final = (
         2,
         ("MergeVersion", "ObjectVersion.origin", "CompleteUpload.provenance"),
     ),
-    CHANGE_LOG,
+    Feature(
+        "the change log",
+        2,
+        (
+            *("?change-feed", "BucketSettings.consumers", "BucketSettings.feed", "AdvanceLog"),
+            *("PutVersion.actor", "CompleteUpload.actor", "DeleteKey.actor", "DeleteVersion.actor"),
+        ),
+    ),
     Feature("bucket notifications", 2, ("?notification",)),
     Feature(
         "bucket replication", 2, ("?replication", "BucketSettings.replication", "MarkReplication")

@@ -16,15 +16,12 @@ from typing import Final
 
 import msgspec
 
-from objstore.cluster.control.store import ControlStore
-from objstore.cluster.feature_level import FeatureGate
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.partitioning import partitions_of
 from objstore.model.changes import Change, FeedSettings
-from objstore.model.errors import InvalidArgument, UpgradeIncomplete
-from objstore.model.features import CHANGE_LOG
+from objstore.model.errors import InvalidArgument
 from objstore.model.instant import MS_PER_SECOND, Clock, Instant
-from objstore.model.objects import BucketRecord, Identity
+from objstore.model.objects import BucketRecord
 from objstore.s3.configurations.change_feed import CHANGE_FEED
 from objstore.service.change_log import log_ends
 from objstore.service.configurations import ConfigurationService
@@ -85,13 +82,11 @@ class ChangeFeed:
         catalog: Catalog,
         registry: BucketRegistry,
         configurations: ConfigurationService,
-        control: ControlStore,
         clock: Clock,
     ) -> None:
         self._catalog = catalog
         self._registry = registry
         self._configurations = configurations
-        self._features = FeatureGate(control)
         self._clock = clock
         self._changing = asyncio.Lock()
         self.is_draining = False
@@ -99,14 +94,6 @@ class ChangeFeed:
     def begin_drain(self) -> None:
         """End all waits, which would delay the shutdown."""
         self.is_draining = True
-
-    async def admit_reader(self, identity: Identity) -> None:
-        """Call before `read`, which can raise the feature level. That ends rollback, so only root may cause it by reading."""
-        if not identity.is_root and not await self._features.is_available(CHANGE_LOG):
-            raise UpgradeIncomplete(
-                f"Watching a bucket needs feature level {CHANGE_LOG.level}, after which the store cannot return to an older "
-                "version. To raise the level, ask root to run `objstore-node watch BUCKET --once`."
-            )
 
     async def read(
         self, bucket: BucketRecord, token: str, *, limit: int = 1000, wait_s: float = 0.0

@@ -66,7 +66,6 @@ class NotificationService:
         self._feed = feed
 
     async def listen_bucket_notification(self, call: Call, rule: NotificationRule) -> EventStream:
-        await self._feed.admit_reader(call.identity)
         page = await self._feed.read(call.bucket, "", limit=1, wait_s=0)
         return EventStream(self._feed, call.bucket, rule, page.token)
 

@@ -138,8 +138,6 @@ def test_caller_sees_only_what_it_may_list(run):
         }
         policy = json.dumps({"Version": "2012-10-17", "Statement": [statement]}).encode()
         await send(web, "PUT", "/box", "policy", policy)
-        for _ in range(2):  # Only root's read raises the feature level.
-            assert (await api(ann, "GET", "changes", prefix="ann/"))["code"] == "UpgradeIncomplete"
         token = await start(web)
         for key in ("secret", "other", "ann/a"):
             await send(web, "PUT", f"/box/{key}")

@@ -435,8 +435,6 @@ def test_listener_gets_events_until_it_loses_access(run):
         await web.ask("DELETE", "/box", (("publicAccessBlock", ""),))
         answer = await web.ask("PUT", "/box", (("policy", ""),), body=json.dumps(policy).encode())
         assert answer.status == 204, answer.body
-        assert (await ann.ask("GET", "/box", query)).code == "UpgradeIncomplete"
-        await api(web, "GET", "buckets/box/changes")
         messages, records = [], []
 
         async def keep(message):

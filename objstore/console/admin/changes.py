@@ -141,7 +141,6 @@ class ChangeFeedApi:
         bucket = await self._bucket(request.bucket)
         listing = "ListObjectVersions" if request.versions else "ListObjectsV2"
         principal.require(listing, bucket, query={"prefix": request.prefix})
-        await self._feed.admit_reader(principal.caller.identity)
         prefix, token, now_s = (
             request.prefix.encode(),
             request.token,

@@ -85,7 +85,7 @@ class Services:
         )
         reader = ObjectReader(catalog, data)
         self.configurations = ConfigurationService(registry, control, ids)
-        self.feed = ChangeFeed(catalog, registry, self.configurations, control, clock)
+        self.feed = ChangeFeed(catalog, registry, self.configurations, clock)
         self.notifications = NotificationService(self.configurations, targets, self.feed)
         data_keys = DataKeys(keys, self.configurations, metrics)
         sources = CopySources(registry, catalog, reader, hash_pool, data_keys)
