@@ -265,7 +265,8 @@ class BucketPass:
             )
         copy = version._replace(source_id=version.version_id, etag=claim.stored_etag)
         if version.version_id != NULL or not (self._keeps_history or view.has_history):
-            self._report.progress.deleted += await _delete_version(self._destination, copy)
+            if await _delete_version(self._destination, copy):
+                self._report.progress.deleted += 1
         elif view.newest and view.newest.is_latest:
             # A client's write after the listing is newer than the marker, and so stays current.
             date = max(self._destination.listed_at - 1, claim.stored_mtime + 1)
