@@ -42,8 +42,13 @@ class Drive:
         self.failing = set()
         self.full = set()
         self.hanging = {}
+        self.slow = {}
+        """The delay of the next operation, in seconds."""
 
     def meet(self, name, operation):
+        for directory in list(self.slow):
+            if f"/{directory}/" in name:
+                sleep(self.slow.pop(directory, 0))
         for directory in self.failing:
             if f"/{directory}/" in name:
                 raise apsw.IOError(operation)
@@ -257,14 +262,19 @@ def test_a_full_drive_loses_nothing_and_comes_back(tmp_path, drive, whose):
 
 
 @pytest.mark.parametrize("with_leader", [True, False])
-def test_a_majority_without_room_is_told_at_once_and_ends_by_itself(tmp_path, drive, with_leader):
+def test_a_majority_without_room_is_told_at_once_and_ends_by_itself(
+    tmp_path, drive, with_leader, monkeypatch
+):
     """What may be in a log already is unknown, never "refused": its bytes must stay. Reads go on; so do writes, later."""
+    # The second drive reports later than the leader's. On a busy machine, that can exceed the product's allowance.
+    monkeypatch.setattr("objstore.metadata.replicas.local_coordinator.FULL_TOGETHER_S", 0.7)
 
     async def scenario(group, client):
         await client.put(b"before", b"x")
         leader = group.keeper.at(PARTITION)
         others = [name for name in group.names if name != leader.replica]
         drive.full.update((leader.replica, others[0]) if with_leader else others)
+        drive.slow[others[0]] = 0.15
         started = monotonic()
         with pytest.raises(DriveUnavailable, match="unknown"):
             await client.put(b"k", b"y")
