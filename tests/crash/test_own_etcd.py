@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import random
+from contextlib import closing
+from dataclasses import replace
 
 import pytest
 from structlog.testing import capture_logs
@@ -11,6 +13,7 @@ from structlog.testing import capture_logs
 from objstore.cluster.etcd.client import EtcdClient
 from objstore.cluster.etcd.initial_members import MemberState, NodeAddress
 from objstore.cluster.etcd.membership import list_members
+from objstore.cluster.etcd.messages import DeleteReply, MembersReply, StatusReply
 from objstore.cluster.etcd.program import find_program
 from objstore.cluster.etcd.store import EtcdControlStore
 from objstore.membership.removal import EtcdMembership
@@ -87,6 +90,18 @@ def test_a_member_is_looked_for_where_its_machine_is_now(program, tmp_path):
     asyncio.run(inside())
 
 
+async def make_leader(cluster, node):
+    """Transfer the leadership from the first node, unless the node has it already."""
+    urls = (node.client_url, cluster.nodes[0].client_url)
+    target, first = (EtcdClient(replace(cluster.settings, endpoints=(url,))) for url in urls)
+    with closing(target), closing(first):
+        own = (await target.read("/v3/cluster/member/list", {}, MembersReply)).header.member_id
+        if (await target.read("/v3/maintenance/status", {}, StatusReply)).leader != own:
+            await first.write(
+                "/v3/maintenance/transfer-leadership", {"targetID": str(own)}, DeleteReply
+            )
+
+
 def test_two_members_swap_their_addresses(program, tmp_path):
     async def scenario(cluster):
         first, second, third = cluster.nodes
@@ -97,7 +112,11 @@ def test_two_members_swap_their_addresses(program, tmp_path):
         aside = NodeAddress(first.host, 0)
         for source, target in ((second, aside), (third, second), (aside, third)):
             cluster.move(source, target)
-        for member in [cluster.start(node) for node in (second, third)]:
+        moved = [cluster.start(second)]
+        await patiently(
+            lambda: make_leader(cluster, second)
+        )  # The other moved member cannot reach it.
+        for member in [*moved, cluster.start(third)]:
             await member.serving.wait()
         client = EtcdClient(cluster.settings)
         wanted = {(node.member_url, node.client_url) for node in cluster.nodes}

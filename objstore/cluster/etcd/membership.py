@@ -10,12 +10,15 @@ needs a snapshot or when two members have moved. So each member updates its addr
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final
 from urllib.parse import urlsplit
 
 from objstore.cluster.etcd.client import EtcdClient
 from objstore.cluster.etcd.initial_members import MEMBER_OFFSET, NodeAddress
-from objstore.cluster.etcd.messages import DeleteReply, MemberFound, MembersReply
+from objstore.cluster.etcd.messages import DeleteReply, MemberFound, MembersReply, StatusReply
+from objstore.model.errors import Unavailable
 
 __all__ = ["add_member", "correct_address", "list_members", "member_nodes", "remove_member"]
 
@@ -23,6 +26,8 @@ _LIST: Final = "/v3/cluster/member/list"
 _ADD: Final = "/v3/cluster/member/add"
 _UPDATE: Final = "/v3/cluster/member/update"
 _REMOVE: Final = "/v3/cluster/member/remove"
+_STATUS: Final = "/v3/maintenance/status"
+_TRANSFER: Final = "/v3/maintenance/transfer-leadership"
 
 
 async def list_members(client: EtcdClient) -> list[MemberFound]:
@@ -42,12 +47,25 @@ async def correct_address(client: EtcdClient, node: NodeAddress) -> None:
     own = next((each for each in found.members if each.id == found.header.member_id), None)
     if own is None or node.member_url in own.urls:
         return
+    await _give_up_leadership(
+        client, own, [m for m in found.members if node.member_url not in m.urls]
+    )
     for other in found.members:
         # Two nodes have swapped addresses, and etcd refuses a URL that is in use. The other member gets a placeholder, which
         # it corrects itself. Its client URL shows that it runs elsewhere: a member publishes that at each start.
         if node.member_url in other.urls and node.client_url not in other.client_urls:
             await _set_url(client, other, node.client_url)
     await _set_url(client, own, node.member_url)
+
+
+async def _give_up_leadership(
+    client: EtcdClient, own: MemberFound, members: Sequence[MemberFound]
+) -> None:
+    """A moved member must not lead. Another moved member knows only its old address, and would never hear from a leader."""
+    for other in members:
+        with suppress(Unavailable):  # The other member may be unreachable.
+            if other is not own and (await client.read(_STATUS, {}, StatusReply)).leader == own.id:
+                await client.write(_TRANSFER, {"targetID": str(other.id)}, DeleteReply)
 
 
 async def _set_url(client: EtcdClient, member: MemberFound, url: str) -> None:

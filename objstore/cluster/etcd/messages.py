@@ -22,6 +22,7 @@ __all__ = [
     "MembersReply",
     "PutReply",
     "RangeReply",
+    "StatusReply",
     "TxnReply",
     "VersionReply",
     "WatchFrame",
@@ -125,6 +126,12 @@ class MembersReply(msgspec.Struct, frozen=True):
 
     header: Header
     members: list[MemberFound] = []
+
+
+class StatusReply(msgspec.Struct, frozen=True):
+    """The ID of the leader that a member knows; 0 for none."""
+
+    leader: int = 0
 
 
 class Authenticated(msgspec.Struct, frozen=True):
