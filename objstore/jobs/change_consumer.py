@@ -27,7 +27,7 @@ from objstore.outbound.errors import OutboundError
 
 __all__ = ["ChangeBatch", "ChangeConsumer", "ChangeGap", "ConsumerTask", "TaskContext"]
 
-_LINGER_S: Final = 0.04
+_LINGER_S: Final = 0.05
 """Under load, a task reads once in this interval, so that changes are delivered in batches."""
 _BACKOFF_S_FIRST: Final = 0.25
 _ERROR_CHARS_MAX: Final = 500
