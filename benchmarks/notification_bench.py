@@ -4,7 +4,7 @@ The cases alternate in rounds on one server. A cost is the median of the ratios 
 counts the time until the last event has arrived. The receivers share the machine with the server, so the server's CPU time for a
 write is shown too. The delay runs from the start of the PUT to the arrival of its event.
 
-Usage: python -m benchmarks.notification_bench [--seconds 2] [--rounds 12] [--connections 64] [--workers 1]
+Usage: python -m benchmarks.notification_bench [--seconds 3] [--rounds 12] [--connections 64] [--workers 1] [--boto3]
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ import os
 import re
 import tempfile
 from contextlib import ExitStack
+from functools import cache
 from itertools import count
 from pathlib import Path
 from statistics import median, quantiles
@@ -58,6 +59,31 @@ class Webhook(asyncio.Protocol):
             self.data = b""
 
 
+class SdkWriter:
+    """Writes with boto3, which needs several times more CPU time for a request than the server does."""
+
+    def __init__(self, server):
+        self._s3 = sdk_client(server)
+
+    async def put(self, path, body):
+        bucket, key = path[1:].split("/")
+        return await asyncio.to_thread(self._s3.put_object, Bucket=bucket, Key=key, Body=body)
+
+    def close(self):
+        """The client is shared."""
+
+
+@cache
+def sdk_client(server):
+    return server.client()
+
+
+def writer_for(server, options):
+    if options.boto3:
+        return SdkWriter(server)
+    return LightWriter(server.endpoint_url, server.access_key, server.secret_key)
+
+
 def cpu_s(pid):
     """Return the CPU time of a process and its children."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
@@ -74,7 +100,7 @@ async def load(server, bucket, options, rate=0.0):
 
     async def write():
         nonlocal done
-        writer = LightWriter(server.endpoint_url, server.access_key, server.secret_key)
+        writer = writer_for(server, options)
         while perf_counter() < start + options.seconds:
             if rate:
                 await asyncio.sleep(max(0, start + next(turns) / rate - perf_counter()))
@@ -145,10 +171,13 @@ async def measure(server, broker, options):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--seconds", type=float, default=2)
+    parser.add_argument("--seconds", type=float, default=3)
     parser.add_argument("--rounds", type=int, default=12)
     parser.add_argument("--connections", type=int, default=64)
     parser.add_argument("--workers", default="1")
+    parser.add_argument(
+        "--boto3", action="store_true", help="write with boto3 instead of a minimal client"
+    )
     options = parser.parse_args()
     with ExitStack() as stack:
         broker = None

@@ -4,7 +4,7 @@ The cases alternate in rounds, as in `notification_bench`. The second site share
 lowers the source's rate. A sink that only acknowledges shows the cost without that effect. A round's time includes the wait for
 its last replica. The lag runs from the start of a sampled PUT until the second site serves the object.
 
-Usage: python -m benchmarks.replication_bench [--seconds 8] [--rounds 8] [--connections 64] [--workers 1]
+Usage: python -m benchmarks.replication_bench [--seconds 8] [--rounds 8] [--connections 64] [--workers 1] [--boto3]
 """
 
 from __future__ import annotations
@@ -21,12 +21,11 @@ from typing import ClassVar
 import uvloop
 from msgspec import msgpack
 
-from benchmarks.notification_bench import costs, cpu_s
+from benchmarks.notification_bench import costs, cpu_s, writer_for
 from objstore.s3.merge_batch import MergeOutcome
 from objstore.testing import S3Server
 from objstore.testing.raw_client import RawCall, RawClient
 from tests.kit.clients.bucket_replication import new_bucket, replicate, set_target
-from tests.kit.clients.light_writer import LightWriter
 
 BODY = bytes(1024)
 NUMBERS = count()
@@ -69,7 +68,7 @@ async def load(source, destination, bucket, options, *, case, rate=0.0):
     start, before, written = perf_counter(), [cpu_s(site.pid) for site in sites], []
 
     async def write():
-        writer = LightWriter(source.endpoint_url, source.access_key, source.secret_key)
+        writer = writer_for(source, options)
         while perf_counter() < start + options.seconds:
             if rate:
                 await asyncio.sleep(max(0, start + next(turns) / rate - perf_counter()))
@@ -139,6 +138,9 @@ def main():
     parser.add_argument("--rounds", type=int, default=8)
     parser.add_argument("--connections", type=int, default=64)
     parser.add_argument("--workers", default="1")
+    parser.add_argument(
+        "--boto3", action="store_true", help="write with boto3 instead of a minimal client"
+    )
     options = parser.parse_args()
     arguments = ("--workers", options.workers)
     sink = ThreadingHTTPServer(("127.0.0.1", 0), Sink)
