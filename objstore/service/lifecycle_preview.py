@@ -66,7 +66,7 @@ class PreviewScan:
         self._scope = scope
         self._position = position
         self._report = report
-        self._may_be_locked = "object-lock" in dict(scope.bucket.configurations)
+        self._may_be_locked = scope.bucket.has_configuration("object-lock")
         self._forecast = None if position.summary is None else self._open(position.summary)
         self._deadline = anyio.current_time() + _PAGE_S
         self._next_pause = 0.0

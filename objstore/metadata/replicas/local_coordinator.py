@@ -38,7 +38,7 @@ from objstore.model.names import PartitionId
 __all__ = ["LocalCoordinator"]
 
 TICK_S: Final = 0.1
-FULL_TOGETHER_S: Final = 0.2
+FULL_GRACE_S: Final = 0.2
 """How long leaders stay after a drive became full, because the others may be about to fail on the same write. A takeover cannot
 finish without room on a majority, and would leave the partition unreadable."""
 TAKEOVER_S: Final = 1.5
@@ -107,7 +107,7 @@ class LocalCoordinator(ReplicaHost):
         """Choose leaders for the partitions whose leader is not usable, or did not begin to serve in time."""
         usable, answering, now = self._may_lead(), self._answering(), monotonic()
         full = {s.replica: since for s in self.stores if (since := s.full_since) is not None}
-        if any(now - since < FULL_TOGETHER_S for since in full.values()):
+        if any(now - since < FULL_GRACE_S for since in full.values()):
             return {}
         leading = {store.replica for store in self._serving.values()}
         is_settled = len(self._serving) == len(self._voters) and leading <= usable

@@ -267,7 +267,7 @@ def test_a_majority_without_room_is_told_at_once_and_ends_by_itself(
 ):
     """What may be in a log already is unknown, never "refused": its bytes must stay. Reads go on; so do writes, later."""
     # The second drive reports later than the leader's. On a busy machine, that can exceed the product's allowance.
-    monkeypatch.setattr("objstore.metadata.replicas.local_coordinator.FULL_TOGETHER_S", 0.7)
+    monkeypatch.setattr("objstore.metadata.replicas.local_coordinator.FULL_GRACE_S", 0.7)
 
     async def scenario(group, client):
         await client.put(b"before", b"x")
