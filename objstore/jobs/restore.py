@@ -1,5 +1,8 @@
 """The restore job, which advances all running point-in-time restores, and the job that measures restore windows.
 
+A restore makes three passes over its keys. The first adds up the copies, and ends the restore if they exceed a quota or the free
+space. The second copies, and the third deletes. A dry run makes the same passes without writing.
+
 A restore saves its position after each step of about 1 second. Repeating a step is harmless: a key that already has its old
 content is not written again, and every commit is conditional. That also makes two overlapping coordinators safe.
 """
@@ -7,10 +10,11 @@ content is not written again, and every commit is conditional. That also makes t
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Final
+from functools import partial
+from typing import Final, NamedTuple
 
 import structlog
 
@@ -18,6 +22,7 @@ from objstore.cluster.control.cache import ControlCache
 from objstore.cluster.control.store import ControlStore
 from objstore.jobs.job import Job, JobState, JobStatus, Scope
 from objstore.metadata.catalog import Catalog
+from objstore.model.encryption import EncryptionMode
 from objstore.model.errors import (
     ConditionalRequestConflict,
     Denied,
@@ -30,16 +35,35 @@ from objstore.model.errors import (
     Unavailable,
 )
 from objstore.model.instant import Clock
-from objstore.model.objects import BucketRecord
+from objstore.model.objects import BucketRecord, ObjectVersion
 from objstore.observability.metrics import Gauge
+from objstore.s3.configurations.lifecycle import LIFECYCLE
 from objstore.s3.errors import error_code
 from objstore.service.account_quota import AccountQuotas
+from objstore.service.configurations import ConfigurationService
 from objstore.service.identities import Identities
 from objstore.service.registry import BucketRegistry
+from objstore.service.restore.capacity import RestoreCapacity
 from objstore.service.restore.history import HistoryScan, KeyHistory
-from objstore.service.restore.keys import KeyChange, KeyRestorer, is_untouched
+from objstore.service.restore.keys import (
+    KeyChange,
+    KeyRestorer,
+    is_overwritten,
+    is_untouched,
+    needs_deletion,
+)
+from objstore.service.restore.losses import LossCheck
+from objstore.service.restore.master_keys import MasterKeyCheck
 from objstore.service.restore.permissions import RestorePermissions
-from objstore.service.restore.records import RUNNING, RestoreRecords, RestoreRun, RestoreState
+from objstore.service.restore.records import (
+    RUNNING,
+    Phase,
+    Plan,
+    Progress,
+    RestoreRecords,
+    RestoreRun,
+    RestoreState,
+)
 from objstore.service.restore.window import RestoreWindows, has_window
 from objstore.service.restore.writer import RestoreWriter
 
@@ -50,7 +74,7 @@ _RETRY_S_MAX: Final = 5.0
 _CONCURRENCY: Final = 16
 _CHANGED: Final = "A client changed the key during the restore, so it was left as it is."
 _UNCOVERED: Final = (
-    "The restore window no longer covers the time. Keys after the position were not restored."
+    "The restore window no longer covers the time. The remaining keys were left as they are."
 )
 
 _log = structlog.get_logger("objstore.restore")
@@ -73,6 +97,9 @@ class RestoreParts:
     catalog: Catalog
     identities: Identities
     quotas: AccountQuotas
+    configurations: ConfigurationService
+    capacity: RestoreCapacity
+    master_keys: MasterKeyCheck
     windows: RestoreWindows
     writer: RestoreWriter
     clock: Clock
@@ -136,7 +163,7 @@ class RestoreJob(Job):
         )
 
     async def _step(self, run: RestoreRun) -> None:
-        parts, position = self._parts, run.progress.position
+        parts, cursor = self._parts, run.cursor
         bucket = await parts.registry.find(run.bucket)
         if bucket is None or bucket.bucket_id != run.bucket_id:
             await self._records.archive(run, None)
@@ -149,12 +176,12 @@ class RestoreJob(Job):
                 run.state, run.error, run.ended = end.state, str(end), parts.clock.now()
             except Unavailable as error:
                 run.error = _message(error)
-                await self._records.save(run, position)
+                await self._records.save(run, cursor)
                 raise
             except ObjstoreError as error:
                 run.state, run.error = RestoreState.FAILED, _message(error)
                 run.ended = parts.clock.now()
-            if not await self._records.save(run, position) or run.state is RestoreState.RUNNING:
+            if not await self._records.save(run, cursor) or run.state is RestoreState.RUNNING:
                 return
             _log.info("restore_ended", id=run.id, bucket=run.bucket, state=run.state.value)
         with suppress(NoSuchBucket):
@@ -162,9 +189,12 @@ class RestoreJob(Job):
         await self._records.archive(run, bucket)
 
     async def _advance(self, run: RestoreRun, bucket: BucketRecord) -> None:
-        """Restore keys for one step. The requester's permissions are read again for each step."""
-        parts, progress = self._parts, run.progress
+        """Process keys for one step. The requester's permissions are read again for each step."""
+        parts = self._parts
         deadline_s = parts.clock.monotonic_s() + STEP_S
+        if run.plan is None:
+            run.plan, run.progress = Plan(), Progress()
+        plan = run.plan
 
         async def checkpoint() -> None:
             found = await self._records.running(run.id)
@@ -173,22 +203,56 @@ class RestoreJob(Job):
 
         await checkpoint()
         permissions = self._permissions(run, bucket)
-        restorer = KeyRestorer(
-            run, bucket, parts.catalog, parts.writer, parts.quotas, permissions, checkpoint
-        )
         scan = HistoryScan(parts.catalog, bucket, run.prefix, run.at, run.started)
         while True:
-            page, is_last = await scan.page(progress.position)
+            page, is_last = await scan.page(plan.position)
             await self._require_coverage(run, bucket)
-            for batch in _batches(page):
-                await self._restore(restorer, batch)
+            restorer = await self._restorer(run, bucket, permissions, checkpoint)
+            for batch in _batches(run, plan, page):
+                await self._process(restorer, plan, batch)
                 if batch[-1] is not page[-1] and parts.clock.monotonic_s() > deadline_s:
                     return
                 await checkpoint()
             if is_last:
-                raise _Ended(RestoreState.DONE)
+                await self._end_pass(run, plan, bucket)
+                return  # The next pass relies on this one, so its result is saved first.
             if parts.clock.monotonic_s() > deadline_s:
                 return
+
+    async def _end_pass(self, run: RestoreRun, plan: Plan, bucket: BucketRecord) -> None:
+        if plan.phase is Phase.CHECK:
+            plan.is_serial = await self._parts.capacity.require_quota(bucket, plan.demand)
+            await self._parts.capacity.require_space(plan.demand)
+            plan.phase, plan.position = Phase.COPY, b""
+        elif plan.phase is Phase.COPY and plan.deletions:
+            plan.phase, plan.position = Phase.DELETE, b""
+        else:
+            run.progress.skipped += max(plan.deletions, 0)
+            raise _Ended(RestoreState.DONE)
+
+    async def _restorer(
+        self,
+        run: RestoreRun,
+        bucket: BucketRecord,
+        permissions: RestorePermissions,
+        checkpoint: Callable[[], Awaitable[None]],
+    ) -> KeyRestorer:
+        parts = self._parts
+        may_remove = (
+            run.is_exact or run.allows_data_loss or await parts.windows.keeps(bucket, run.started)
+        )
+        lifecycle = await parts.configurations.read(bucket, LIFECYCLE)
+        return KeyRestorer(
+            run=run,
+            bucket=bucket,
+            catalog=parts.catalog,
+            writer=parts.writer,
+            quotas=parts.quotas,
+            permissions=permissions,
+            losses=LossCheck(parts.catalog, bucket, lifecycle, parts.clock, may_remove),
+            master_keys=parts.master_keys,
+            checkpoint=checkpoint,
+        )
 
     def _permissions(self, run: RestoreRun, bucket: BucketRecord) -> RestorePermissions:
         parts = self._parts
@@ -205,34 +269,48 @@ class RestoreJob(Job):
         if run.is_exact and not await self._parts.windows.is_complete(bucket, run.at):
             raise _Ended(RestoreState.FAILED, _UNCOVERED)
 
-    async def _restore(self, restorer: KeyRestorer, batch: Sequence[KeyHistory]) -> None:
-        """Restore keys concurrently, and record the outcomes in order up to the first one that has to be repeated."""
-        touched = [history for history in batch if not is_untouched(history)]
-        results = await asyncio.gather(*map(restorer.restore, touched), return_exceptions=True)
+    async def _process(
+        self, restorer: KeyRestorer, plan: Plan, batch: Sequence[KeyHistory]
+    ) -> None:
+        """Process keys concurrently, and record the outcomes in order up to the first one that has to be repeated."""
+        run = restorer.run
+        work = partial(_measure, restorer) if plan.phase is Phase.CHECK else restorer.restore
+        touched = [history for history in batch if _needs_work(run, plan, history)]
+        results = await asyncio.gather(*map(work, touched), return_exceptions=True)
         outcomes = {history.key: result for history, result in zip(touched, results, strict=True)}
         interruption = next(filter(_is_interruption, results), None)
-        is_final = isinstance(interruption, _Ended)
         for history in batch:
             outcome = outcomes.get(history.key)
-            if not _is_interruption(outcome):
-                self._record(restorer.run, history.key, outcome)
-                restorer.run.progress.has_unknown_history |= history.is_damaged
-            elif not is_final:
+            if _is_interruption(outcome):
+                if isinstance(interruption, _Ended):
+                    continue
                 break
+            plan.position = history.key
+            if isinstance(outcome, _Copy):
+                self._parts.capacity.add(plan.demand, *outcome)
+            elif plan.phase is Phase.COPY and needs_deletion(history):
+                plan.deletions += 1
+            elif plan.phase is Phase.COPY:
+                plan.has_failed_copy |= self._record(run, history.key, outcome)
+                run.progress.has_unknown_history |= history.is_damaged
+            elif plan.phase is Phase.DELETE and history.key in outcomes:
+                plan.deletions -= 1
+                self._record(run, history.key, outcome)
         if isinstance(interruption, BaseException):
             raise interruption
         await asyncio.sleep(0)
 
-    def _record(
-        self, run: RestoreRun, key: bytes, outcome: KeyChange | BaseException | None
-    ) -> None:
+    def _record(self, run: RestoreRun, key: bytes, outcome: object) -> bool:
+        """Count the outcome of a key, and return whether it is a failure."""
         progress, is_real = run.progress, not run.is_dry_run
-        progress.position = key
         if outcome is None:
             progress.unchanged += 1
         elif isinstance(outcome, KeyChange):
-            progress.add_change(key, outcome.size)
-            progress.customer_encrypted += outcome.has_customer_key
+            source = outcome.source
+            progress.add_change(key, None if source is None else source.size)
+            encryption = None if source is None else source.encryption
+            if encryption is not None and encryption.mode is EncryptionMode.CUSTOMER:
+                progress.customer_encrypted += 1
             self._keys["changed"] += is_real
         elif isinstance(outcome, PreconditionFailed | ConditionalRequestConflict):
             progress.skipped += 1
@@ -240,18 +318,44 @@ class RestoreJob(Job):
             self._keys["skipped"] += is_real
         elif isinstance(outcome, ObjstoreError):
             progress.failed += 1
-            progress.add_failure(key, error_code(outcome).code, _message(outcome))
+            code = outcome.detail.get("restore_code") or error_code(outcome).code
+            progress.add_failure(key, str(code), _message(outcome))
             self._keys["failed"] += is_real
             name = key.decode(errors="replace")
             _log.warning("restore_key_failed", id=run.id, key=name, cause=str(outcome))
+            return True
+        return False
 
 
-def _batches(page: Sequence[KeyHistory]) -> Iterator[Sequence[KeyHistory]]:
+class _Copy(NamedTuple):
+    source: ObjectVersion
+    replaced: ObjectVersion | None
+
+
+async def _measure(restorer: KeyRestorer, history: KeyHistory) -> _Copy | None:
+    """Return the copy that a key needs. The check pass ignores a key's failure, which the copy pass then reports."""
+    change = await restorer.check(history)
+    if change is None or change.source is None or change.to is None:
+        return None
+    return _Copy(change.source, await restorer.losses.replaced(history.key))
+
+
+def _needs_work(run: RestoreRun, plan: Plan, history: KeyHistory) -> bool:
+    if plan.phase is not Phase.DELETE:
+        return not (is_untouched(history) or needs_deletion(history))
+    # Without a window, a restored key looks new once its source version is gone. `_end_pass` counts the keys that were new.
+    return needs_deletion(history) and (run.is_exact or not is_overwritten(history))
+
+
+def _batches(
+    run: RestoreRun, plan: Plan, page: Sequence[KeyHistory]
+) -> Iterator[Sequence[KeyHistory]]:
     """Split a page so that each batch has a limited number of keys that need work."""
+    limit = 1 if plan.is_serial and plan.phase is Phase.COPY else _CONCURRENCY
     start = touched = 0
     for end, history in enumerate(page, 1):
-        touched += not is_untouched(history)
-        if touched == _CONCURRENCY or end == len(page):
+        touched += _needs_work(run, plan, history)
+        if touched == limit or end == len(page):
             yield page[start:end]
             start, touched = end, 0
 

@@ -22,6 +22,7 @@ __all__ = [
     "PURGE_TRASH",
     "READ",
     "STAT",
+    "TRASH_BYTES",
     "USAGE",
     "VERIFY",
     "WRITE",
@@ -36,7 +37,7 @@ __all__ = [
 
 
 class OfDrive(msgspec.Struct, frozen=True, array_like=True):
-    """Ping, usage."""
+    """Ping, usage, size of the trash."""
 
     drive: DriveId
 
@@ -97,4 +98,5 @@ STAT: Final = BulkMethod[OfShard, ShardHeader]("drive.stat", _TIMEOUT_S)
 VERIFY: Final = BulkMethod[OfShard, ShardHeader]("drive.verify", _TIMEOUT_S)
 DELETE: Final = BulkMethod[Removal, int]("drive.delete", _TIMEOUT_S)
 PURGE_TRASH: Final = BulkMethod[OfTrash, TrashReport]("drive.purge-trash", _TIMEOUT_S)
+TRASH_BYTES: Final = BulkMethod[OfDrive, int]("drive.trash-bytes", _TIMEOUT_S)
 LIST_NAMES: Final = BulkMethod[OfDirectory, tuple[str, ...]]("drive.list-names", _TIMEOUT_S)

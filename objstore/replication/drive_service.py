@@ -34,6 +34,7 @@ class DriveService:
         router.register_bulk(calls.VERIFY, self._verify)
         router.register_bulk(calls.DELETE, self._delete)
         router.register_bulk(calls.PURGE_TRASH, self._purge_trash)
+        router.register_bulk(calls.TRASH_BYTES, self._trash_bytes)
         router.register_bulk(calls.LIST_NAMES, self._list_names)
 
     def _drive(self, drive_id: DriveId) -> Drive:
@@ -82,6 +83,9 @@ class DriveService:
     async def _delete(self, request: calls.Removal, _payload: memoryview) -> _WithPayload[int]:
         drive = self._drive(request.drive)
         return await drive.delete(request.shard_ids, at_once=request.at_once), ()
+
+    async def _trash_bytes(self, request: calls.OfDrive, _payload: memoryview) -> _WithPayload[int]:
+        return await self._drive(request.drive).trash_bytes(), ()
 
     async def _purge_trash(
         self, request: calls.OfTrash, _payload: memoryview

@@ -74,6 +74,10 @@ class RemoteDrive:
             0
         ]
 
+    async def trash_bytes(self) -> int:
+        """See `Drive.trash_bytes`."""
+        return (await self._call(calls.TRASH_BYTES, calls.OfDrive(self.drive_id)))[0]
+
     async def list_names(self, directory: int) -> tuple[str, ...]:
         """See `Drive.list_names`."""
         return (await self._call(calls.LIST_NAMES, calls.OfDirectory(self.drive_id, directory)))[0]

@@ -156,6 +156,11 @@ class DataStore:
         await self._background.__aexit__(kind, error, trace)
 
     @property
+    def drives(self) -> Drives:
+        """The drives of all nodes that can be reached."""
+        return self._drives
+
+    @property
     def streams_count(self) -> int:
         """The uploads and downloads that are in flight."""
         return self._uploads_count + self._downloads_count

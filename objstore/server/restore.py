@@ -5,6 +5,8 @@ from __future__ import annotations
 from objstore.jobs.job import Job
 from objstore.jobs.restore import RestoreJob, RestoreParts, RestoreWindowGauges
 from objstore.server.request_path import RequestPath
+from objstore.service.restore.capacity import RestoreCapacity
+from objstore.service.restore.master_keys import MasterKeyCheck
 from objstore.service.restore.window import RestoreWindows
 
 __all__ = ["restore_jobs", "restore_windows"]
@@ -25,6 +27,16 @@ def restore_jobs(path: RequestPath) -> list[Job]:
         catalog=gateway.catalog,
         identities=gateway.identities,
         quotas=gateway.quotas,
+        configurations=gateway.services.configurations,
+        capacity=RestoreCapacity(
+            control=path.parts.control,
+            catalog=gateway.catalog,
+            quota_of=gateway.directory.quota_of,
+            quotas=gateway.quotas,
+            drives=path.data.drives,
+            scheme_of=path.data.scheme_of,
+        ),
+        master_keys=MasterKeyCheck(gateway.keys, gateway.services.configurations),
         windows=restore_windows(path),
         writer=gateway.services.restore_writer(clock),
         clock=clock,

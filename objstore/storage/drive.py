@@ -129,6 +129,10 @@ class Drive(Protocol):
         """Remove for good what was deleted before that time."""
         ...
 
+    async def trash_bytes(self) -> int:
+        """Return the size of the trash, which the drive frees when it runs out of space."""
+        ...
+
     async def list_names(self, directory: int) -> tuple[str, ...]:
         """Return the file names of one of the `DIRECTORIES_COUNT` directories, sorted.
 

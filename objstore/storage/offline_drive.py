@@ -48,6 +48,9 @@ class OfflineDrive:
     async def purge_trash(self, deleted_before: Instant) -> TrashReport:  # noqa: ARG002
         raise self._refusal()
 
+    async def trash_bytes(self) -> int:
+        raise self._refusal()
+
     async def list_names(self, directory: int) -> tuple[str, ...]:  # noqa: ARG002
         raise self._refusal()
 

@@ -242,6 +242,10 @@ class PosixDrive:
         """See `Drive.purge_trash`."""
         return await self._run(partial(self._purge_trash, deleted_before, self._clock.now()))
 
+    async def trash_bytes(self) -> int:
+        """See `Drive.trash_bytes`."""
+        return await self._run(self._shards.trash_bytes)
+
     def _purge_trash(self, deleted_before: Instant, now: Instant) -> TrashReport:
         with lock_for_purge(self._shards.trash) as is_allowed:
             if not is_allowed:

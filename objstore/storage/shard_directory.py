@@ -371,6 +371,19 @@ class ShardDirectory:
             raise self._translated(error) from error
         return TrashReport(count, size)
 
+    def trash_bytes(self) -> int:
+        """Return the size of the files that `purge_trash` can remove."""
+        self.check_in_service()
+        size = 0
+        try:
+            with os.scandir(self.trash) as entries:
+                for entry in entries:
+                    with suppress(FileNotFoundError):
+                        size += 0 if entry.is_dir() else entry.stat().st_size
+        except OSError as error:
+            raise self._translated(error) from error
+        return size
+
     def list_names(self, directory: int) -> tuple[str, ...]:
         """Return the names in one fan-out directory, sorted."""
         self.check_in_service()

@@ -311,6 +311,7 @@ def test_trash_is_purged_by_age(bench):
         await bench.drive.delete([old.header.shard_id])
         bench.clock.time = Instant(6_000)
         await bench.drive.delete([new.header.shard_id])
+        assert await bench.drive.trash_bytes() == 2 * (PREFIX_BYTES + 3)
         report = await bench.drive.purge_trash(Instant(6_000))
         assert (report.shards_count, report.size_bytes) == (1, PREFIX_BYTES + 3)
         with pytest.raises(ShardMissing):

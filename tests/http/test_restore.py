@@ -428,7 +428,8 @@ def test_a_quota_limits_restores_and_reserves_longer_windows_for_root(play):
         quota = b"<QuotaConfiguration><Bytes>1000</Bytes></QuotaConfiguration>"
         await client.ok("PUT", "", quota, quota="")
         run = await client.restore(at)
-        assert [failure["code"] for failure in run["failures"]] == ["QuotaExceeded"] * 2
+        assert (run["state"], run["scanned"]) == ("failed", 0)
+        assert "quota of the bucket" in run["error"]
         assert (await ann.window(2 * HOUR_S))["code"] == "AccessDenied"
         assert (await ann.window(60))["seconds"] == 60
 

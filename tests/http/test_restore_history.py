@@ -134,7 +134,7 @@ def test_a_damaged_record_fails_its_key_and_makes_the_result_inexact(play, folde
         return at
 
     async def restore(client):
-        run = await client.restore(at)
+        run = await client.restore(at, delete_after_failures=True)
         assert (counts(run), run["exact"]) == ({"deleted": 1, "failed": 1}, False)
 
     at = play(write)

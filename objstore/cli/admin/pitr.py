@@ -22,6 +22,12 @@ __all__ = ["pitr"]
 
 _POLL_S: Final = 0.25
 _UNITS: Final = {"d": 86400, "h": 3600, "m": 60, "s": 1}
+_PHASES: Final = {"check": "Checking", "copy": "Copying", "delete": "Deleting"}
+_HINTS: Final = {
+    "WouldDestroyData": "To keep what the restore replaces, run `objstore-node pitr window {bucket} 7d` and repeat it with "
+    "--allow-incomplete. To destroy it, add --allow-data-loss.",
+    "DeletionWithheld": "Resolve the other failures and repeat the restore, or add --delete-after-failures.",
+}
 _as_json: Final = click.option("--json", "is_json", is_flag=True, help="Output JSON.")
 
 
@@ -40,6 +46,7 @@ def pitr() -> None:
     pitr,
     "restore",
     "Restore a bucket or prefix to a point in time.\n\n"
+    "It checks quotas and free space first, copies before it deletes, and destroys no content unless you allow that. "
     "The restore runs on the server and continues if this command is interrupted. "
     "Exit code: 0 every key was restored; 1 otherwise.",
     "  objstore-node pitr restore photos --at 2030-01-31T09:30:00Z --dry-run\n"
@@ -48,11 +55,23 @@ def pitr() -> None:
 @click.argument("bucket")
 @click.option("--at", required=True, metavar="TIME", help="ISO 8601 time with a time zone.")
 @click.option("--prefix", default="", metavar="PREFIX", help="Restore only keys with this prefix.")
-@click.option("--dry-run", is_flag=True, help="Report the changes without making them.")
+@click.option(
+    "--dry-run", is_flag=True, help="Make every check and report the changes, without making them."
+)
 @click.option(
     "--allow-incomplete",
     is_flag=True,
     help="Use the remaining versions if the restore window does not cover the time.",
+)
+@click.option(
+    "--allow-data-loss",
+    is_flag=True,
+    help="Also change keys where that destroys the only copy of some content.",
+)
+@click.option(
+    "--delete-after-failures",
+    is_flag=True,
+    help="Delete the keys that were created later even if other keys could not be restored.",
 )
 @click.option("--no-wait", is_flag=True, help="Return as soon as the restore has started.")
 @_as_json
@@ -149,7 +168,9 @@ async def _wait(client: AdminClient, run: Any) -> Any:
             click.echo(f"{clear}Retrying: {run['error']}", err=True)
         error = run["error"]
         if clear:
-            click.echo(f"{clear}{_counts(run)}", nl=False, err=True)
+            click.echo(
+                f"{clear}{_PHASES[run.get('phase', 'copy')]}: {_counts(run)}", nl=False, err=True
+            )
         await anyio.sleep(_POLL_S)
         run = await client.api("GET", _path(run["id"]), query={"bucket": run["bucket"]})
     click.echo(clear, nl=False, err=True)
@@ -179,8 +200,14 @@ def _report(run: Mapping[str, Any]) -> Iterator[str]:
     if more := run["failed"] + run["skipped"] - len(run["failures"]):
         yield f"  ... and {counted(more, 'more failure')}"
     yield _counts(run)
+    yield from _notes(run)
+
+
+def _notes(run: Mapping[str, Any]) -> Iterator[str]:
     if run["error"]:
         yield run["error"]
+    codes = {failure["code"] for failure in run["failures"]}
+    yield from (hint.format_map(run) for code, hint in _HINTS.items() if code in codes)
     if run["customer_encrypted"]:
         yield f"SSE-C: {counted(run['customer_encrypted'], 'object')} can be read only with the earlier key."
     if not run["exact"]:
@@ -188,7 +215,9 @@ def _report(run: Mapping[str, Any]) -> Iterator[str]:
     if run["dry_run"]:
         yield "This dry run changed nothing."
     elif run["restored"] or run["deleted"]:
-        yield f"To undo it, restore to {run['started']}"
+        scope = " the same prefix" if run["prefix"] else ""
+        option = "" if run["exact"] else " with --allow-incomplete"
+        yield f"To undo it, restore{scope} to {run['started']}{option}"
 
 
 def _window_lines(found: Mapping[str, Any]) -> Iterator[str]:

@@ -22,7 +22,13 @@ from objstore.model.objects import BucketRecord, Quota, Versioning
 from objstore.model.restore_window import WINDOW_S_MAX, RestoreWindow
 from objstore.service.ports import Ids
 from objstore.service.registry import BucketRegistry
-from objstore.service.restore.records import Requester, RestoreRecords, RestoreRun, RestoreState
+from objstore.service.restore.records import (
+    Phase,
+    Requester,
+    RestoreRecords,
+    RestoreRun,
+    RestoreState,
+)
 from objstore.service.restore.window import RestoreWindows
 
 __all__ = ["RestoreViews"]
@@ -54,6 +60,10 @@ class NewRestore(RestoreBucket, frozen=True, forbid_unknown_fields=True):
     dry_run: bool = False
     allow_incomplete: bool = False
     """Use the remaining versions of a versioned bucket if no restore window covers the time."""
+    allow_data_loss: bool = False
+    """Also change keys where that destroys the only copy of some content."""
+    delete_after_failures: bool = False
+    """Delete the keys that were created later even if other keys could not be restored."""
 
 
 class RestoreChange(msgspec.Struct, frozen=True):
@@ -89,6 +99,8 @@ class Restore(msgspec.Struct, frozen=True, kw_only=True):
     started: str
     """A restore to this time undoes this one."""
     ended: str | None
+    phase: Phase
+    """The pass over the keys to which `position` refers."""
     position: str
     scanned: int
     restored: int
@@ -219,6 +231,8 @@ class RestoreViews:
             *(restore_id, bucket.name, bucket.bucket_id, prefix, at, now, requester),
             is_dry_run=request.dry_run,
             is_exact=is_exact,
+            allows_data_loss=request.allow_data_loss,
+            deletes_after_failures=request.delete_after_failures,
         )
         await self._features.require(POINT_IN_TIME_RESTORE)
         async with self._starting:
@@ -317,9 +331,10 @@ class RestoreViews:
         return await self._status(bucket, window, principal.now)
 
     async def _require_no_restore(self, bucket: BucketRecord) -> None:
-        """A shorter window could make a running restore fail halfway."""
+        """A shorter window could make a running restore fail halfway, or delete what the restore has replaced."""
         for run, _ in await self._records.running():
-            if run.bucket_id == bucket.bucket_id and run.is_exact and run.ended is None:
+            uses_window = run.is_exact or not run.is_dry_run
+            if run.bucket_id == bucket.bucket_id and uses_window and run.ended is None:
                 message = f"Restore {run.id} uses the window. Wait for it or cancel it, then shorten the window."
                 raise ConsoleError(409, "OperationAborted", message)
 
@@ -363,7 +378,7 @@ def _time_text(at: Instant) -> str:
 
 
 def _shown(run: RestoreRun) -> Restore:
-    done = run.progress
+    done, (phase, position) = run.progress, run.cursor
     return Restore(
         id=run.id,
         bucket=run.bucket,
@@ -376,7 +391,8 @@ def _shown(run: RestoreRun) -> Restore:
         error=run.error,
         started=_time_text(run.started),
         ended=None if run.ended is None else _time_text(run.ended),
-        position=done.position.decode(),
+        phase=phase or (Phase.CHECK if run.ended is None else Phase.COPY),
+        position=position.decode(),
         scanned=done.restored + done.deleted + done.unchanged + done.skipped + done.failed,
         restored=done.restored,
         deleted=done.deleted,

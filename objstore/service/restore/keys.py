@@ -1,31 +1,37 @@
-"""The restore of one key: decides from its history what to change, authorizes the change, and makes it."""
+"""The restore of one key: decides from its history what to change, checks the change, and makes it."""
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import NamedTuple, cast
+from functools import partial
+from typing import Final, NamedTuple, cast
 
 from objstore.metadata.catalog import Catalog
-from objstore.model.encryption import EncryptionMode
 from objstore.model.errors import CorruptRecord, NoSuchVersion, PreconditionFailed
 from objstore.model.objects import BucketRecord, ObjectVersion
 from objstore.service.account_quota import AccountQuotas
 from objstore.service.ports import BodySource, Call
+from objstore.service.restore.attributes import is_copy_of
 from objstore.service.restore.history import KeyHistory, Listed
+from objstore.service.restore.losses import LossCheck, key_failure
+from objstore.service.restore.master_keys import MasterKeyCheck
 from objstore.service.restore.permissions import RestorePermissions
 from objstore.service.restore.records import RestoreRun
 from objstore.service.restore.writer import Destination, RestoreWriter
 
-__all__ = ["KeyChange", "KeyRestorer", "is_untouched"]
+__all__ = ["KeyChange", "KeyRestorer", "is_overwritten", "is_untouched", "needs_deletion"]
+
+_WITHHELD: Final = "The key was not deleted, because other keys could not be restored and it may hold their content."
 
 
 class KeyChange(NamedTuple):
-    """A change that a restore has made, or would make."""
+    """A change that has passed its checks."""
 
-    size: int | None
-    """None for a deletion."""
-    has_customer_key: bool = False
+    source: ObjectVersion | None
+    """The version to copy, or None for a deletion."""
+    to: Destination | None = None
+    """None if the change has been made already."""
 
 
 class _Sized(NamedTuple):
@@ -39,9 +45,23 @@ def is_untouched(history: KeyHistory) -> bool:
     return not history.is_damaged and _identity(history.target) == _identity(history.at_start)
 
 
-@dataclass(frozen=True)
+def needs_deletion(history: KeyHistory) -> bool:
+    """Return whether a key did not exist at the target time, and did at the start."""
+    is_absent = not history.is_damaged and _identity(history.target) is None
+    return is_absent and _identity(history.at_start) is not None
+
+
+def is_overwritten(history: KeyHistory) -> bool:
+    """Return whether an object was written to a key after the start."""
+    return _identity(history.current) not in {None, _identity(history.at_start)}
+
+
+@dataclass(frozen=True, kw_only=True)
 class KeyRestorer:
-    """Restores keys for one restore."""
+    """Restores one page of keys. Both methods return None if a key needs no change.
+
+    They raise `PreconditionFailed` if a client changed the key during the restore.
+    """
 
     run: RestoreRun
     bucket: BucketRecord
@@ -49,34 +69,50 @@ class KeyRestorer:
     writer: RestoreWriter
     quotas: AccountQuotas
     permissions: RestorePermissions
+    losses: LossCheck
+    master_keys: MasterKeyCheck
     checkpoint: Callable[[], Awaitable[None]]
 
-    async def restore(self, history: KeyHistory) -> KeyChange | None:
-        """Return None if the key needs no change. Raises `PreconditionFailed` if a client changed it during the restore."""
+    async def check(self, history: KeyHistory) -> KeyChange | None:
+        """Make every check that needs no object data."""
         if history.is_damaged:
             raise CorruptRecord("the arrival of a version is unknown")
         key, target = history.key, history.target
         source = await self._find(target)
         if await self._is_equal(source, target, history.at_start):
             return None
-        change = KeyChange(None) if source is None else _copy_of(source)
         if _identity(history.current) != _identity(history.at_start):
             if await self._is_equal(source, target, history.current):
-                return change  # An earlier attempt was interrupted before it saved its progress.
+                return KeyChange(source)  # An attempt ended before it saved its progress.
             raise PreconditionFailed
         current = (await self.catalog.find(self.bucket, key, with_data=False)).version
         current = None if current is None or current.is_delete_marker else current
         if _identity_of(current) != _identity(history.current):
             raise PreconditionFailed
-        to = Destination(self.run, self.bucket, key, current, self.checkpoint)
         if source is not None and target is not None:
             self.permissions.to_restore(key, target.version_id, source, current)
-            if not self.run.is_dry_run:
-                await self._copy(to, source)
+            await self.master_keys.require(self.bucket, source)
         elif current is not None:
             self.permissions.to_delete(current)
-            if not self.run.is_dry_run:
-                await self.writer.delete(to)
+        require_safe = partial(self.losses.require_safe, key, source)
+        await require_safe()
+        to = Destination(self.run, self.bucket, key, current, self.checkpoint, require_safe)
+        return KeyChange(source, to)
+
+    async def restore(self, history: KeyHistory) -> KeyChange | None:
+        """Check a key and change it. A dry run reads the data instead of copying it, so it meets the same damage."""
+        run, change = self.run, await self.check(history)
+        if change is None or change.to is None:
+            return change
+        if change.source is None:
+            if run.plan is not None and run.plan.has_failed_copy and not run.deletes_after_failures:
+                raise key_failure("DeletionWithheld", _WITHHELD)
+            if not run.is_dry_run:
+                await self.writer.delete(change.to)
+        elif run.is_dry_run:
+            await self.writer.read_through(change.to, change.source)
+        else:
+            await self._copy(change.to, change.source)
         return change
 
     async def _copy(self, to: Destination, source: ObjectVersion) -> None:
@@ -110,7 +146,7 @@ class KeyRestorer:
         if source.etag != other.etag:
             return False
         found = await self._find(other)
-        return found is not None and _attributes(found) == _attributes(source)
+        return found is not None and is_copy_of(source, found)
 
 
 def _identity(listed: Listed | None) -> tuple[int, str, str, int] | None:
@@ -122,13 +158,3 @@ def _identity_of(version: ObjectVersion | None) -> tuple[int, str, str, int] | N
         return None
     arrived = version.arrived or version.last_modified
     return version.last_modified, version.version_id, version.etag, arrived
-
-
-def _attributes(version: ObjectVersion) -> tuple[object, ...]:
-    mode = version.encryption and version.encryption.mode
-    return version.size, version.system, version.user, version.tags, version.acl, mode
-
-
-def _copy_of(source: ObjectVersion) -> KeyChange:
-    mode = source.encryption and source.encryption.mode
-    return KeyChange(source.size, mode is EncryptionMode.CUSTOMER)

@@ -20,7 +20,17 @@ from objstore.model.objects import BucketRecord
 from objstore.model.versioned import RecordCodec
 from objstore.service.registry import configuration_prefix
 
-__all__ = ["RUNNING", "Progress", "Requester", "RestoreRecords", "RestoreRun", "RestoreState"]
+__all__ = [
+    "RUNNING",
+    "Demand",
+    "Phase",
+    "Plan",
+    "Progress",
+    "Requester",
+    "RestoreRecords",
+    "RestoreRun",
+    "RestoreState",
+]
 
 RUNNING: Final = "jobs/restore/"
 _KEPT_PER_BUCKET: Final = 20
@@ -38,6 +48,40 @@ class RestoreState(StrEnum):
     FAILED = "failed"
 
 
+class Phase(StrEnum):
+    """The passes over the keys, in order. The values are stored, and shown in the admin API."""
+
+    CHECK = "check"
+    COPY = "copy"
+    DELETE = "delete"
+
+
+class Demand(Struct, array_like=True):
+    """What the copies of a restore add to its bucket and to the drives."""
+
+    objects: int = 0
+    net_bytes: int = 0
+    peak_bytes: int | None = None
+    """The highest growth that a quota is checked against if the copies are made in key order. None if no copy adds bytes."""
+    gross_bytes: int = 0
+    """The upper bound of that growth in any order."""
+    drive_bytes: int = 0
+
+
+class Plan(Struct, array_like=True):
+    """The pass that a restore is in, and what the earlier passes have found."""
+
+    phase: Phase = Phase.CHECK
+    position: bytes = b""
+    """The last key that this pass has finished."""
+    demand: Demand = field(default_factory=Demand)
+    is_serial: bool = False
+    """Whether a quota has room only for one copy at a time."""
+    deletions: int = 0
+    """Keys that the copy pass has left to the delete pass, and that have no outcome yet."""
+    has_failed_copy: bool = False
+
+
 class Requester(Struct, frozen=True, array_like=True):
     """The credentials and the circumstances of the request that began a restore. It holds no secret key."""
 
@@ -51,9 +95,10 @@ class Requester(Struct, frozen=True, array_like=True):
 
 
 class Progress(Struct, array_like=True):
-    """The outcome of all keys up to `position`."""
+    """The outcomes of keys."""
 
     position: bytes = b""
+    """Set only by releases that restore in one pass. If one of them takes a restore over, it starts at the first key."""
     restored: int = 0
     deleted: int = 0
     unchanged: int = 0
@@ -100,6 +145,16 @@ class RestoreRun(Struct, array_like=True):
     ended: Instant | None = None
     is_cancel_requested: bool = False
     progress: Progress = field(default_factory=Progress)
+    plan: Plan | None = None
+    """None before the first step. Older releases drop this field and the next two, which restarts the checks."""
+    allows_data_loss: bool = False
+    deletes_after_failures: bool = False
+
+    @property
+    def cursor(self) -> tuple[Phase | None, bytes]:
+        """The pass and its last finished key."""
+        plan = self.plan
+        return (None, self.progress.position) if plan is None else (plan.phase, plan.position)
 
 
 _CODEC: Final = RecordCodec(RestoreRun, version=2)
@@ -128,11 +183,11 @@ class RestoreRecords:
         newest_first = (runs[name] for name in sorted(runs, reverse=True))
         return [run for run in newest_first if run.bucket_id == bucket.bucket_id]
 
-    async def save(self, run: RestoreRun, position: bytes) -> bool:
-        """Store progress that continues from `position`. Return False if another coordinator got there first."""
+    async def save(self, run: RestoreRun, cursor: tuple[Phase | None, bytes]) -> bool:
+        """Store progress that continues from `cursor`. Return False if another coordinator got there first."""
         while found := await self.running(run.id):
             stored, revision = found[0]
-            if stored.progress.position != position or stored.state is not RestoreState.RUNNING:
+            if stored.cursor != cursor or stored.state is not RestoreState.RUNNING:
                 break
             run.is_cancel_requested = stored.is_cancel_requested
             if await self._swap(run, revision):

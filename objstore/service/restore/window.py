@@ -87,6 +87,13 @@ class RestoreWindows:
         """
         return len([row for row in await self._totals(bucket) if row[1] <= at]) == bucket.spread
 
+    async def keeps(self, bucket: BucketRecord, since: Instant) -> bool:
+        """Return whether the window holds everything that was removed after a time, so that those removals can be undone."""
+        window = await self.read(bucket)
+        if window is None or window.earliest(self._clock.now()) > since:
+            return False
+        return await self.is_complete(bucket, since)
+
     async def _totals(self, bucket: BucketRecord) -> Sequence[tuple[Any, ...]]:
         """Read the totals row of each partition that has one."""
         page = await self._catalog.list_versions(

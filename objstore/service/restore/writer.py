@@ -64,6 +64,8 @@ class Destination(NamedTuple):
     current: ObjectVersion | None
     checkpoint: Callable[[], Awaitable[None]]
     """Called before each part. It raises if the restore was cancelled."""
+    before_commit: Callable[[], Awaitable[None]]
+    """Called when the data is copied. It raises if the commit has become destructive meanwhile."""
 
     @property
     def conditions(self) -> Conditions:
@@ -127,6 +129,7 @@ class RestoreWriter:
                 raise
             return
         async with self._copied(source.body, 0, source.storage_class, data_key) as taken:
+            await to.before_commit()
             header = self._header(to.run)
             version = new_version(
                 to.key,
@@ -146,6 +149,26 @@ class RestoreWriter:
                 actor=to.actor(Cause.COPY),
             )
             await self._catalog.submit(to.bucket, to.key, command)
+
+    async def read_through(self, to: Destination, source: ObjectVersion) -> None:
+        """Read and verify the data that `copy` would read, and write nothing."""
+        body = source.body
+        if not isinstance(body, PartsBody):
+            await self._read_body(body)
+            return
+        for run in body.runs:
+            for number in range(run.first_number, run.first_number + run.count):
+                await to.checkpoint()
+                (part,) = await self._catalog.find_parts(
+                    to.bucket, to.key, body.upload_id, [number]
+                )
+                await self._read_body(part.body)
+
+    async def _read_body(self, body: InlineBody | ExtentBody) -> None:
+        if isinstance(body, ExtentBody):
+            async with aclosing(self._ingest.data.read(body.extent, 0, body.extent.size)) as pieces:
+                async for _ in pieces:
+                    continue
 
     async def abort_uploads(self, run: RestoreRun, bucket: BucketRecord) -> None:
         """Abort the uploads that a restore has left unfinished."""
@@ -196,6 +219,7 @@ class RestoreWriter:
                 digest = part.checksum if checksum else None
                 checksums = () if digest is None else ((digest.algorithm, digest.digest),)
                 listed.append(CompletePart(number, part.etag, checksums))
+        await to.before_commit()
         command = CompleteUpload(
             **self._header(to.run),
             key=key,

@@ -130,6 +130,11 @@ class FaultyDrive:
         await self._before("purge_trash")
         return await self._inner.purge_trash(deleted_before)
 
+    async def trash_bytes(self) -> int:
+        """See `Drive.trash_bytes`."""
+        await self._before("trash_bytes")
+        return await self._inner.trash_bytes()
+
     async def list_names(self, directory: int) -> tuple[str, ...]:
         """See `Drive.list_names`."""
         await self._before("list_names")

@@ -134,6 +134,11 @@ class MemoryDrive:
         self._trash = {name: (min(stamp, now), file) for name, (stamp, file) in self._trash.items()}
         return TrashReport(len(gone), size)
 
+    async def trash_bytes(self) -> int:
+        """See `Drive.trash_bytes`."""
+        self._check_in_service()
+        return sum(len(file) for _, file in self._trash.values())
+
     async def list_names(self, directory: int) -> tuple[str, ...]:
         """See `Drive.list_names`."""
         self._check_in_service()
