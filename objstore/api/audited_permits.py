@@ -18,22 +18,23 @@ from objstore.s3.operation import Access as AccessKind
 from objstore.s3.operation import Operation
 from objstore.s3.operations import OPERATIONS_BY_NAME
 from objstore.s3.request import S3Request
-from objstore.service.permits import FindUpload, FindVersion, Permits
+from objstore.service.permits import FindEncryption, FindVersion, Permits
+from objstore.service.ports import ImpliedRequest
 
 __all__ = ["AuditedPermits", "unauthorized_access"]
 
 
 class AuditedPermits(Permits):
-    """Logs each key of DeleteObjects and MergeVersions, and the source of a copy."""
+    """Logs each key of DeleteObjects and MergeVersions, the denied effects of a merge, and the source of a copy."""
 
     def __init__(
         self,
         asked: AuthorizationContext,
         find_version: FindVersion,
-        find_upload: FindUpload,
+        find_encryption: FindEncryption | None,
         record: RequestRecord,
     ) -> None:
-        super().__init__(asked, find_version, find_upload)
+        super().__init__(asked, find_version, find_encryption)
         self._record = record
         self._is_authorized = False
 
@@ -45,10 +46,10 @@ class AuditedPermits(Permits):
         await super().to_go_on(typed)
         self._is_authorized = True
 
-    async def to_touch(self, key: ObjectKey, version_id: str | None, etag: str | None) -> None:
+    async def to_touch(self, key: ObjectKey, version_id: str | None, etag: str | None) -> Permits:
         context = replace(self._asked, key=key, version_id=version_id, entry_etag=etag)
         with self._logged(context, _action(context.operation, version_id)):
-            await super().to_touch(key, version_id, etag)
+            return await super().to_touch(key, version_id, etag)
 
     async def to_run(
         self, operation: str, key: ObjectKey, version_id: str | None, headers: Mapping[str, str]
@@ -56,6 +57,19 @@ class AuditedPermits(Permits):
         context = replace(self._asked, key=key, version_id=version_id)
         with self._logged(context, _action(OPERATIONS_BY_NAME[operation], version_id)):
             return await super().to_run(operation, key, version_id, headers)
+
+    async def to_imply(self, request: ImpliedRequest) -> None:
+        try:
+            await super().to_imply(request)
+        except AccessDenied:
+            context = replace(self._asked, version_id=request.version_id)
+            with self._logged(
+                context, _action(OPERATIONS_BY_NAME[request.operation], request.version_id)
+            ):
+                raise
+
+    def _for(self, asked: AuthorizationContext) -> Permits:
+        return AuditedPermits(asked, self._find_version, self._find_encryption, self._record)
 
     async def to_copy(
         self, bucket: BucketRecord, key: ObjectKey, version_id: VersionId | None

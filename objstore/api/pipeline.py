@@ -65,7 +65,7 @@ from objstore.s3.signature import (
 from objstore.s3.target import parse_target
 from objstore.service.identities import NOBODY
 from objstore.service.notifications import EventStream
-from objstore.service.permits import FindUpload, FindVersion, Permits
+from objstore.service.permits import FindEncryption, FindVersion, Permits
 from objstore.service.ports import Call
 
 __all__ = ["CALLER", "Endpoint", "Handler", "Pipeline"]
@@ -106,14 +106,14 @@ class Pipeline:
         *,
         handlers: dict[str, Handler],
         find_version: FindVersion,
-        find_upload: FindUpload,
+        find_encryption: FindEncryption,
         hash_pool: Executor,
         host_id: bytes,
         public_url: str = "",
     ) -> None:
         self._handlers = handlers
         self._find_version = find_version
-        self._find_upload = find_upload
+        self._find_encryption = find_encryption
         self._registry = edge.registry
         self._identities = edge.identities
         self._authenticator = edge.authenticator
@@ -296,9 +296,9 @@ class Pipeline:
         if bucket is not None and context.operation.of_source is None:
             exchange.may_be_logged = is_logged(bucket) if bucket.configurations else False
         if exchange.record is None:
-            return Permits(context, self._find_version, self._find_upload)
+            return Permits(context, self._find_version, self._find_encryption)
         exchange.audited = AuditedPermits(
-            context, self._find_version, self._find_upload, exchange.record
+            context, self._find_version, self._find_encryption, exchange.record
         )
         return exchange.audited
 
@@ -364,6 +364,7 @@ class Pipeline:
             peer=client[0] if client else "",
             version_id=request.query.first.get("versionId"),
             region=self._region,
+            encryption=None,
         )
 
 

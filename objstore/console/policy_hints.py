@@ -5,7 +5,7 @@ The patterns in Allow statements only suggest candidates. The policy evaluator d
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from itertools import islice
 from typing import Final
 
@@ -16,7 +16,6 @@ from objstore.policy.document import BUCKET_ARN
 from objstore.policy.patterns import Lookup, example_of
 from objstore.policy.statement import Statement, UnknownClaim
 from objstore.s3.access import policy_of
-from objstore.service.permits import FindVersion
 
 __all__ = ["listable_prefixes", "may_in_folder"]
 
@@ -44,11 +43,11 @@ async def may_in_folder(
     action: str,
     bucket: BucketRecord,
     folder: str,
-    find_version: FindVersion,
+    may_on_key: Callable[[bytes], Awaitable[bool]],
 ) -> bool:
     """Return whether an action is allowed on some key directly in a folder, for example only on `*.jpg`."""
     for key in islice(_example_keys(principal, action, bucket, folder), _CANDIDATES_MAX):
-        if await principal.may_on_object(action, bucket, key.encode(), find_version):
+        if await may_on_key(key.encode()):
             return True
     return False
 

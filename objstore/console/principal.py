@@ -25,7 +25,7 @@ from objstore.s3.rules import judge
 from objstore.s3.target import parse_target
 from objstore.service.iam.call import IamCall, Origin
 from objstore.service.iam.parameters import Parameters
-from objstore.service.permits import FindVersion, Permits
+from objstore.service.permits import FindEncryption, FindVersion, Permits
 
 __all__ = ["AdminPrincipal", "client_headers", "denial"]
 
@@ -76,12 +76,12 @@ class AdminPrincipal:
         key: bytes,
         find_version: FindVersion,
         version_id: str | None = None,
+        find_encryption: FindEncryption | None = None,
     ) -> bool:
-        """Tell whether an S3 action is allowed on an object. Its owner, ACL and tags are read if a policy depends on them."""
+        """Tell whether an S3 action is allowed on an object. The facts that a policy depends on are looked up."""
         context = self._context(_operation_of(action, "GetObject"), bucket)
-        permits = Permits(
-            msgspec.structs.replace(context, key=key, version_id=version_id), find_version
-        )
+        context = msgspec.structs.replace(context, key=key, version_id=version_id, encryption=None)
+        permits = Permits(context, find_version, find_encryption)
         try:
             await permits.to_perform(action.lower())
         except (AccessDenied, FactAway, NoSuchKey):

@@ -39,8 +39,8 @@ from objstore.model.objects import BucketRecord, ObjectVersion
 from objstore.observability.metrics import Gauge
 from objstore.s3.configurations.lifecycle import LIFECYCLE
 from objstore.s3.errors import error_code
-from objstore.service.account_quota import AccountQuotas
 from objstore.service.configurations import ConfigurationService
+from objstore.service.encryption import DataKeys
 from objstore.service.identities import Identities
 from objstore.service.registry import BucketRegistry
 from objstore.service.restore.capacity import RestoreCapacity
@@ -96,7 +96,7 @@ class RestoreParts:
     registry: BucketRegistry
     catalog: Catalog
     identities: Identities
-    quotas: AccountQuotas
+    data_keys: DataKeys
     configurations: ConfigurationService
     capacity: RestoreCapacity
     master_keys: MasterKeyCheck
@@ -247,7 +247,6 @@ class RestoreJob(Job):
             bucket=bucket,
             catalog=parts.catalog,
             writer=parts.writer,
-            quotas=parts.quotas,
             permissions=permissions,
             losses=LossCheck(parts.catalog, bucket, lifecycle, parts.clock, may_remove),
             master_keys=parts.master_keys,
@@ -257,7 +256,9 @@ class RestoreJob(Job):
     def _permissions(self, run: RestoreRun, bucket: BucketRecord) -> RestorePermissions:
         parts = self._parts
         try:
-            found = RestorePermissions(parts.identities, run.requester, bucket, parts.clock.now())
+            found = RestorePermissions(
+                parts.identities, parts.data_keys, run.requester, bucket, parts.clock.now()
+            )
             found.to_list(run.prefix)
         except (Denied, InvalidToken, ExpiredToken) as error:
             cause = f"The requester has lost access: {_message(error)} Start the restore again."

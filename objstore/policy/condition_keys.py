@@ -80,11 +80,14 @@ _KEYS: Final[Mapping[str, frozenset[str]]] = {
     ),
     **_keys(
         """
-        s3:ObjectCreationOperation s3:x-amz-copy-source s3:x-amz-metadata-directive s3:x-amz-server-side-encryption
-        s3:x-amz-server-side-encryption-aws-kms-key-id s3:x-amz-server-side-encryption-customer-algorithm
-        s3:x-amz-storage-class s3:x-amz-website-redirect-location
+        s3:ObjectCreationOperation s3:x-amz-copy-source s3:x-amz-metadata-directive
+        s3:x-amz-server-side-encryption-customer-algorithm s3:x-amz-storage-class s3:x-amz-website-redirect-location
         """,
         _WRITES,
+    ),
+    **_keys(
+        "s3:x-amz-server-side-encryption s3:x-amz-server-side-encryption-aws-kms-key-id",
+        _WRITES | actions_named("s3", "UpdateObjectEncryption"),
     ),
     **_keys(
         """

@@ -17,6 +17,7 @@ from typing import Any, Final, TypeAlias
 
 from msgspec import Struct
 
+from objstore.model.key_ids import key_arn, key_name
 from objstore.policy.patterns import Lookup, Patterns, split_arn
 
 __all__ = ["Condition", "UnknownOperator", "compile_condition"]
@@ -31,6 +32,7 @@ _ARN_PARTS: Final = 6
 _NUMBER: Final = re.compile(r"[+-]?[0-9]{1,40}(?:\.[0-9]{1,40})?", re.ASCII)
 _OPERATOR: Final = re.compile(r"(?:(forallvalues|foranyvalue):)?([a-z]+?)(ifexists)?")
 _BOOLEANS: Final = ("true", "false")
+_KMS_KEY_ID: Final = "s3:x-amz-server-side-encryption-aws-kms-key-id"
 
 
 class UnknownOperator(ValueError):
@@ -69,6 +71,8 @@ def compile_condition(
     if maker is None:
         raise UnknownOperator(name)
     matches = maker(values, has_variables)
+    if key.lower() == _KMS_KEY_ID:
+        matches = _any_key_id(matches, values)
     test = _test(over, matches, is_negated=is_negated, is_optional=if_exists is not None)
     return Condition(key.lower(), test, tuple(values))
 
@@ -146,6 +150,21 @@ def _arns(values: Sequence[str], has_variables: bool) -> _Matcher:  # noqa: FBT0
         )
 
     return matches
+
+
+def _any_key_id(matches: _Matcher, values: Sequence[str]) -> _Matcher:
+    """Compare master keys instead of their IDs: the name, the alias and every ARN of a key all match each other."""
+    names = {key_name(value) for value in values}
+
+    def matches_key(value: str, lookup: Lookup) -> bool:
+        name = key_name(value)
+        if name is None:
+            return matches(value, lookup)
+        (region,) = lookup("aws:requestedregion") or ("",)
+        key_ids = (value, name, f"alias/{name}", key_arn(name, region))
+        return name in names or any(matches(key_id, lookup) for key_id in key_ids)
+
+    return matches_key
 
 
 def _ordered(read: Callable[[str], Decimal | None], compare: Callable[[Any, Any], bool]) -> _Maker:

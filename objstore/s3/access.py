@@ -37,6 +37,7 @@ __all__ = [
     "may_read_tags",
     "policy_of",
     "require",
+    "require_implied",
     "rights_of",
     "rights_on",
 ]
@@ -84,6 +85,20 @@ def require(asked: AuthorizationContext, action: str) -> None:
     """Raise `AccessDenied` unless the caller has one permission, given in lower case."""
     if not is_unrestricted(asked.caller, asked.bucket):
         _require(asked, action)
+
+
+def require_implied(asked: AuthorizationContext, needs: str) -> None:
+    """Raise `AccessDenied` if a Deny names the operation, with or without a version ID, or if `needs` is not allowed."""
+    operation = asked.operation
+    actions = [operation.version_action or operation.action]
+    if operation.name != "DeleteObject":  # Without a version ID, that one removes nothing.
+        actions.append(operation.action)
+    for action in map(str.lower, dict.fromkeys(actions)):
+        decision = decision_on(asked, action)
+        if not decision.is_allowed and decision.statement is not None:
+            raise AccessDenied from Refusal(asked, action, decision)
+    if needs:
+        _require(asked, needs)
 
 
 def _require(asked: AuthorizationContext, action: str) -> None:

@@ -22,6 +22,7 @@ from objstore.policy.caller import Caller
 from objstore.policy.condition_keys import is_carried_by
 from objstore.s3.copy_source import parse_source
 from objstore.s3.dates import iso_date
+from objstore.s3.encryption import CONDITION_HEADERS
 from objstore.s3.object_lock import BYPASS_HEADER, date_text, lock_of, status_text
 from objstore.s3.operation import Further, Operation, Scope
 from objstore.s3.request import S3Request
@@ -48,7 +49,7 @@ class Fact(Enum):
     OBJECT_TAGS = "tags of the object"
     OBJECT_OWNER = "whose the object is"
     DOCUMENT = "the document of the request"
-    UPLOAD = "the encryption of the multipart upload"
+    ENCRYPTION = "the encryption that the object will get"
 
 
 class FactAway(Exception):
@@ -98,9 +99,9 @@ class AuthorizationContext(msgspec.Struct, frozen=True, gc=False):
     region: str = ""
     """Of the server, for requests that address no existing bucket."""
     request_lock: ObjectLock | None = None
-    """The document of PutObjectRetention or PutObjectLegalHold; None until it is read."""
-    upload_headers: Mapping[str, str] | None = MappingProxyType({})
-    """The encryption headers of the multipart upload that the request continues; None until it is looked up."""
+    """The document of PutObjectRetention or PutObjectLegalHold; None until it is read. It overrides lock headers."""
+    encryption: Mapping[str, str] | None = MappingProxyType({})
+    """The headers that describe the encryption that a write will really get; None until it is looked up."""
 
     def lookup(self, name: str) -> tuple[str, ...] | None:
         """Return the request's values for a lower-case condition key."""
@@ -223,11 +224,12 @@ def _copy_source(asked: AuthorizationContext) -> str | None:
     return f"{bucket}/{key.decode()}"
 
 
-def _of_upload(name: str) -> Callable[[AuthorizationContext], str | None]:
+def _of_encryption(name: str) -> Callable[[AuthorizationContext], str | None]:
     def read(asked: AuthorizationContext) -> str | None:
-        if asked.upload_headers is None:
-            raise FactAway(Fact.UPLOAD)
-        return asked.upload_headers.get(name) or asked.request.headers.get(name)
+        if asked.encryption is None:
+            is_update = asked.operation.name == "UpdateObjectEncryption"
+            raise FactAway(Fact.DOCUMENT if is_update else Fact.ENCRYPTION)
+        return asked.encryption.get(name)
 
     return read
 
@@ -235,7 +237,7 @@ def _of_upload(name: str) -> Callable[[AuthorizationContext], str | None]:
 def _requested_lock(asked: AuthorizationContext) -> ObjectLock:
     """Return the lock that the request would store. The operations that take a document ignore lock headers."""
     if asked.operation.name not in ("PutObjectRetention", "PutObjectLegalHold"):
-        return lock_of(asked.request.headers) or ObjectLock()
+        return asked.request_lock or lock_of(asked.request.headers) or ObjectLock()
     if asked.request_lock is None:
         raise FactAway(Fact.DOCUMENT)
     return asked.request_lock
@@ -327,10 +329,7 @@ _FACTS: Final[Mapping[str, Callable[[AuthorizationContext], str | None]]] = {
     "s3:versionid": _version_id,
     "s3:x-amz-content-sha256": _payload_hash,
     "s3:x-amz-copy-source": _copy_source,
-    "s3:x-amz-server-side-encryption": _of_upload("x-amz-server-side-encryption"),
-    "s3:x-amz-server-side-encryption-aws-kms-key-id": _of_upload(
-        "x-amz-server-side-encryption-aws-kms-key-id"
-    ),
+    **{f"s3:{name}": _of_encryption(name) for name in CONDITION_HEADERS},
 }
 
 

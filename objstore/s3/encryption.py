@@ -20,14 +20,15 @@ from objstore.s3.request import Headers, S3Request
 
 __all__ = [
     "ALGORITHMS",
+    "CONDITION_HEADERS",
     "SSE_HEADER",
     "UNSUPPORTED_ALGORITHMS",
     "check_key_id",
+    "condition_headers",
     "customer_key",
     "encryption_headers",
     "encryption_request",
     "has_customer_key",
-    "method_headers",
     "mode_of",
     "source_customer_key",
 ]
@@ -41,6 +42,8 @@ _CUSTOMER: Final = tuple(
 )
 _SOURCE: Final = tuple(name.replace("x-amz-", "x-amz-copy-source-") for name in _CUSTOMER)
 _WRITE_HEADERS: Final = (SSE_HEADER, _KEY_ID_HEADER, _CONTEXT, _BUCKET_KEY, *_CUSTOMER)
+CONDITION_HEADERS: Final = (SSE_HEADER, _KEY_ID_HEADER, _CUSTOMER[0])
+"""The headers that are also condition keys."""
 
 ALGORITHMS: Final = {EncryptionMode.S3: "AES256", EncryptionMode.KMS: "aws:kms"}
 """The names of the modes in headers and documents."""
@@ -118,13 +121,16 @@ def has_customer_key(headers: Headers) -> bool:
     return _CUSTOMER[1] in headers or _SOURCE[1] in headers
 
 
-def method_headers(encryption: Encryption | None) -> dict[str, str]:
-    """Return the headers that select an SSE-S3 or SSE-KMS encryption: its algorithm and key ID."""
-    if encryption is None or encryption.mode is EncryptionMode.CUSTOMER:
+def condition_headers(encryption: Encryption | EncryptionRequest | None) -> dict[str, str]:
+    """Return the headers that name the algorithm and the KMS key of an encryption."""
+    if encryption is None or encryption.mode is None:
         return {}
+    if encryption.mode is EncryptionMode.CUSTOMER:
+        return {_CUSTOMER[0]: "AES256"}
     headers = {SSE_HEADER: ALGORITHMS[encryption.mode]}
     if encryption.mode is EncryptionMode.KMS:
-        headers[_KEY_ID_HEADER] = encryption.key.key_id
+        named = encryption.key if isinstance(encryption, Encryption) else encryption
+        headers[_KEY_ID_HEADER] = named.key_id
     return headers
 
 
@@ -132,10 +138,9 @@ def encryption_headers(encryption: Encryption | None, request: S3Request) -> Hea
     """Return the response headers that describe how an object or upload is encrypted (s3 rule 4.17.1)."""
     if encryption is None:
         return []
-    headers = method_headers(encryption)
+    headers = condition_headers(encryption)
     if encryption.mode is EncryptionMode.CUSTOMER:
-        algorithm, _, md5 = _CUSTOMER
-        headers[algorithm] = "AES256"
+        md5 = _CUSTOMER[2]
         if md5 in request.headers:
             headers[f"{SSE_HEADER}-customer-key-MD5"] = request.headers[md5]
     elif encryption.mode is EncryptionMode.KMS:

@@ -12,8 +12,8 @@ from typing import Annotated, Final
 import msgspec
 
 from objstore.model.checksum import Checksum
-from objstore.model.errors import BadRequestError
-from objstore.model.limits import KEY_BYTES_MAX
+from objstore.model.errors import BadRequestError, HeaderSectionTooLarge
+from objstore.model.limits import HEADER_SECTION_BYTES_MAX, KEY_BYTES_MAX
 from objstore.model.merge import NO_STAMPS, Stamps
 from objstore.s3.reply import Reply
 from objstore.s3.request import S3Request
@@ -26,6 +26,7 @@ __all__ = [
     "MergeBatch",
     "MergeEntry",
     "MergeOutcome",
+    "check_headers",
     "decode_batch",
     "encode_outcomes",
 ]
@@ -33,6 +34,9 @@ __all__ = [
 SUBRESOURCE: Final = "merge-versions"
 BATCH_ENTRIES_MAX: Final = 256
 BATCH_BYTES_MAX: Final = 8 * 1024 * 1024
+_ENTRY_HEADERS_MAX: Final = 64 * 1024
+"""Characters in all headers of an entry. Encoded tags and user metadata can be longer than the headers of a single request."""
+_ENCODED: Final = ("x-amz-tagging", "x-amz-meta-")
 
 
 class EntryKind(Enum):
@@ -85,6 +89,16 @@ def decode_batch(_request: S3Request, content: bytes) -> MergeBatch:
     if any(len(entry.key.encode()) > KEY_BYTES_MAX for entry in entries):
         raise BadRequestError(f"A key is longer than {KEY_BYTES_MAX} bytes.")
     return MergeBatch(entries)
+
+
+def check_headers(entry: MergeEntry) -> None:
+    """Reject headers that a single request could not have, before they are parsed."""
+    sizes = {name: len(name) + len(value) for name, value in entry.headers.items()}
+    plain = sum(size for name, size in sizes.items() if not name.startswith(_ENCODED))
+    if plain > HEADER_SECTION_BYTES_MAX or sum(sizes.values()) > _ENTRY_HEADERS_MAX:
+        raise HeaderSectionTooLarge(max_size_allowed=HEADER_SECTION_BYTES_MAX)
+    if any(name != name.lower() for name in sizes):
+        raise BadRequestError("The header names of an entry must be in lower case.")
 
 
 def encode_outcomes(outcomes: Sequence[MergeOutcome], _request: S3Request) -> Reply:

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import binascii
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from itertools import chain
 from typing import Final
 from unicodedata import category
 
@@ -19,6 +20,7 @@ from objstore.s3.header_plan import PLANS, USER_METADATA_PREFIX
 
 __all__ = [
     "DEFAULT_CONTENT_TYPE",
+    "check_user_metadata",
     "decode_words",
     "encode_words",
     "redirect_location",
@@ -107,7 +109,6 @@ def user_metadata(headers: Mapping[str, str], *, decodes_words: bool = True) -> 
     Raises `MetadataTooLarge`, and `InvalidArgument` for a name that could not be sent back as a header.
     """
     found: list[tuple[str, str]] = []
-    size = 0
     for header in PLANS[tuple(headers)].metadata:
         name, value = header[_PREFIX_LENGTH:], headers[header]
         if _TOKEN.fullmatch(name) is None:
@@ -116,12 +117,17 @@ def user_metadata(headers: Mapping[str, str], *, decodes_words: bool = True) -> 
                 argument_name=header,
                 argument_value=value,
             )
-        text = decode_words(value) if decodes_words else value
-        size += len(name) + len(text.encode("utf-8", "surrogatepass"))
-        found.append((name, text))
+        found.append((name, decode_words(value) if decodes_words else value))
+    if found:
+        check_user_metadata(found)
+    return tuple(found)
+
+
+def check_user_metadata(pairs: Iterable[tuple[str, str]]) -> None:
+    """Raise `MetadataTooLarge` if the names and values exceed their limit."""
+    size = len("".join(chain.from_iterable(pairs)).encode("utf-8", "surrogatepass"))
     if size > USER_METADATA_BYTES_MAX:
         raise MetadataTooLarge(size=size, max_size_allowed=USER_METADATA_BYTES_MAX)
-    return tuple(found)
 
 
 # --- RFC 2047 ---------------------------------------------------------------------------------------------------

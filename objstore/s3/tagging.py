@@ -8,7 +8,7 @@ header, an unordered query string, are sorted by key, as the public conformance 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final
 from unicodedata import category
 from urllib.parse import unquote_plus
@@ -23,7 +23,7 @@ from objstore.model.limits import (
 from objstore.model.objects import Tags
 from objstore.s3.xml import Element
 
-__all__ = ["bucket_tags", "object_tags", "parse_tagging_header", "tag_set_of"]
+__all__ = ["bucket_tags", "check_object_tags", "object_tags", "parse_tagging_header", "tag_set_of"]
 
 _HEADER_TEXT: Final = (
     "The header 'x-amz-tagging' shall be encoded as UTF-8 then URLEncoded URL query parameters "
@@ -43,7 +43,7 @@ def parse_tagging_header(text: str) -> Tags:
     pairs = [_split_pair(piece, text) for piece in text.split("&") if piece]
     if len({key for key, _ in pairs}) != len(pairs):
         raise _bad_header(text)
-    return _checked_for_objects(sorted(pairs))
+    return check_object_tags(sorted(pairs))
 
 
 def _split_pair(piece: str, text: str) -> tuple[str, str]:
@@ -63,7 +63,7 @@ def _bad_header(text: str) -> InvalidArgument:
 
 def object_tags(document: Element) -> Tags:
     """Read the Tagging document of an object. Raises `MalformedXml`, `InvalidTag`, `TooManyTags`."""
-    return _checked_for_objects(_unique(_pairs_of_document(document)))
+    return check_object_tags(_unique(_pairs_of_document(document)))
 
 
 def bucket_tags(document: Element) -> Tags:
@@ -103,7 +103,8 @@ def _unique(pairs: list[tuple[str, str]]) -> list[tuple[str, str]]:
     return pairs
 
 
-def _checked_for_objects(pairs: list[tuple[str, str]]) -> Tags:
+def check_object_tags(pairs: Sequence[tuple[str, str]]) -> Tags:
+    """Return valid tags. Raises `InvalidTag` and `TooManyTags`."""
     if len(pairs) > OBJECT_TAGS_MAX:
         raise TooManyTags(f"Object tags cannot be greater than {OBJECT_TAGS_MAX}")
     _check_each(pairs, reserved_text="Your TagKey cannot be prefixed with aws:")

@@ -44,7 +44,7 @@ def inventory_job(gateway: Gateway) -> InventoryJob:
 
 def _delivery(gateway: Gateway) -> Delivery:
     services = gateway.services
-    put_object = gateway.quotas.keep("put_object", services.handlers()["put_object"])
+    put_object = services.handlers()["put_object"]
     return Delivery(
         gateway.registry, services.deliveries, put_object, gateway.parts.clock, services.hash_pool
     )

@@ -26,7 +26,7 @@ def restore_jobs(path: RequestPath) -> list[Job]:
         registry=gateway.registry,
         catalog=gateway.catalog,
         identities=gateway.identities,
-        quotas=gateway.quotas,
+        data_keys=gateway.services.data_keys,
         configurations=gateway.services.configurations,
         capacity=RestoreCapacity(
             control=path.parts.control,

@@ -125,8 +125,8 @@ class AccessLogTargets:
                 source_bucket_location=source.region, target_bucket_location=target.region
             )
         key = value.object_key(source, call.now, _unique())
-        value = replace(value, author=call.permission.as_writer(target, key.encode()))
-        self._authorizer.authorize(_route(source, value), target, key, call.now)
+        value = replace(value, author=await call.permission.as_writer(target, key.encode()))
+        await self._authorizer.authorize(_route(source, value), target, key, call.now)
         return value
 
 

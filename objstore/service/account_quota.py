@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from itertools import count
-from typing import Any, Final
+from typing import TypeVar
 
 import msgspec
 from anyio import CancelScope
@@ -20,23 +20,12 @@ from objstore.model.errors import QuotaExceeded
 from objstore.model.instant import Clock
 from objstore.model.names import BucketId, CanonicalId
 from objstore.model.objects import BucketRecord, Quota
-from objstore.s3.inputs import CopyObjectInput, UploadPartCopyInput
-from objstore.s3.merge_batch import MergeBatch
-from objstore.service.ports import Call
 from objstore.service.registry import BucketRegistry
 from objstore.service.writes_in_flight import InFlight, WritesInFlight
 
-__all__ = ["GROWING", "AccountQuotas"]
+__all__ = ["AccountQuotas"]
 
-GROWING: Final = (
-    *("put_object", "post_object", "copy_object"),
-    *("upload_part", "upload_part_copy", "complete_multipart_upload", "merge_versions"),
-)
-"""The use cases after which there is more."""
-_SENT: Final = ("put_object", "post_object", "upload_part")
-"""They bring a body. Parts are counted when an upload is completed; a copy is as long as its source."""
-
-_Handler = Callable[[Call, Any], Awaitable[Any]]
+_Result = TypeVar("_Result")
 
 
 class AccountQuotas:
@@ -58,32 +47,35 @@ class AccountQuotas:
         self.under_way: InFlight = self.own_writes
         """Set where another process does."""
 
-    def keep(self, name: str, handler: _Handler) -> _Handler:
-        """Return the use case of a name that keeps the quota of the bucket's owner."""
+    def applies_to(self, bucket: BucketRecord) -> bool:
+        """Return whether the owner of a bucket has a quota."""
+        return self._quota_of(bucket.owner) is not None
 
-        async def judged(call: Call, request: Any) -> Any:
-            quota = self._quota_of(call.bucket.owner)
-            if quota is None:
-                return await handler(call, request)
-            size = call.body.size if name in _SENT else await self._copied(request)
-            owner, write = call.bucket.owner, str(next(self._numbers))
-            try:
-                if size is not None and self.own_writes.begin_kept(owner, write, size, quota):
-                    return await handler(call, request)
-                bucket = await self._look(call.bucket, write, quota, size)
-                return await handler(msgspec.structs.replace(call, bucket=bucket), request)
-            except QuotaExceeded as error:
-                raise QuotaExceeded(
-                    "The request would exceed the quota of the bucket or its account."
-                ) from error
-            finally:
-                if self.under_way is self.own_writes:
-                    self.own_writes.remove(owner, write)
-                else:
-                    with CancelScope(shield=True):
-                        await self.under_way.end(owner, write)
-
-        return judged
+    async def reserve(
+        self,
+        bucket: BucketRecord,
+        size: int | None,
+        write: Callable[[BucketRecord], Awaitable[_Result]],
+    ) -> _Result:
+        """Count one object of a size while `write` runs. The bucket that it gets has the quota that the commit must enforce."""
+        owner, number = bucket.owner, str(next(self._numbers))
+        quota = self._quota_of(owner)
+        if quota is None:
+            return await write(bucket)
+        try:
+            if size is not None and self.own_writes.begin_kept(owner, number, size, quota):
+                return await write(bucket)
+            return await write(await self._look(bucket, number, quota, size))
+        except QuotaExceeded as error:
+            raise QuotaExceeded(
+                "The request would exceed the quota of the bucket or its account."
+            ) from error
+        finally:
+            if self.under_way is self.own_writes:
+                self.own_writes.remove(owner, number)
+            else:
+                with CancelScope(shield=True):
+                    await self.under_way.end(owner, number)
 
     async def _look(
         self, bucket: BucketRecord, write: str, quota: Quota, size: int | None
@@ -106,23 +98,6 @@ class AccountQuotas:
         finally:
             if kept is not None and not kept.is_open:
                 writes.give_up(owner, kept)
-
-    async def _copied(self, request: Any) -> int:
-        """Return how much a copy brings; nothing where there is no source, which refuses it."""
-        if isinstance(request, MergeBatch):
-            return sum(len(entry.body) for entry in request.entries)
-        if not isinstance(request, CopyObjectInput | UploadPartCopyInput):
-            return 0
-        source = request.source
-        bucket = await self._registry.find(source.bucket)
-        if bucket is None:
-            return 0
-        found = (await self._catalog.find(bucket, source.key, source.version_id)).version
-        size = 0 if found is None else found.size
-        if isinstance(request, UploadPartCopyInput) and request.source_range is not None:
-            first, last = request.source_range
-            size = min(size, last - first + 1)
-        return size
 
     async def _with_room(
         self, bucket: BucketRecord, quota: Quota, begun: tuple[int, int], size: int | None

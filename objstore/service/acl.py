@@ -73,7 +73,7 @@ class AclService:
         if version_id is not None and not is_version_id(version_id):
             return None
         named = None if version_id is None else VersionId(version_id)
-        return (await self._catalog.find(bucket, key, named)).version
+        return (await self._catalog.find(bucket, key, named, with_data=False)).version
 
 
 def _wanted(bucket: BucketRecord, owner: CanonicalId, request: AclInput) -> str:

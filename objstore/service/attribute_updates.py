@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from objstore.cluster.feature_level import FeatureGate
-from objstore.metadata.catalog import Catalog
 from objstore.metadata.state_machine.commands import Command, SetTags, UpdateAttributes, Written
 from objstore.model.errors import InvariantError
 from objstore.model.names import VersionId
 from objstore.model.objects import ObjectVersion, Tags
 from objstore.service.ports import Call, Ids
 from objstore.service.versions import shown_id
+from objstore.service.writes.path import WritePath
 
 __all__ = ["AttributeUpdater"]
 
@@ -17,8 +17,8 @@ __all__ = ["AttributeUpdater"]
 class AttributeUpdater:
     """Submits `UpdateAttributes`, or `SetTags` below its feature level: tags and ACLs must not end the rollback window."""
 
-    def __init__(self, catalog: Catalog, ids: Ids, gate: FeatureGate) -> None:
-        self._catalog = catalog
+    def __init__(self, writes: WritePath, ids: Ids, gate: FeatureGate) -> None:
+        self._writes = writes
         self._ids = ids
         self._gate = gate
 
@@ -56,7 +56,7 @@ class AttributeUpdater:
                 tags=found.tags if tags is None else tags,
                 acl=acl,
             )
-        result = await self._catalog.submit(call.bucket, found.key, command)
+        result = await self._writes.commit(call, command)
         if not isinstance(result, Written):
             raise InvariantError("an attribute update returned an unexpected result")
         return shown_id(result.versioning, result.version_id)

@@ -20,8 +20,15 @@ from objstore.metadata.state_machine.records import PartHead
 from objstore.model.encryption import Encryption, EncryptionMode, EncryptionRequest
 from objstore.model.errors import InvariantError, NoSuchUpload
 from objstore.model.objects import BucketRecord, PartsBody, Upload
-from objstore.service.encryption import DataKeys, shown_checksum, shown_part, stored_checksum
-from objstore.service.ports import Ids
+from objstore.service.encryption import (
+    DataKeys,
+    require_signature,
+    shown_checksum,
+    shown_part,
+    stored_checksum,
+)
+from objstore.service.ports import Call, Ids
+from objstore.service.writes.path import WritePath
 
 __all__ = ["UploadCompleter"]
 
@@ -31,43 +38,45 @@ _PARTS_PER_PAGE: Final = 200
 class UploadCompleter:
     """Completes uploads without writing a plaintext checksum of encrypted data to the catalog or its log."""
 
-    def __init__(self, catalog: Catalog, keys: DataKeys, ids: Ids) -> None:
+    def __init__(self, catalog: Catalog, writes: WritePath, keys: DataKeys, ids: Ids) -> None:
         self._catalog = catalog
+        self._writes = writes
         self._keys = keys
         self._ids = ids
 
     async def complete(
         self,
-        bucket: BucketRecord,
+        call: Call,
         upload: Upload | None,
         command: CompleteUpload,
         sse: EncryptionRequest | None,
     ) -> tuple[CompletedUpload, Encryption | None]:
         """Return the result and the object's encryption. `upload` is None if it is not open, as in a retry."""
         if upload is None:
-            return await self._repeat(bucket, command, sse)
+            return await self._repeat(call, command, sse)
+        require_signature(call.identity, upload.encryption)
         # As in S3, an SSE-C upload without a checksum algorithm completes without its key. The object then has no checksum.
         is_needed = upload.checksum_algorithm is not None or not _is_customer(upload.encryption)
         key = await self._keys.of_upload(upload, sse, is_needed=is_needed)
         if upload.encryption is None:
-            return await self._submit(bucket, command), None
-        heads = await self._part_heads(bucket, upload, key)
+            return await self._submit(call, command), None
+        heads = await self._part_heads(call.bucket, upload, key)
         checksum = judge_completion(replace(upload, encryption=None), heads, command).checksum
         command = replace(_without_checksums(command), checksum=stored_checksum(checksum, key))
-        return replace(await self._submit(bucket, command), checksum=checksum), upload.encryption
+        return replace(await self._submit(call, command), checksum=checksum), upload.encryption
 
     async def _repeat(
-        self, bucket: BucketRecord, command: CompleteUpload, sse: EncryptionRequest | None
+        self, call: Call, command: CompleteUpload, sse: EncryptionRequest | None
     ) -> tuple[CompletedUpload, Encryption | None]:
         """Get the result of the first completion. The checksums are sent only if it cannot have been an encrypted one."""
         stripped = _without_checksums(command)
         try:
-            done = await self._submit(bucket, stripped)
+            done = await self._submit(call, stripped)
         except NoSuchUpload:
             if stripped.parts == command.parts:
                 raise
-            return await self._submit(bucket, replace(command, op_id=self._ids.op())), None
-        version = (await self._catalog.find(bucket, command.key, done.version_id)).version
+            return await self._submit(call, replace(command, op_id=self._ids.op())), None
+        version = (await self._catalog.find(call.bucket, command.key, done.version_id)).version
         if version is None or version.encryption is None:
             return done, None
         if not isinstance(version.body, PartsBody) or version.body.upload_id != command.upload_id:
@@ -97,8 +106,8 @@ class UploadCompleter:
             await asyncio.sleep(0)
         return heads
 
-    async def _submit(self, bucket: BucketRecord, command: CompleteUpload) -> CompletedUpload:
-        done = await self._catalog.submit(bucket, command.key, command)
+    async def _submit(self, call: Call, command: CompleteUpload) -> CompletedUpload:
+        done = await self._writes.commit(call, command)
         if not isinstance(done, CompletedUpload):
             raise InvariantError("CompleteUpload returned an unexpected result")
         return done

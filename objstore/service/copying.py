@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from concurrent.futures import Executor
+from functools import partial
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -29,14 +30,16 @@ from objstore.s3 import conditional
 from objstore.s3.access import check_expected_owner
 from objstore.s3.inputs import CopyDestination, CopyObjectInput, CopySource, NewObject
 from objstore.s3.outputs import CopyObjectOutput
-from objstore.service.encryption import DataKeys
+from objstore.service.encryption import DataKeys, require_signature
 from objstore.service.hashing import RunningDigests
 from objstore.service.ingest import Ingest
-from objstore.service.objects import ObjectWriter, judge_early
 from objstore.service.ports import BodyDigests, Buffer, Call, Ids
+from objstore.service.quota import judge_room
 from objstore.service.reading import ObjectReader, one_piece
 from objstore.service.registry import BucketRegistry
 from objstore.service.versions import dated, key_text
+from objstore.service.writes.objects import ObjectWriter, judge_early
+from objstore.service.writes.path import WritePath
 
 __all__ = ["CopyService", "CopySources", "OpenedSource", "StoredSource"]
 
@@ -175,6 +178,7 @@ class CopySources:
                 "by version id."
             )
         version = dated(version, call.now)
+        require_signature(call.identity, version.encryption)
         key = await self._keys.of_version(version, source.customer_key)
         conditional.evaluate_copy_source(
             source.conditions, etag=version.etag, last_modified=version.last_modified, now=call.now
@@ -196,24 +200,37 @@ class CopyService:
     """CopyObject."""
 
     def __init__(
-        self, catalog: Catalog, ingest: Ingest, sources: CopySources, ids: Ids, keys: DataKeys
+        self,
+        catalog: Catalog,
+        writes: WritePath,
+        ingest: Ingest,
+        sources: CopySources,
+        ids: Ids,
+        keys: DataKeys,
     ) -> None:
         self._keys = keys
         self._catalog = catalog
-        self._writer = ObjectWriter(catalog, ingest, ids, keys)
+        self._writes = writes
+        self._writer = ObjectWriter(writes, ingest, ids, keys)
         self._sources = sources
 
     async def copy_object(self, call: Call, request: CopyObjectInput) -> CopyObjectOutput:
         """Write a new object with the bytes of another (s3 rule 4.9)."""
         opened = await self._sources.find(call, request.source)
+        copy = partial(self._copy, request, opened)
+        return await self._writes.holding_quota(call, opened.version.size, copy)
+
+    async def _copy(
+        self, request: CopyObjectInput, opened: OpenedSource, call: Call
+    ) -> CopyObjectOutput:
         source = opened.version
         encryption = await self._keys.choose(call.bucket, request.destination.new.sse)
         _judge_source(request, source, encrypts=encryption is not None)
         if source.tags and not request.destination.replaces_tags:
             await call.permission.to_copy_tags(source)
         if request.conditions != Conditions():
-            state = await self._catalog.find(call.bucket, request.key)
-            judge_early(state, request.key, request.conditions)
+            await judge_early(self._catalog, call.bucket, request.key, request.conditions)
+        await judge_room(self._catalog, call.bucket, request.key, source.size)
         algorithm = _algorithm(request, source)
         body = await self._sources.stream(opened, 0, source.size)
         new = _copied_attributes(request.destination, source)

@@ -15,7 +15,7 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from objstore.model.encryption import EncryptionMode, EncryptionRequest
+from objstore.model.encryption import EncryptionRequest
 from objstore.model.errors import AccessDenied, NoSuchBucket, ObjstoreError
 from objstore.model.instant import Clock, Instant
 from objstore.model.names import ObjectKey
@@ -25,12 +25,12 @@ from objstore.policy.caller import Caller
 from objstore.policy.statement import ANYBODY, Principal, Reach
 from objstore.s3.access import about, decision_on, require
 from objstore.s3.auth_context import AuthorizationContext, FactAway
-from objstore.s3.encryption import ALGORITHMS, SSE_HEADER
 from objstore.s3.errors import error_code
 from objstore.s3.inputs import NewObject, PutObjectInput
 from objstore.s3.operations import OPERATIONS_BY_NAME
 from objstore.s3.request import Query, RawRequest, S3Request
 from objstore.service.copying import StoredSource
+from objstore.service.encryption import DataKeys
 from objstore.service.iam.directory import Directory
 from objstore.service.ports import Call
 from objstore.service.reading import one_piece
@@ -83,7 +83,7 @@ class Delivery:
         bucket = await self._registry.find(route.destination)
         if bucket is None:
             raise NoSuchBucket(f"The destination bucket {route.destination} does not exist.")
-        self._authorizer.authorize(route, bucket, key, self._clock.now())
+        await self._authorizer.authorize(route, bucket, key, self._clock.now())
         return bucket
 
     async def deliver(self, route: Route, key: str, data: bytes, content_type: str) -> None:
@@ -91,7 +91,14 @@ class Delivery:
         body = StoredSource(one_piece(data), len(data), self._hash_pool)
         identity = _identity(route.service, bucket)
         # Object lock asks clients for a checksum. These bytes never crossed a network.
-        call = Call(identity, self._clock.now(), bucket=bucket, body=body, has_content_md5=True)
+        call = Call(
+            identity,
+            self._clock.now(),
+            bucket=bucket,
+            body=body,
+            has_content_md5=True,
+            is_from_server=True,
+        )
         new = NewObject(system=SystemMetadata(content_type), sse=route.sse)
         await self._put_object(call, PutObjectInput(bucket.name, ObjectKey(key.encode()), new))
 
@@ -99,17 +106,20 @@ class Delivery:
 class DeliveryAuthorizer:
     """Checks a route against the present policies, when its configuration is saved and before each delivery."""
 
-    def __init__(self, directory: Directory) -> None:
+    def __init__(self, directory: Directory, keys: DataKeys) -> None:
+        self._keys = keys
         self._directory = directory
 
-    def authorize(self, route: Route, bucket: BucketRecord, key: str, now: Instant) -> None:
+    async def authorize(self, route: Route, bucket: BucketRecord, key: str, now: Instant) -> None:
         """Raise `AccessDenied`, with the next step, unless the route may write a key to its destination."""
         name, is_same_owner = bucket.name, bucket.owner == route.source.owner
         if route.service == LOGGING_SERVICE and not is_same_owner:
             raise AccessDenied(f"The bucket {name} belongs to another account than the source.")
         if route.account_id not in {None, bucket.owner_account}:
             raise AccessDenied(f"The bucket {name} does not belong to {route.account_id}.")
+        encryption = await self._keys.condition_headers(bucket, route.sse)
         context = about(_context(route, bucket, key, now), bucket, None)
+        context = replace(context, encryption=encryption)
         decision = decision_on(context, "s3:putobject")
         if decision.is_allowed:
             return
@@ -169,10 +179,6 @@ def _context(route: Route, bucket: BucketRecord, key: str, now: Instant) -> Auth
     principal = Principal("", {ANYBODY: Reach.ANYBODY, route.service: Reach.ITSELF})
     caller = Caller(identity=_identity(route.service, bucket), principal=principal, facts=facts)
     headers = {"x-amz-acl": "bucket-owner-full-control"}
-    if route.sse is not None and route.sse.mode is not None:
-        headers[SSE_HEADER] = ALGORITHMS[route.sse.mode]
-        if route.sse.mode is EncryptionMode.KMS:
-            headers[f"{SSE_HEADER}-aws-kms-key-id"] = route.sse.key_id
     raw, name = RawRequest("PUT", b"/", b"", (), "https", "1.3"), ObjectKey(key.encode())
     request = S3Request(raw, "PUT", bucket.name, name, Query((), {}), headers)
     return AuthorizationContext(caller, OPERATIONS_BY_NAME["PutObject"], bucket, name, request, now)

@@ -27,13 +27,17 @@ from objstore.model.encryption import (
     EncryptionRequest,
 )
 from objstore.model.errors import AccessDenied, BadRequestError, ObjstoreError
-from objstore.model.objects import BucketRecord, ObjectVersion, Part, Upload
+from objstore.model.key_ids import names_default_key
+from objstore.model.objects import BucketRecord, Identity, ObjectVersion, Part, Upload
 from objstore.observability.metrics import Metrics
+from objstore.s3.arguments import invalid_argument
 from objstore.s3.configurations.encryption import ENCRYPTION
+from objstore.s3.encryption import condition_headers
 from objstore.service.configurations import ConfigurationService
 
 __all__ = [
     "DataKeys",
+    "require_signature",
     "shown_checksum",
     "shown_part",
     "shown_version",
@@ -76,17 +80,24 @@ class DataKeys:
         if bucket.configurations and (
             default := await self._configurations.read(bucket, ENCRYPTION)
         ):
-            check_blocked(default, request.mode)
             if request.mode is None:
                 request = replace(request, mode=default.mode, key_id=default.key_id)
             if request.bucket_key is None:
                 request = replace(request, bucket_key=default.bucket_key)
+        if request.mode is EncryptionMode.KMS and names_default_key(request.key_id):
+            request = replace(request, key_id=self._keys.default_key_id)
         if request.mode is None and self._keys.settings.auto_encryption:
             request = replace(request, mode=EncryptionMode.S3)
         return None if request.mode is None else request
 
-    async def create(
+    async def condition_headers(
         self, bucket: BucketRecord, request: EncryptionRequest | None
+    ) -> dict[str, str]:
+        """Return what policy conditions see of the encryption that `create` will apply."""
+        return condition_headers(await self.choose(bucket, request))
+
+    async def create(
+        self, bucket: BucketRecord, request: EncryptionRequest | None, writer: Identity
     ) -> DataKey | None:
         """Return the key of a new object or upload."""
         has_default = bucket.configurations and bucket.has_configuration(ENCRYPTION.subresource)
@@ -95,13 +106,15 @@ class DataKeys:
         chosen = await self.choose(bucket, request)
         if chosen is None:
             return None
+        require_signature(writer, chosen)
+        if has_default and (default := await self._configurations.read(bucket, ENCRYPTION)):
+            check_blocked(default, chosen.mode)
         secret = new_secret()
         if chosen.customer_key is not None:
             wrapped = wrap_with_customer_key(secret, chosen.customer_key)
             encryption = Encryption(EncryptionMode.CUSTOMER, wrapped)
         elif chosen.mode is EncryptionMode.KMS:
-            key_id = chosen.key_id or self._keys.default_key_id
-            wrapped = await self._keys.wrap(secret, key_id, chosen.context)
+            wrapped = await self._keys.wrap(secret, chosen.key_id, chosen.context)
             encryption = Encryption(chosen.mode, wrapped, chosen.context, bool(chosen.bucket_key))
         else:
             encryption = Encryption(EncryptionMode.S3, await self._keys.wrap(secret, "", b""))
@@ -170,6 +183,16 @@ class DataKeys:
             raise
         (self._failed if secret is None else self._unwrapped)[encryption.mode.value] += 1
         return None if secret is None else DataKey(secret, encryption)
+
+
+def require_signature(caller: Identity, encryption: Encryption | EncryptionRequest | None) -> None:
+    """Reject an anonymous request that reads or writes SSE-KMS data, whatever the bucket policy allows (s3 rule 4.17.12)."""
+    if encryption is not None and encryption.mode is EncryptionMode.KMS and caller.is_anonymous:
+        raise invalid_argument(
+            "Requests specifying Server Side Encryption with AWS KMS managed keys require AWS Signature Version 4.",
+            name="Authorization",
+            value="null",
+        )
 
 
 def stored_checksum(checksum: Checksum | None, key: DataKey | None) -> Checksum | None:

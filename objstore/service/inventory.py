@@ -168,8 +168,12 @@ class InventoryService:
         if destination.region != call.bucket.region:
             raise InvalidS3DestinationBucket("The destination must be in the region of the source.")
         key = f"{inventory.folder(call.bucket.name)}data/*"
-        inventory = replace(inventory, author=call.permission.as_writer(destination, key.encode()))
-        self._authorizer.authorize(route_of(call.bucket, inventory), destination, key, call.now)
+        inventory = replace(
+            inventory, author=await call.permission.as_writer(destination, key.encode())
+        )
+        await self._authorizer.authorize(
+            route_of(call.bucket, inventory), destination, key, call.now
+        )
         return inventory
 
 

@@ -9,47 +9,43 @@ from contextlib import suppress
 from io import BytesIO
 from typing import Any, Final, TypeAlias
 
-from msgspec.structs import astuple, replace
+from msgspec.structs import replace
 
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.state_machine.commands import DeleteVersion, MergeVersion, Written
 from objstore.model.changes import Actor
-from objstore.model.checksum import Checksum, ChecksumAlgorithm
+from objstore.model.checksum import ChecksumAlgorithm
 from objstore.model.digests import digest_of
 from objstore.model.errors import (
-    AccessDenied,
-    BadDigest,
     BadRequestError,
-    InvariantError,
+    CorruptRecord,
     ObjstoreError,
 )
-from objstore.model.instant import MS_PER_DAY
-from objstore.model.merge import NO_STAMPS, REPLICA_ORIGIN, Origin, Provenance, Stamps
+from objstore.model.merge import REPLICA_ORIGIN, Provenance
 from objstore.model.names import ObjectKey
-from objstore.model.objects import ObjectVersion, new_version, with_provenance
+from objstore.model.objects import ObjectVersion, with_provenance
 from objstore.s3.decode import unsupported
 from objstore.s3.decode.new_object import new_object
 from objstore.s3.errors import error_code
-from objstore.s3.inputs import DeleteObjectInput, NewObject, PutObjectInput
+from objstore.s3.inputs import DeleteObjectInput, PutObjectInput
 from objstore.s3.merge import provenance_of
-from objstore.s3.merge_batch import EntryKind, MergeBatch, MergeEntry, MergeOutcome
+from objstore.s3.merge_batch import EntryKind, MergeBatch, MergeEntry, MergeOutcome, check_headers
 from objstore.s3.outputs import DeleteObjectOutput, PutObjectOutput
-from objstore.service.attributes import resolve_attributes
 from objstore.service.copying import StoredSource
-from objstore.service.encryption import DataKeys, stored_version
+from objstore.service.encryption import DataKeys
 from objstore.service.ingest import Ingest
-from objstore.service.ports import BodyDigests, BodySource, Call, Ids, Permission
+from objstore.service.ports import BodyDigests, BodySource, Call, Ids
 from objstore.service.quota import judge_room
 from objstore.service.reading import one_piece
 from objstore.service.versions import shown_id
+from objstore.service.writes.objects import Merge, ObjectWriter
+from objstore.service.writes.path import WritePath
 
 __all__ = ["MergeService"]
 
 _Handler: TypeAlias = Callable[[Call, Any], Awaitable[Any]]
 
 _MERGED: Final = MergeOutcome()
-_STAMP_ACTIONS: Final = ("s3:putobjecttagging", "s3:putobjectretention", "s3:putobjectlegalhold")
-"""In the order of `Stamps`. A removal has no header that would ask for these permissions."""
 _LARGE_AT_ONCE: Final = 16
 """The number of bodies of one batch that are written to the drives at the same time."""
 _SMALL_BYTES_MAX: Final = 16 * 1024
@@ -83,12 +79,19 @@ class MergeService:
     """PutObject and DeleteObject with merge headers, and MergeVersions."""
 
     def __init__(
-        self, catalog: Catalog, ingest: Ingest, ids: Ids, keys: DataKeys, hash_pool: Executor
+        self,
+        catalog: Catalog,
+        writes: WritePath,
+        ingest: Ingest,
+        ids: Ids,
+        keys: DataKeys,
+        hash_pool: Executor,
     ) -> None:
         self._catalog = catalog
         self._ingest = ingest
         self._ids = ids
-        self._keys = keys
+        self._writes = writes
+        self._writer = ObjectWriter(writes, ingest, ids, keys)
         self._hash_pool = hash_pool
 
     def with_merges(self, handlers: dict[str, _Handler]) -> dict[str, _Handler]:
@@ -101,13 +104,22 @@ class MergeService:
     async def _merge_object(
         self, call: Call, request: PutObjectInput, provenance: Provenance
     ) -> PutObjectOutput:
-        if call.bucket.quota is not None:
-            known = await self._catalog.find(
-                call.bucket, request.key, provenance.version_id, with_data=False
+        key, body = request.key, call.body
+
+        async def write(call: Call) -> tuple[ObjectVersion, Written]:
+            if call.bucket.quota is not None:
+                with suppress(CorruptRecord):
+                    known = await self._catalog.find(
+                        call.bucket, key, provenance.version_id, with_data=False
+                    )
+                    if known.version is None:
+                        await judge_room(self._catalog, call.bucket, key, body.size)
+            algorithm = body.claimed or ChecksumAlgorithm.CRC64NVME
+            return await self._writer.write(
+                call, key, request.new, body, algorithm, Merge(provenance)
             )
-            if known.version is None:
-                await judge_room(self._catalog, call.bucket, request.key, call.body.size)
-        version, written = await self._write(call, request.key, request.new, call.body, provenance)
+
+        version, written = await self._writes.holding_quota(call, body.size, write)
         shown = shown_id(written.versioning, written.version_id)
         return PutObjectOutput(version.etag, version.checksum, shown, encryption=version.encryption)
 
@@ -116,7 +128,7 @@ class MergeService:
     ) -> DeleteObjectOutput:
         if request.version_id is not None:
             raise BadRequestError("Merge headers store a delete marker. Remove versionId.")
-        await self._submit(call, _bare(call, request.key, provenance, is_delete_marker=True))
+        await self._put_marker(call, request.key, provenance)
         return DeleteObjectOutput(is_delete_marker=True, version_id=provenance.version_id)
 
     async def merge_versions(self, call: Call, request: MergeBatch) -> list[MergeOutcome]:
@@ -148,6 +160,7 @@ class MergeService:
 
     async def _apply(self, call: Call, entry: MergeEntry) -> None:
         key, kind = ObjectKey(entry.key.encode()), entry.kind
+        check_headers(entry)
         provenance = provenance_of(entry.headers)
         if provenance is None:
             raise BadRequestError("The entry has no merge headers.")
@@ -158,8 +171,9 @@ class MergeService:
             provenance.version_id if kind is EntryKind.DELETE else None,
             entry.headers,
         )
+        call = replace(call, permission=permission)
         if kind is EntryKind.MARKER:
-            await self._submit(call, _bare(call, key, provenance, is_delete_marker=True))
+            await self._put_marker(call, key, provenance)
         elif kind is EntryKind.DELETE:
             command = DeleteVersion(
                 op_id=self._ids.op(),
@@ -171,101 +185,50 @@ class MergeService:
                     call.actor() or Actor(), origin=REPLICA_ORIGIN if provenance.is_replica else ""
                 ),
             )
-            await self._catalog.submit(call.bucket, key, command)
+            await self._writes.commit(call, command)
         else:
-            await self._apply_object(call, entry, provenance, permission)
+            await self._apply_object(call, entry, provenance)
 
-    async def _apply_object(
-        self, call: Call, entry: MergeEntry, provenance: Provenance, permission: Permission
-    ) -> None:
+    async def _apply_object(self, call: Call, entry: MergeEntry, provenance: Provenance) -> None:
         key = ObjectKey(entry.key.encode())
         unsupported.refuse(entry.headers, unsupported.WRITE_HEADERS)
         new = new_object(entry.headers)
         if new.sse is not None and new.sse.customer_key is not None:
             raise BadRequestError("A batch cannot carry customer keys. Use PutObject.")
-        bypasses = entry.stamps != NO_STAMPS and await _check_stamps(call, permission, entry.stamps)
+        merge = Merge(provenance, entry.stamps, entry.checksum)
         if entry.kind is EntryKind.UPDATE:
-            version = replace(
-                _bare(call, key, provenance, is_delete_marker=False),
+            version = ObjectVersion(
+                key,
+                provenance.version_id,
+                call.now,
+                call.bucket.owner,
                 tags=new.tags,
                 lock=new.lock,
-                origin=Origin(provenance.is_replica, entry.stamps),
             )
-            await self._submit(call, version, is_update=True, bypasses=bypasses)
+            await self._commit(call, merge.applied_to(version), is_update=True)
             return
         source: BodySource = _SmallBody(entry.body)
         if len(entry.body) > _SMALL_BYTES_MAX:
             source = StoredSource(one_piece(entry.body), len(entry.body), self._hash_pool)
-        await self._write(
-            call,
-            key,
-            new,
-            source,
-            provenance,
-            expected=entry.checksum,
-            stamps=entry.stamps,
-            bypasses=bypasses,
-        )
+        algorithm = entry.checksum.algorithm if entry.checksum else ChecksumAlgorithm.CRC64NVME
+        await self._writer.write(call, key, new, source, algorithm, merge)
 
-    async def _write(  # noqa: PLR0913 - the parts of one version
-        self,
-        call: Call,
-        key: ObjectKey,
-        new: NewObject,
-        source: BodySource,
-        provenance: Provenance,
-        *,
-        expected: Checksum | None = None,
-        stamps: Stamps = NO_STAMPS,
-        bypasses: bool = False,
-    ) -> tuple[ObjectVersion, Written]:
-        bucket, ingest = call.bucket, self._ingest
-        writer = call.identity.canonical_id
-        attributes = resolve_attributes(new, bucket, writer, ingest.default_class)
-        data_key = await self._keys.create(bucket, new.sse)
-        if data_key is not None:
-            attributes = replace(attributes, encryption=data_key.encryption)
-        algorithm = (
-            expected.algorithm if expected else source.claimed or ChecksumAlgorithm.CRC64NVME
+    async def _put_marker(self, call: Call, key: ObjectKey, provenance: Provenance) -> None:
+        marker = ObjectVersion(
+            key, provenance.version_id, call.now, call.bucket.owner, is_delete_marker=True
         )
-        source.require(algorithm)
-        async with ingest.taken(
-            source, self._ids.data(call.now), storage_class=attributes.storage_class, key=data_key
-        ) as taken:
-            checksum = taken.digests.full_object(algorithm)
-            if expected is not None and expected.digest != checksum.digest:
-                raise BadDigest(f"The {algorithm.value} of the entry does not match its body.")
-            version = new_version(
-                key,
-                provenance.version_id,
-                provenance.last_modified,
-                attributes,
-                size=taken.digests.size,
-                etag=provenance.etag or taken.etag,
-                body=taken.body,
-                checksum=checksum,
-            )
-            version = replace(version, origin=Origin(provenance.is_replica, stamps))
-            stored = stored_version(version, data_key)
-            return version, await self._submit(call, stored, bypasses=bypasses)
+        await self._commit(call, with_provenance(marker, provenance), is_update=False)
 
-    async def _submit(
-        self, call: Call, version: ObjectVersion, *, is_update: bool = False, bypasses: bool = False
-    ) -> Written:
+    async def _commit(self, call: Call, version: ObjectVersion, *, is_update: bool) -> None:
         command = MergeVersion(
             op_id=self._ids.op(),
             at=call.now,
             bucket_id=call.bucket.bucket_id,
             version=version,
-            quota=None if is_update or version.is_delete_marker else call.bucket.quota,
             is_update=is_update,
-            bypass_governance=bypasses,
             actor=call.actor(),
         )
-        result = await self._catalog.submit(call.bucket, version.key, command)
-        if not isinstance(result, Written):
-            raise InvariantError("MergeVersion returned an unexpected result")
-        return result
+        await self._writes.commit(call, command)
 
 
 def _diverted(plain: _Handler, merge: Callable[..., Awaitable[Any]]) -> _Handler:
@@ -274,27 +237,3 @@ def _diverted(plain: _Handler, merge: Callable[..., Awaitable[Any]]) -> _Handler
         return plain(call, request) if provenance is None else merge(call, request, provenance)
 
     return handle
-
-
-def _bare(
-    call: Call, key: ObjectKey, provenance: Provenance, *, is_delete_marker: bool
-) -> ObjectVersion:
-    """Return a version without data."""
-    version = ObjectVersion(
-        key, provenance.version_id, call.now, call.bucket.owner, is_delete_marker
-    )
-    return with_provenance(version, provenance)
-
-
-async def _check_stamps(call: Call, permission: Permission, stamps: Stamps) -> bool:
-    """Authorize the changed attributes, and return whether the caller may shorten a governance retention."""
-    for stamp, action in zip(astuple(stamps), _STAMP_ACTIONS, strict=True):
-        if not 0 <= stamp <= call.now + MS_PER_DAY:
-            raise BadRequestError("A change is dated more than a day ahead. Check the clocks.")
-        if stamp:
-            await permission.to_perform(action)
-    if stamps.retention:
-        with suppress(AccessDenied):
-            await permission.to_perform("s3:bypassgovernanceretention")
-            return True
-    return False

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -16,11 +17,9 @@ from objstore.metadata.state_machine.commands import (
     PutPart,
 )
 from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
-from objstore.model.encryption import Encryption
 from objstore.model.errors import BadRequestError, NoSuchUpload
 from objstore.model.limits import COPY_SOURCE_BYTES_MAX
-from objstore.model.names import ObjectKey, UploadId
-from objstore.model.objects import BucketRecord, Conditions, Part, Upload, new_upload
+from objstore.model.objects import Conditions, Part, Upload, new_upload
 from objstore.s3.copy_source import check_source_range
 from objstore.s3.inputs import (
     AbortMultipartUploadInput,
@@ -44,12 +43,13 @@ from objstore.s3.uris import encode_key
 from objstore.service.attributes import resolve_attributes
 from objstore.service.completing import UploadCompleter
 from objstore.service.copying import CopySources
-from objstore.service.encryption import DataKeys, shown_part, stored_part
+from objstore.service.encryption import DataKeys, require_signature, shown_part, stored_part
 from objstore.service.ingest import Ingest
-from objstore.service.objects import judge_early
 from objstore.service.ports import BodyDigests, BodySource, Call, Ids
 from objstore.service.quota import judge_room_for_part
 from objstore.service.versions import written_id
+from objstore.service.writes.objects import judge_early
+from objstore.service.writes.path import WritePath
 
 __all__ = ["MultipartService"]
 
@@ -58,10 +58,17 @@ class MultipartService:
     """The operations of multipart uploads."""
 
     def __init__(
-        self, catalog: Catalog, ingest: Ingest, sources: CopySources, ids: Ids, keys: DataKeys
+        self,
+        catalog: Catalog,
+        writes: WritePath,
+        ingest: Ingest,
+        sources: CopySources,
+        ids: Ids,
+        keys: DataKeys,
     ) -> None:
         self._keys = keys
-        self._completer = UploadCompleter(catalog, keys, ids)
+        self._completer = UploadCompleter(catalog, writes, keys, ids)
+        self._writes = writes
         self._catalog = catalog
         self._ingest = ingest
         self._sources = sources
@@ -72,13 +79,12 @@ class MultipartService:
     ) -> CreateMultipartUploadOutput:
         """Open an upload; everything but the bytes is fixed now (s3 rule 4.11.1)."""
         if request.conditions != Conditions():
-            state = await self._catalog.find(call.bucket, request.key)
-            judge_early(state, request.key, request.conditions)
+            await judge_early(self._catalog, call.bucket, request.key, request.conditions)
         writer = call.identity.canonical_id
         attributes = resolve_attributes(
             request.new, call.bucket, writer, self._ingest.default_class
         )
-        key = await self._keys.create(call.bucket, request.new.sse)
+        key = await self._keys.create(call.bucket, request.new.sse, call.identity)
         upload = new_upload(
             request.key,
             self._ids.upload(call.now),
@@ -91,7 +97,7 @@ class MultipartService:
         command = CreateUpload(
             op_id=self._ids.op(), at=call.now, bucket_id=call.bucket.bucket_id, upload=upload
         )
-        await self._catalog.submit(call.bucket, request.key, command)
+        await self._writes.commit(call, command)
         return CreateMultipartUploadOutput(
             request.bucket,
             request.key,
@@ -140,8 +146,7 @@ class MultipartService:
             upload = await self._catalog.find_upload(call.bucket, request.key, request.upload_id)
         # Conditions are checked early only while the upload is open: a retry must get its first result.
         if upload is not None and request.conditions != Conditions():
-            state = await self._catalog.find(call.bucket, request.key)
-            judge_early(state, request.key, request.conditions)
+            await judge_early(self._catalog, call.bucket, request.key, request.conditions)
         command = CompleteUpload(
             op_id=self._ids.op(),
             at=call.now,
@@ -154,11 +159,10 @@ class MultipartService:
             checksum=request.checksum,
             checksum_type=request.checksum_type,
             object_size=request.object_size,
-            quota=call.bucket.quota,
             provenance=request.provenance,
             actor=call.actor(),
         )
-        done, encryption = await self._completer.complete(call.bucket, upload, command, request.sse)
+        done, encryption = await self._completer.complete(call, upload, command, request.sse)
         return CompleteMultipartUploadOutput(
             bucket=request.bucket,
             key=request.key,
@@ -181,7 +185,7 @@ class MultipartService:
             key=request.key,
             upload_id=request.upload_id,
         )
-        await self._catalog.submit(call.bucket, request.key, command)
+        await self._writes.commit(call, command)
         return EmptyOutput()
 
     async def list_parts(self, call: Call, request: ListPartsInput) -> ListPartsOutput:
@@ -221,18 +225,15 @@ class MultipartService:
             request, page.uploads, page.common_prefixes, page.is_truncated, page.last_marker
         )
 
-    async def find_encryption(
-        self, bucket: BucketRecord, key: ObjectKey, upload_id: UploadId
-    ) -> Encryption | None:
-        """Return the encryption of an upload for policy conditions. A repeated completion gets that of the object."""
-        try:
-            return (await self._catalog.find_upload(bucket, key, upload_id)).encryption
-        except NoSuchUpload:
-            version = (await self._catalog.find(bucket, key)).version
-            return None if version is None else version.encryption
-
     async def _store_part(
         self, call: Call, upload: Upload, number: int, source: BodySource, key: DataKey | None
+    ) -> Part:
+        require_signature(call.identity, upload.encryption)
+        write = partial(self._write_part, upload, number, source, key)
+        return await self._writes.holding_quota(call, source.size, write)
+
+    async def _write_part(
+        self, upload: Upload, number: int, source: BodySource, key: DataKey | None, call: Call
     ) -> Part:
         await judge_room_for_part(self._catalog, call.bucket, upload, number, source.size)
         algorithm = upload.checksum_algorithm
@@ -262,9 +263,8 @@ class MultipartService:
                 key=upload.key,
                 upload_id=upload.upload_id,
                 part=stored_part(part, key),
-                quota=call.bucket.quota,
             )
-            await self._catalog.submit(call.bucket, upload.key, command)
+            await self._writes.commit(call, command)
         return part
 
 

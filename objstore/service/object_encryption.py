@@ -12,8 +12,10 @@ from objstore.model.encryption import Encryption, EncryptionMode
 from objstore.model.errors import BadRequestError, OperationAborted
 from objstore.s3.inputs import UpdateObjectEncryptionInput
 from objstore.s3.outputs import EmptyOutput
+from objstore.service.encryption import require_signature
 from objstore.service.ports import Call, Ids
 from objstore.service.versions import visible
+from objstore.service.writes.path import WritePath
 
 __all__ = ["ObjectEncryptionService"]
 
@@ -23,8 +25,9 @@ _ATTEMPTS: Final = 3
 class ObjectEncryptionService:
     """The handler of UpdateObjectEncryption."""
 
-    def __init__(self, catalog: Catalog, keys: KeyService, ids: Ids) -> None:
+    def __init__(self, catalog: Catalog, writes: WritePath, keys: KeyService, ids: Ids) -> None:
         self._catalog = catalog
+        self._writes = writes
         self._keys = keys
         self._ids = ids
 
@@ -48,6 +51,8 @@ class ObjectEncryptionService:
                 "Only source objects encrypted with SSE-S3 or SSE-KMS are supported."
             )
         wrapped = await self._keys.rewrap(old.key, request.key_id, old.context)
+        new = Encryption(EncryptionMode.KMS, wrapped, old.context, request.bucket_key)
+        require_signature(call.identity, new)
         command = RewrapKey(
             op_id=self._ids.op(),
             at=call.now,
@@ -56,7 +61,7 @@ class ObjectEncryptionService:
             version_id=request.version_id,
             upload_id=None,
             expected=old.key,
-            encryption=Encryption(EncryptionMode.KMS, wrapped, old.context, request.bucket_key),
+            encryption=new,
             respects_lock=True,
         )
-        await self._catalog.submit(call.bucket, request.key, command)
+        await self._writes.commit(call, command)

@@ -37,6 +37,7 @@ from objstore.service.configurations import ConfigurationService
 from objstore.service.ports import Call, Ids, Permission
 from objstore.service.registry import BucketRegistry
 from objstore.service.tagging import visible_for_tags
+from objstore.service.writes.path import WritePath
 
 __all__ = ["ObjectLockService", "with_readable_lock"]
 
@@ -50,6 +51,7 @@ class ObjectLockService:
         self,
         registry: BucketRegistry,
         catalog: Catalog,
+        writes: WritePath,
         configurations: ConfigurationService,
         ids: Ids,
         *,
@@ -58,6 +60,7 @@ class ObjectLockService:
         self._requires_checksums = requires_checksums
         self._registry = registry
         self._catalog = catalog
+        self._writes = writes
         self._configurations = configurations
         self._ids = ids
 
@@ -86,7 +89,7 @@ class ObjectLockService:
             bypass_governance=request.bypass_governance,
             actor=call.actor(),
         )
-        return await self._submit(call, version, command)
+        return await self._submit(call, command)
 
     async def put_object_legal_hold(self, call: Call, request: PutObjectLockInput) -> EmptyOutput:
         version = await self._find(call, request, "PUT")
@@ -99,7 +102,7 @@ class ObjectLockService:
             is_on=bool(request.lock.legal_hold),
             actor=call.actor(),
         )
-        return await self._submit(call, version, command)
+        return await self._submit(call, command)
 
     async def _find(
         self, call: Call, request: ObjectInput | PutObjectLockInput, method: str
@@ -111,8 +114,8 @@ class ObjectLockService:
         call.permission.to_use(state.version)
         return visible_for_tags(state, request.key, request.version_id, method=method, now=call.now)
 
-    async def _submit(self, call: Call, version: ObjectVersion, command: Command) -> EmptyOutput:
-        result = await self._catalog.submit(call.bucket, version.key, command)
+    async def _submit(self, call: Call, command: Command) -> EmptyOutput:
+        result = await self._writes.commit(call, command)
         if not isinstance(result, Written):
             raise InvariantError("a lock change returned an unexpected result")
         return EmptyOutput(result.version_id)

@@ -3,29 +3,26 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Iterable, Sequence
+from functools import partial
 from urllib.parse import quote
 
 import anyio
 import msgspec
 
 from objstore.encryption.cipher import DataKey
-from objstore.metadata.catalog import Catalog, VersionState
+from objstore.metadata.catalog import Catalog
 from objstore.metadata.state_machine.commands import (
     Deleted,
     DeleteKey,
     DeleteVersion,
-    PutVersion,
-    Written,
 )
 from objstore.model.checksum import Checksum, ChecksumAlgorithm, ChecksumType
 from objstore.model.errors import (
     InvalidPartNumber,
     InvariantError,
-    NoSuchKey,
     NoSuchVersion,
     NotModified,
     ObjstoreError,
-    PreconditionFailed,
 )
 from objstore.model.instant import Instant
 from objstore.model.names import NULL_VERSION, ObjectKey, VersionId, is_version_id
@@ -35,7 +32,6 @@ from objstore.model.objects import (
     ObjectVersion,
     Part,
     PartsBody,
-    new_version,
 )
 from objstore.s3 import conditional, ranges
 from objstore.s3.configurations.object_lock import has_object_lock
@@ -46,7 +42,6 @@ from objstore.s3.inputs import (
     DeleteObjectsInput,
     GetObjectAttributesInput,
     GetObjectInput,
-    NewObject,
     PostObjectInput,
     PutObjectInput,
     RangeSpec,
@@ -61,22 +56,23 @@ from objstore.s3.outputs import (
     PostObjectOutput,
     PutObjectOutput,
 )
-from objstore.service.attributes import resolve_attributes
 from objstore.service.encryption import (
     DataKeys,
+    require_signature,
     shown_checksum,
     shown_part,
     shown_version,
-    stored_version,
 )
 from objstore.service.ingest import Ingest
 from objstore.service.object_lock import with_readable_lock
-from objstore.service.ports import BodySource, Buffer, Call, Ids
+from objstore.service.ports import Buffer, Call, Ids
 from objstore.service.quota import judge_room
 from objstore.service.reading import ObjectReader, part_span
-from objstore.service.versions import key_text, shown_id, visible, written_id
+from objstore.service.versions import shown_id, visible, written_id
+from objstore.service.writes.objects import ObjectWriter, judge_early
+from objstore.service.writes.path import WritePath
 
-__all__ = ["ObjectService", "ObjectStream", "ObjectWriter", "judge_early"]
+__all__ = ["ObjectService", "ObjectStream"]
 
 _DELETES_AT_ONCE = 64
 _SINGLE_PART = 1
@@ -93,94 +89,32 @@ class ObjectStream(msgspec.Struct, frozen=True):
     chunks: AsyncGenerator[Buffer, None] | None = None
 
 
-class ObjectWriter:
-    """Stores a body and commits it as the current version of a key, for PUT, form upload and copy."""
-
-    def __init__(self, catalog: Catalog, ingest: Ingest, ids: Ids, keys: DataKeys) -> None:
-        self._keys = keys
-        self._catalog = catalog
-        self._ingest = ingest
-        self._ids = ids
-
-    async def write(
-        self,
-        call: Call,
-        key: ObjectKey,
-        new: NewObject,
-        source: BodySource,
-        algorithm: ChecksumAlgorithm,
-        conditions: Conditions,
-    ) -> tuple[ObjectVersion, Written]:
-        """Return the proposed version and the catalog's result. The catalog evaluates the conditions at commit."""
-        bucket, ingest = call.bucket, self._ingest
-        writer = call.identity.canonical_id
-        attributes = resolve_attributes(new, bucket, writer, ingest.default_class)
-        data_key = await self._keys.create(bucket, new.sse)
-        if data_key is not None:
-            attributes = msgspec.structs.replace(attributes, encryption=data_key.encryption)
-        source.require(algorithm)
-        data_id = self._ids.data(call.now)
-        async with ingest.taken(
-            source, data_id, storage_class=attributes.storage_class, key=data_key
-        ) as taken:
-            version = new_version(
-                key,
-                self._ids.version(),
-                call.now,
-                attributes,
-                size=taken.digests.size,
-                etag=taken.etag,
-                body=taken.body,
-                checksum=taken.digests.full_object(algorithm),
-            )
-            command = PutVersion(
-                op_id=self._ids.op(),
-                at=call.now,
-                bucket_id=bucket.bucket_id,
-                version=stored_version(version, data_key),
-                conditions=conditions,
-                quota=bucket.quota,
-                actor=call.actor(),
-            )
-            result = await self._catalog.submit(bucket, key, command)
-        if not isinstance(result, Written):
-            raise InvariantError("PutVersion returned an unexpected result")
-        return version, result
-
-
-def judge_early(state: VersionState, key: ObjectKey, conditions: Conditions) -> None:
-    """Refuse a write whose condition is false already, before its body is read (s3 rule 4.5.5).
-
-    The catalogue judges again with the commit; only that decides.
-    """
-    version = state.version
-    current = None if version is None or version.is_delete_marker else version
-    if conditions.if_none_match and current is not None:
-        raise PreconditionFailed(condition="If-None-Match")
-    if conditions.if_match is not None:
-        if current is None:
-            raise NoSuchKey(key=key_text(key))
-        if conditions.if_match not in ("*", current.etag):
-            raise PreconditionFailed(condition="If-Match")
-
-
 class ObjectService:
     """The operations whose subject is one object."""
 
     def __init__(
-        self, catalog: Catalog, ingest: Ingest, reader: ObjectReader, ids: Ids, keys: DataKeys
+        self,
+        catalog: Catalog,
+        writes: WritePath,
+        ingest: Ingest,
+        reader: ObjectReader,
+        ids: Ids,
+        keys: DataKeys,
     ) -> None:
         self._keys = keys
         self._catalog = catalog
-        self._writer = ObjectWriter(catalog, ingest, ids, keys)
+        self._writes = writes
+        self._writer = ObjectWriter(writes, ingest, ids, keys)
         self._reader = reader
         self._ids = ids
 
     async def put_object(self, call: Call, request: PutObjectInput) -> PutObjectOutput:
         """Store an object (s3 rules 4.4 to 4.8, 3.4.1)."""
+        return await self._writes.holding_quota(call, call.body.size, partial(self._put, request))
+
+    async def _put(self, request: PutObjectInput, call: Call) -> PutObjectOutput:
         if request.conditions != _ANY_WRITE:
-            state = await self._catalog.find(call.bucket, request.key, with_data=False)
-            judge_early(state, request.key, request.conditions)
+            await judge_early(self._catalog, call.bucket, request.key, request.conditions)
         if call.bucket.quota is not None:
             await judge_room(self._catalog, call.bucket, request.key, call.body.size)
         algorithm = call.body.claimed or ChecksumAlgorithm.CRC64NVME
@@ -256,6 +190,7 @@ class ObjectService:
         state = await self._catalog.find(call.bucket, request.key, request.version_id)
         call.permission.to_use(state.version)
         version = visible(state, request.key, request.version_id, method="GET", now=call.now)
+        require_signature(call.identity, version.encryption)
         is_needed = not _WITH_CHECKSUMS.isdisjoint(request.attributes)
         key = await self._keys.of_version(version, request.customer_key, is_needed=is_needed)
         parts: Sequence[Part] | None = None
@@ -293,6 +228,7 @@ class ObjectService:
         version = visible(state, request.key, request.version_id, method=method, now=call.now)
         key = None
         if version.encryption is not None or request.customer_key is not None:
+            require_signature(call.identity, version.encryption)
             is_needed = method == "GET" or request.wants_checksum
             key = await self._keys.of_version(version, request.customer_key, is_needed=is_needed)
         if version.tags and not call.permission.may_read_tags(version):
@@ -357,7 +293,7 @@ class ObjectService:
             conditions=conditions,
             actor=call.actor(),
         )
-        return _deleted(await self._catalog.submit(call.bucket, key, command))
+        return _deleted(await self._writes.commit(call, command))
 
     async def _delete_version(
         self, call: Call, key: ObjectKey, version_id: VersionId, etag: str | None, *, bypasses: bool
@@ -372,13 +308,14 @@ class ObjectService:
             bypass_governance=bypasses,
             actor=call.actor(),
         )
-        return _deleted(await self._catalog.submit(call.bucket, key, command))
+        return _deleted(await self._writes.commit(call, command))
 
     async def _delete_entry(
         self, call: Call, entry: DeleteEntry, *, bypasses: bool
     ) -> DeleteResult:
         try:
-            await call.permission.to_touch(entry.key, entry.version_id, entry.etag)
+            permission = await call.permission.to_touch(entry.key, entry.version_id, entry.etag)
+            call = msgspec.structs.replace(call, permission=permission)
             if entry.version_id is None:
                 return await self._delete_entry_key(call, entry)
             return await self._delete_entry_version(

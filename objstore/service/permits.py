@@ -1,7 +1,7 @@
 """Per-request authorization: of the request's target, and of any other resource that it touches while it is served.
 
-Rules are evaluated synchronously. If one needs the object's tags or ACL, or a request document that has not been read yet, the
-rules are evaluated again once that is available.
+Rules are evaluated synchronously. If one needs the object's tags or ACL, the encryption of a write, or a request document that
+has not been read yet, the rules are evaluated again once that is available.
 """
 
 from __future__ import annotations
@@ -12,28 +12,38 @@ from typing import Any, Final, cast
 
 from msgspec.structs import replace
 
-from objstore.model.encryption import Encryption
+from objstore.model.encryption import EncryptionMode, EncryptionRequest
 from objstore.model.errors import AccessDenied, InvariantError, NoSuchKey
-from objstore.model.names import ObjectKey, UploadId, VersionId
+from objstore.model.names import BucketId, ObjectKey, VersionId
 from objstore.model.objects import BucketRecord, ObjectVersion, Tags
 from objstore.policy.author import Author, author_of
-from objstore.s3.access import about, authorise, is_unrestricted, may_read_tags, require
+from objstore.s3.access import (
+    about,
+    authorise,
+    is_unrestricted,
+    may_read_tags,
+    require,
+    require_implied,
+)
 from objstore.s3.acl import takes_acls
 from objstore.s3.auth_context import AuthorizationContext, Fact, FactAway, action_of
-from objstore.s3.decode.address import key_of, upload_of
-from objstore.s3.encryption import method_headers
+from objstore.s3.encryption import condition_headers
+from objstore.s3.inputs import UpdateObjectEncryptionInput
 from objstore.s3.operations import OPERATIONS_BY_NAME
 from objstore.s3.rules import judge
+from objstore.service.ports import ImpliedRequest
 
-__all__ = ["FindUpload", "FindVersion", "Permits"]
+__all__ = ["FindEncryption", "FindVersion", "Permits"]
 
 _READS: Final = ("GetObject", "HeadObject")
-_CONTINUE_UPLOAD: Final = frozenset({"UploadPart", "UploadPartCopy", "CompleteMultipartUpload"})
+_CONNECTION_HEADERS: Final = ("user-agent", "referer", "x-amz-content-sha256")
+"""The headers that conditions read and that describe the HTTP request, not the object or the change."""
+_PAYER: Final = "x-amz-request-payer"
 
 FindVersion = Callable[[BucketRecord, ObjectKey, str | None], Awaitable[ObjectVersion | None]]
 """From bucket, key and version to what is there."""
-FindUpload = Callable[[BucketRecord, ObjectKey, UploadId], Awaitable[Encryption | None]]
-"""Returns the encryption of a multipart upload."""
+FindEncryption = Callable[[AuthorizationContext], Awaitable[Mapping[str, str]]]
+"""Returns the value of `AuthorizationContext.encryption` for a request."""
 
 
 class Permits:
@@ -41,8 +51,9 @@ class Permits:
 
     __slots__ = (
         "_asked",
-        "_find_upload",
+        "_find_encryption",
         "_find_version",
+        "_is_granted",
         "_on_object",
         "_read",
         "_waits_for_document",
@@ -52,11 +63,10 @@ class Permits:
         self,
         asked: AuthorizationContext,
         find_version: FindVersion,
-        find_upload: FindUpload | None = None,
+        find_encryption: FindEncryption | None = None,
     ) -> None:
-        self._find_upload = find_upload
-        if find_upload is not None and asked.operation.name in _CONTINUE_UPLOAD:
-            asked = replace(asked, upload_headers=None)
+        self._find_encryption = find_encryption
+        self._is_granted = False
         self._asked = asked
         self._find_version = find_version
         self._read = asked
@@ -67,6 +77,14 @@ class Permits:
         ) = None
         """The last question about `_read`, if its answer depended on the object's tags, ACL or owner."""
 
+    @staticmethod
+    def decided(asked: AuthorizationContext) -> Permits:
+        """Authorize a request whose context already has every fact."""
+        judge(asked)
+        permits = Permits(asked, _no_lookup)
+        permits._is_granted = True
+        return permits
+
     async def to_begin(self) -> None:
         """Judge the request before its body is read. Raises what the first rule has against it."""
         try:
@@ -76,6 +94,7 @@ class Permits:
                 await self._ask_again(judge, self._asked, refusal)
             except FactAway:
                 self._waits_for_document = True
+        self._is_granted = not self._waits_for_document
 
     async def to_go_on(self, typed: Any) -> None:
         """Judge what only the document says."""
@@ -85,8 +104,12 @@ class Permits:
         asked = self._asked = replace(
             self._asked, request_tags=tags, location=location, request_lock=lock
         )
+        if type(typed) is UpdateObjectEncryptionInput:
+            requested = EncryptionRequest(EncryptionMode.KMS, typed.key_id)
+            asked = self._asked = replace(asked, encryption=condition_headers(requested))
         if self._waits_for_document:
             await self._ask(judge, asked)
+            self._is_granted = True
         if tags:
             for further in asked.operation.further:
                 if further.is_in_document:
@@ -96,27 +119,46 @@ class Permits:
         """Authorize one lower-case action on the request's target."""
         await self._ask(partial(require, action=action), self._asked)
 
-    async def to_touch(self, key: ObjectKey, version_id: str | None, etag: str | None) -> None:
+    async def to_touch(self, key: ObjectKey, version_id: str | None, etag: str | None) -> Permits:
         """See `Permission`."""
         asked = replace(self._asked, key=key, version_id=version_id, entry_etag=etag)
-        await self._ask(authorise, asked)
+        return await self._for(asked).granted_by(authorise)
 
     async def to_run(
         self, operation: str, key: ObjectKey, version_id: str | None, headers: Mapping[str, str]
     ) -> Permits:
+        """See `Permission`. A condition header of the batch says nothing about an entry, so no policy sees it."""
+        own = {name: value for name, value in headers.items() if name not in _CONNECTION_HEADERS}
+        return await self._for(self._as(operation, key, version_id, own)).granted_by(judge)
+
+    def to_commit(self, actions: tuple[str, ...], bucket_id: BucketId, key: ObjectKey) -> None:
         """See `Permission`."""
-        request = self._asked.request
-        shared = {n: v for n, v in request.headers.items() if not n.startswith("x-amz-")}
-        asked = replace(
-            self._asked,
-            operation=OPERATIONS_BY_NAME[operation],
-            key=key,
-            version_id=version_id,
-            request=replace(request, key=key, headers={**headers, **shared}),
-        )
-        permits = Permits(asked, self._find_version)
-        await permits._ask(judge, asked)
-        return permits
+        asked, bucket = self._asked, self._asked.bucket
+        is_target = asked.key == key and bucket is not None and bucket.bucket_id == bucket_id
+        if not (self._is_granted and is_target and asked.operation.action in actions):
+            raise InvariantError("a command is not covered by the authorization of its request")
+
+    async def to_imply(self, request: ImpliedRequest) -> None:
+        """See `Permission`."""
+        await self._require_implied(request)
+
+    async def may_imply(self, request: ImpliedRequest) -> bool:
+        """See `Permission`."""
+        try:
+            await self._require_implied(request)
+        except AccessDenied:
+            return False
+        return True
+
+    async def _require_implied(self, request: ImpliedRequest) -> None:
+        implied = self._asked
+        if is_unrestricted(implied.caller, implied.bucket):
+            return
+        if request.operation:
+            implied = self._as(request.operation, implied.key, request.version_id, {})
+            implied = replace(implied, request_tags=request.tags)
+        implied = replace(implied, request_lock=request.lock)
+        await self._for(implied).granted_by(partial(require_implied, needs=request.needs))
 
     async def to_copy(
         self, bucket: BucketRecord, key: ObjectKey, version_id: VersionId | None
@@ -126,7 +168,8 @@ class Permits:
         if of_source is None:
             raise InvariantError("an operation copies that names no permission for it")
         action = action_of(of_source, has_version=version_id is not None)
-        self._read = replace(self._asked, bucket=bucket, key=key, version_id=version_id)
+        target = await self._with_encryption(self._asked)  # `may_read_tags` cannot wait for it.
+        self._read = replace(target, bucket=bucket, key=key, version_id=version_id)
         self._on_object = None
         await self._ask(partial(require, action=action), self._read)
 
@@ -159,14 +202,11 @@ class Permits:
             raise AccessDenied
         await self.to_perform("s3:putobjecttagging")
 
-    def as_writer(self, bucket: BucketRecord, key: bytes) -> Author | None:
-        """See `Permission`. The request's own `x-amz-` headers do not describe that object."""
-        request, put = self._asked.request, OPERATIONS_BY_NAME["PutObject"]
-        headers = {n: v for n, v in request.headers.items() if not n.startswith(("x-amz-", "if-"))}
-        request = replace(request, headers=headers)
-        write = replace(self._asked, operation=put, bucket=bucket, key=key, request=request)
+    async def as_writer(self, bucket: BucketRecord, key: bytes) -> Author | None:
+        """See `Permission`."""
+        write = about(replace(self._as("PutObject", key, None, {}), bucket=bucket), bucket, None)
         try:
-            require(about(write, bucket, None), "s3:putobject")
+            await self._for(write).to_perform("s3:putobject")
         except (AccessDenied, FactAway):
             return None
         return author_of(write.caller)
@@ -189,6 +229,32 @@ class Permits:
             return False
         return True
 
+    def _as(
+        self, operation: str, key: bytes | None, version_id: str | None, headers: Mapping[str, str]
+    ) -> AuthorizationContext:
+        """Return the context of another request of the same caller on the same connection."""
+        asked, sent = self._asked, self._asked.request.headers
+        shared = {name: sent[name] for name in (*_CONNECTION_HEADERS, _PAYER) if name in sent}
+        request = replace(asked.request, key=cast("ObjectKey", key), headers={**headers, **shared})
+        return replace(
+            asked,
+            operation=OPERATIONS_BY_NAME[operation],
+            key=key,
+            version_id=version_id,
+            request=request,
+            request_lock=None,
+            encryption=None,
+        )
+
+    def _for(self, asked: AuthorizationContext) -> Permits:
+        return Permits(asked, self._find_version, self._find_encryption)
+
+    async def granted_by(self, rule: Callable[[AuthorizationContext], None]) -> Permits:
+        """Authorize a request that has no document by one rule, and return these permits."""
+        await self._ask(rule, self._asked)
+        self._is_granted = True
+        return self
+
     async def _ask(
         self, rule: Callable[[AuthorizationContext], None], asked: AuthorizationContext
     ) -> None:
@@ -203,29 +269,29 @@ class Permits:
         asked: AuthorizationContext,
         refusal: AccessDenied | FactAway,
     ) -> None:
-        """Fetch the upload or the object and evaluate the rule again. Raises `refusal` if neither could change the result."""
+        """Fetch the encryption or the object and evaluate the rule again. Raises `refusal` if neither could change the result."""
         if asked.bucket is None or asked.key is None:
             raise refusal
-        if isinstance(refusal, FactAway) and refusal.fact is Fact.UPLOAD:
-            await self._ask(rule, await self._with_upload(asked))
+        if isinstance(refusal, FactAway) and refusal.fact is Fact.ENCRYPTION:
+            await self._ask(rule, await self._with_encryption(asked))
             return
         is_lister = _is_refused_read(refusal, asked) and self.may_know_what_is_missing()
         if not (is_lister or _may_change(refusal, asked.bucket)):
             raise refusal
         found = await self._find_version(asked.bucket, ObjectKey(asked.key), asked.version_id)
-        asked = await self._with_upload(asked)  # The second evaluation cannot wait for it.
+        asked = await self._with_encryption(asked)  # The second evaluation cannot wait for it.
         self._on_object = rule, asked
         self._ask_about(found, rule, asked)
 
-    async def _with_upload(self, asked: AuthorizationContext) -> AuthorizationContext:
-        """Add the encryption of the upload that the request continues, because parts carry no encryption headers."""
-        if asked.upload_headers is not None or self._find_upload is None:
+    async def _with_encryption(self, asked: AuthorizationContext) -> AuthorizationContext:
+        """Add the encryption that the request's own target will get. Only writes have one."""
+        own, find = self._asked, self._find_encryption
+        if asked.encryption is not None or own.operation.action != "s3:PutObject":
             return asked
-        if self._asked.upload_headers is None:
-            bucket, request = cast("BucketRecord", self._asked.bucket), self._asked.request
-            encryption = await self._find_upload(bucket, key_of(request), upload_of(request))
-            self._asked = replace(self._asked, upload_headers=method_headers(encryption))
-        return replace(asked, upload_headers=self._asked.upload_headers)
+        if own.encryption is None:
+            found = {} if find is None else await find(own)
+            self._asked = replace(self._asked, encryption=found)
+        return replace(asked, encryption=self._asked.encryption)
 
     def _ask_about(
         self,
@@ -242,6 +308,10 @@ class Permits:
             if not (is_told and self.may_know_what_is_missing()):
                 raise
             raise NoSuchKey(key=(asked.key or b"").decode("utf-8", "replace")) from refusal
+
+
+async def _no_lookup(*_: object) -> ObjectVersion | None:
+    raise InvariantError("the context of a decided request lacks its object")
 
 
 def _is_refused_read(refusal: AccessDenied | FactAway, asked: AuthorizationContext) -> bool:

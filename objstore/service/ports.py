@@ -23,7 +23,8 @@ from objstore.model.names import (
     VersionId,
     make_stamped_id,
 )
-from objstore.model.objects import BucketRecord, Extent, Identity, ObjectVersion
+from objstore.model.object_lock import ObjectLock
+from objstore.model.objects import BucketRecord, Extent, Identity, ObjectVersion, Tags
 from objstore.policy.author import Author
 from objstore.s3.configurations import LOGGED
 
@@ -35,6 +36,7 @@ __all__ = [
     "DataSource",
     "DataStore",
     "Ids",
+    "ImpliedRequest",
     "Permission",
 ]
 
@@ -193,18 +195,40 @@ class Ids:
         return UploadId(self.data(now).hex())
 
 
+class ImpliedRequest(msgspec.Struct, frozen=True):
+    """An ordinary request that would have one of the effects of a merge, on the same key."""
+
+    operation: str
+    """Empty for the merge's own request, as if it had asked for `lock`."""
+    version_id: VersionId | None = None
+    needs: str = ""
+    """A lower-case action that must be allowed. Otherwise it is enough that no Deny applies."""
+    tags: Tags = ()
+    lock: ObjectLock | None = None
+
+
 class Permission(Protocol):
     """Authorization checks beyond the request's target, which is authorized before the service is called.
 
     A failed check raises `AccessDenied`.
     """
 
-    async def to_touch(self, key: ObjectKey, version_id: str | None, etag: str | None) -> None:
-        """Judge the operation on one of many keys that a document names (s3 rule 7.4.7)."""
+    async def to_touch(
+        self, key: ObjectKey, version_id: str | None, etag: str | None
+    ) -> Permission:
+        """Authorize the operation on one of the keys that a document names (s3 rule 7.4.7), and return that key's checks."""
         ...
 
-    async def to_perform(self, action: str) -> None:
-        """Authorize one lower-case action on the request's target."""
+    def to_commit(self, actions: tuple[str, ...], bucket_id: BucketId, key: ObjectKey) -> None:
+        """Raise `InvariantError` unless the request was authorized for this key, as an operation with one of the actions."""
+        ...
+
+    async def to_imply(self, request: ImpliedRequest) -> None:
+        """Authorize an effect of a merge."""
+        ...
+
+    async def may_imply(self, request: ImpliedRequest) -> bool:
+        """Return whether `to_imply` would pass, without recording a denial."""
         ...
 
     async def to_run(
@@ -235,7 +259,7 @@ class Permission(Protocol):
         """Authorize reading the tags of a copy's source and writing them to its target."""
         ...
 
-    def as_writer(self, bucket: BucketRecord, key: bytes) -> Author | None:
+    async def as_writer(self, bucket: BucketRecord, key: bytes) -> Author | None:
         """Return the caller if it may put this object, which can be in another bucket than the request's."""
         ...
 
@@ -260,6 +284,10 @@ class Call(msgspec.Struct, frozen=True):
     operation: str = ""
     source_ip: str = ""
     clock: Clock | None = None
+    is_from_server: bool = False
+    """Whether the server writes on its own authority. Such a call has no `permission`."""
+    holds_quota: bool = False
+    """Whether the write is already counted against the account's quota."""
 
     def actor(self) -> Actor | None:
         """Return the author of a command that is about to be submitted, or None if the bucket does not record it."""

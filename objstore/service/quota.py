@@ -10,7 +10,7 @@ from contextlib import suppress
 import msgspec
 
 from objstore.metadata.catalog import Catalog
-from objstore.model.errors import AccessDenied, InvalidPart, QuotaExceeded
+from objstore.model.errors import AccessDenied, CorruptRecord, InvalidPart, QuotaExceeded
 from objstore.model.names import ObjectKey
 from objstore.model.objects import BucketRecord, Quota, Upload, Versioning
 from objstore.s3.inputs import BucketInput, PutBucketQuotaInput
@@ -52,7 +52,10 @@ async def judge_room(
     excess = await _excess(catalog, bucket, size)
     if excess <= 0:
         return
-    state = await catalog.find(bucket, key)
+    try:
+        state = await catalog.find(bucket, key, with_data=False)
+    except CorruptRecord:
+        return  # A damaged record can be replaced, and the commit knows its size.
     is_replaced = state.version is not None and state.versioning is not Versioning.ENABLED
     _judge(bucket, excess - (state.version.size if state.version and is_replaced else 0))
 
@@ -65,7 +68,7 @@ async def judge_room_for_part(
     if excess <= 0:
         return
     replaced = 0
-    with suppress(InvalidPart):
+    with suppress(InvalidPart, CorruptRecord):
         parts = await catalog.find_parts(bucket, upload.key, upload.upload_id, [number])
         replaced = sum(part.size for part in parts)
     _judge(bucket, excess - replaced)

@@ -21,7 +21,7 @@ from objstore.model.objects import BucketRecord, Quota, Usage
 from objstore.s3.dates import iso_date
 from objstore.s3.inputs import ListBucketsInput
 from objstore.service.buckets import BucketService
-from objstore.service.permits import FindVersion
+from objstore.service.permits import FindEncryption, FindVersion
 from objstore.service.ports import Call
 from objstore.service.registry import BucketRegistry
 
@@ -120,7 +120,9 @@ class BucketViews:
         catalog: Catalog,
         control: ControlStore,
         find_version: FindVersion,
+        find_encryption: FindEncryption,
     ) -> None:
+        self._find_encryption = find_encryption
         self._find_version = find_version
         self._buckets = buckets
         self._registry = registry
@@ -187,14 +189,19 @@ class BucketViews:
         bucket = await self._registry.find(question.bucket)
         if bucket is None:
             return False
+
+        async def may_on_key(key: bytes) -> bool:
+            return await principal.may_on_object(
+                question.action, bucket, key, self._find_version, None, self._find_encryption
+            )
+
         if question.prefix is not None:
             return await may_in_folder(
-                principal, question.action, bucket, question.prefix, self._find_version
+                principal, question.action, bucket, question.prefix, may_on_key
             )
         if not question.key:
             return principal.may(question.action, bucket)
-        key = question.key.encode()
-        return await principal.may_on_object(question.action, bucket, key, self._find_version)
+        return await may_on_key(question.key.encode())
 
 
 def _growth(samples: Sequence[Sample], bucket: BucketId, usage: Usage) -> Iterator[Growth]:

@@ -137,7 +137,12 @@ def _operations(parts: GatewayParts, gateway: Gateway) -> Iterator[Operation]:
     """Yield all operations of the admin API."""
     services, registry = gateway.services, gateway.registry
     buckets = BucketViews(
-        services.buckets, registry, parts.catalog, parts.control, services.lists.find_version
+        services.buckets,
+        registry,
+        parts.catalog,
+        parts.control,
+        services.lists.find_version,
+        services.applied_encryption.find,
     )
     search = ObjectSearch(gateway.registry, parts.catalog)
     yield Operation(

@@ -44,7 +44,7 @@ from objstore.server.gateway.query_actions import Actions, query_actions
 from objstore.server.gateway.request_log import RequestLog
 from objstore.server.gateway.services import Services
 from objstore.server.http.memory_limit import limit_uploads
-from objstore.service.account_quota import GROWING, AccountQuotas
+from objstore.service.account_quota import AccountQuotas
 from objstore.service.change_feed import ChangeFeed
 from objstore.service.gated_catalog import gated_catalog
 from objstore.service.iam.denials import DenialLog
@@ -53,10 +53,8 @@ from objstore.service.iam.sealing import Sealer
 from objstore.service.iam.sessions import Sessions
 from objstore.service.iam.share_counters import ShareCounters
 from objstore.service.identities import ROOT, Identities, UserEntry
-from objstore.service.locking_catalog import lock_events, with_object_lock
 from objstore.service.ports import DataStore, Ids
 from objstore.service.registry import BucketRegistry
-from objstore.service.restore.window import with_commit_times
 from objstore.service.spread_writes import with_spread_writes
 from objstore.service.targets import TargetRegistry
 
@@ -101,7 +99,7 @@ class Gateway(Struct, frozen=True):
     names: HostNames
     """Below which a host names a bucket."""
     catalog: Catalog
-    """`GatewayParts.catalog` behind the feature gate. All code that submits commands must use this one."""
+    """`GatewayParts.catalog` behind the feature gate. Changes of objects go through `services.writes` instead."""
     keys: KeyService
     parts: GatewayParts
     instruments: Instruments
@@ -160,8 +158,6 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
     quotas = AccountQuotas(directory.quota_of, registry, parts.catalog, parts.clock)
     catalog = with_spread_writes(catalog, parts.ids, lambda: quotas.under_way)
     keys = KeyService(parts.control, settings.kms, clock=parts.clock, region=settings.s3.region)
-    catalog = with_object_lock(catalog, parts.ids, parts.trusted_time, lock_events(parts.metrics))
-    catalog = with_commit_times(catalog, parts.clock)
     services = Services(
         settings,
         registry=registry,
@@ -175,11 +171,13 @@ def open_gateway(parts: GatewayParts) -> Iterator[Gateway]:
         metrics=parts.metrics,
         targets=TargetRegistry(parts.control, sealer),
         clock=parts.clock,
+        quotas=quotas,
+        trusted_time=parts.trusted_time,
     )
     refused = DenialLog(directory, parts.clock)
     edge = _edge(parts, registry, identities, refused)
     fetches = ShareCounters(parts.control, directory)
-    pipeline = _pipeline(parts, edge, services, quotas, fetches, hash_pool)
+    pipeline = _pipeline(parts, edge, services, fetches, hash_pool)
     with ExitStack() as stack:
         stack.callback(hash_pool.shutdown, wait=False)
         stack.callback(keys.close)
@@ -241,13 +239,11 @@ def _pipeline(
     parts: GatewayParts,
     edge: Edge,
     services: Services,
-    quotas: AccountQuotas,
     fetches: ShareCounters,
     hash_pool: ThreadPool,
 ) -> Pipeline:
-    """Return the S3 application, whose use cases keep quotas and count what links read."""
+    """Return the S3 application, with the checks that precede some handlers."""
     handlers = services.handlers()
-    handlers |= {name: quotas.keep(name, handlers[name]) for name in GROWING}
     handlers["get_object"] = fetches.counting(handlers["get_object"])
     put = "set_bucket_configuration"
     handlers[put] = services.lifecycle.completing(handlers[put])
@@ -258,7 +254,7 @@ def _pipeline(
         edge,
         handlers=handlers,
         find_version=services.lists.find_version,
-        find_upload=services.uploads.find_encryption,
+        find_encryption=services.applied_encryption.find,
         hash_pool=hash_pool,
         host_id=parts.host_id,
         public_url=parts.settings.listen.public_url,

@@ -16,12 +16,15 @@ from objstore.metadata.catalog import Catalog
 from objstore.metadata.partitioning import CLUSTER_SPREAD
 from objstore.model.errors import check
 from objstore.model.instant import Clock
+from objstore.model.trusted_time import ReadTrustedTime
 from objstore.observability.metrics import Metrics
 from objstore.s3.cors import default_configuration
 from objstore.s3.operations import OPERATIONS
 from objstore.s3.signature.outcome import RegionPolicy
 from objstore.service.access_log import AccessLogTargets
+from objstore.service.account_quota import AccountQuotas
 from objstore.service.acl import AclService
+from objstore.service.applied_encryption import AppliedEncryption
 from objstore.service.attribute_updates import AttributeUpdater
 from objstore.service.bucket_access import BucketAccessService
 from objstore.service.bucket_replication import BucketReplicationService
@@ -52,6 +55,9 @@ from objstore.service.restore.writer import RestoreWriter
 from objstore.service.tagging import TaggingService
 from objstore.service.targets import TargetRegistry
 from objstore.service.unset import UnsetService
+from objstore.service.writes.locking import LockedBuckets
+from objstore.service.writes.merge_rules import MergeRules
+from objstore.service.writes.path import WritePath
 
 __all__ = ["Services"]
 
@@ -76,6 +82,8 @@ class Services:
         metrics: Metrics,
         targets: TargetRegistry,
         clock: Clock,
+        quotas: AccountQuotas,
+        trusted_time: ReadTrustedTime,
     ) -> None:
         self.targets, self.hash_pool = targets, hash_pool
         ingest = Ingest(
@@ -89,25 +97,32 @@ class Services:
         self.notifications = NotificationService(self.configurations, targets, self.feed)
         data_keys = DataKeys(keys, self.configurations, metrics)
         sources = CopySources(registry, catalog, reader, hash_pool, data_keys)
-        self.restore_writer = partial(RestoreWriter, catalog, ingest, data_keys, hash_pool, ids)
+        self.applied_encryption = AppliedEncryption(catalog, data_keys)
+        merge_rules = MergeRules(catalog, self.configurations, trusted_time, ids)
+        locks = LockedBuckets(ids, trusted_time, metrics)
+        self.writes = writes = WritePath(catalog, quotas, locks, merge_rules, clock)
+        self.restore_writer = partial(
+            RestoreWriter, catalog, writes, ingest, data_keys, hash_pool, ids
+        )
         self._locks = ObjectLockService(
             registry,
             catalog,
+            writes,
             self.configurations,
             ids,
             requires_checksums=not settings.s3.allow_lock_without_checksum,
         )
         self.buckets = self._bucket_service(settings, registry, catalog, ids)
-        updater = AttributeUpdater(catalog, ids, FeatureGate(control))
+        updater = AttributeUpdater(writes, ids, FeatureGate(control))
         self.lists = AclService(registry, catalog, updater)
         self.lifecycle = self._lifecycle_service(settings, catalog)
-        self.uploads = MultipartService(catalog, ingest, sources, ids, data_keys)
+        self.uploads = MultipartService(catalog, writes, ingest, sources, ids, data_keys)
         self.data_keys = data_keys
         self.bucket_replication = BucketReplicationService(
             registry, catalog, self.configurations, targets
         )
-        self._merges = MergeService(catalog, ingest, ids, data_keys, hash_pool)
-        self.deliveries = deliveries = DeliveryAuthorizer(directory)
+        self._merges = MergeService(catalog, writes, ingest, ids, data_keys, hash_pool)
+        self.deliveries = deliveries = DeliveryAuthorizer(directory, data_keys)
         self.access_logs = AccessLogTargets(registry, control, self.configurations, deliveries)
         self.inventories = InventoryService(registry, control, deliveries)
         self._all: tuple[object, ...] = (
@@ -115,12 +130,12 @@ class Services:
             self._merges,
             self.buckets,
             BucketAccessService(registry, PrincipalIds(directory)),
-            ObjectService(catalog, ingest, reader, ids, data_keys),
-            CopyService(catalog, ingest, sources, ids, data_keys),
+            ObjectService(catalog, writes, ingest, reader, ids, data_keys),
+            CopyService(catalog, writes, ingest, sources, ids, data_keys),
             self.uploads,
             ListingService(catalog),
             TaggingService(catalog, updater),
-            ObjectEncryptionService(catalog, keys, ids),
+            ObjectEncryptionService(catalog, writes, keys, ids),
             self.lists,
             self.notifications,
             self._locks,

@@ -48,7 +48,8 @@ class RestoreCapacity:
         if needed > 0:
             peak = demand.net_bytes + needed
             demand.peak_bytes = peak if demand.peak_bytes is None else max(demand.peak_bytes, peak)
-            demand.gross_bytes += needed
+        demand.copies += 1
+        demand.gross_bytes += source.size
         demand.net_bytes += growth
         demand.objects += replaced is None
         scheme = self.scheme_of(source.size, is_reduced=source.storage_class == REDUCED)
@@ -105,9 +106,10 @@ def _require_within(owner: str, quota: Quota, used: tuple[int, int], demand: Dem
     limit = quota.objects_max
     if limit is not None and demand.objects and used[1] + demand.objects > limit:
         raise exceeded(f"{demand.objects:,} to the number of objects")
+    is_tight = limit is not None and used[1] + demand.copies > limit
     limit = quota.bytes_max
     if limit is None or demand.peak_bytes is None:
-        return False
+        return is_tight
     if used[0] + demand.peak_bytes > limit:
         raise exceeded(f"up to {max(demand.peak_bytes, 0):,} bytes")
-    return used[0] + demand.gross_bytes > limit
+    return is_tight or used[0] + demand.gross_bytes > limit

@@ -5,13 +5,11 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import Final, NamedTuple, cast
+from typing import Final, NamedTuple
 
 from objstore.metadata.catalog import Catalog
 from objstore.model.errors import CorruptRecord, NoSuchVersion, PreconditionFailed
 from objstore.model.objects import BucketRecord, ObjectVersion
-from objstore.service.account_quota import AccountQuotas
-from objstore.service.ports import BodySource, Call
 from objstore.service.restore.attributes import is_copy_of
 from objstore.service.restore.history import KeyHistory, Listed
 from objstore.service.restore.losses import LossCheck, key_failure
@@ -32,12 +30,6 @@ class KeyChange(NamedTuple):
     """The version to copy, or None for a deletion."""
     to: Destination | None = None
     """None if the change has been made already."""
-
-
-class _Sized(NamedTuple):
-    """All that the account quota needs of a request body."""
-
-    size: int
 
 
 def is_untouched(history: KeyHistory) -> bool:
@@ -67,7 +59,6 @@ class KeyRestorer:
     bucket: BucketRecord
     catalog: Catalog
     writer: RestoreWriter
-    quotas: AccountQuotas
     permissions: RestorePermissions
     losses: LossCheck
     master_keys: MasterKeyCheck
@@ -90,13 +81,17 @@ class KeyRestorer:
         if _identity_of(current) != _identity(history.current):
             raise PreconditionFailed
         if source is not None and target is not None:
-            self.permissions.to_restore(key, target.version_id, source, current)
-            await self.master_keys.require(self.bucket, source)
+            call = await self.permissions.to_restore(key, target.version_id, source, current)
         elif current is not None:
-            self.permissions.to_delete(current)
+            call = self.permissions.to_delete(current)
+        else:
+            return None
         require_safe = partial(self.losses.require_safe, key, source)
+        to = Destination(self.run, call, key, current, self.checkpoint, require_safe)
+        if source is not None:
+            self.writer.validate(to, source)
+            await self.master_keys.require(self.bucket, source)
         await require_safe()
-        to = Destination(self.run, self.bucket, key, current, self.checkpoint, require_safe)
         return KeyChange(source, to)
 
     async def restore(self, history: KeyHistory) -> KeyChange | None:
@@ -112,16 +107,8 @@ class KeyRestorer:
         elif run.is_dry_run:
             await self.writer.read_through(change.to, change.source)
         else:
-            await self._copy(change.to, change.source)
+            await self.writer.copy(change.to, change.source)
         return change
-
-    async def _copy(self, to: Destination, source: ObjectVersion) -> None:
-        async def write(call: Call, _: object) -> None:
-            await self.writer.copy(to._replace(bucket=call.bucket), source)
-
-        body = cast("BodySource", _Sized(source.size))
-        call = Call(self.permissions.caller.identity, self.run.started, "", self.bucket, body)
-        await self.quotas.keep("put_object", write)(call, None)
 
     async def _find(self, listed: Listed | None) -> ObjectVersion | None:
         """Return the record of a listed object, or None for a delete marker or a missing key."""

@@ -59,12 +59,14 @@ class Phase(StrEnum):
 class Demand(Struct, array_like=True):
     """What the copies of a restore add to its bucket and to the drives."""
 
+    copies: int = 0
     objects: int = 0
+    """The copies that replace no object."""
     net_bytes: int = 0
     peak_bytes: int | None = None
     """The highest growth that a quota is checked against if the copies are made in key order. None if no copy adds bytes."""
     gross_bytes: int = 0
-    """The upper bound of that growth in any order."""
+    """The size of all copies. Writes in flight count in full, whatever they replace."""
     drive_bytes: int = 0
 
 

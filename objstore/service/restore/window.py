@@ -1,36 +1,21 @@
-"""The restore window of a bucket: its configuration, the space that it takes, and the commit times that it needs."""
+"""The restore window of a bucket: its configuration and the space that it takes."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Sequence
-from typing import Any, Final, TypeVar, cast
-
-from msgspec.structs import replace
+from collections.abc import Sequence
+from typing import Any
 
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.partitioning import PARTITIONS_COUNT
-from objstore.metadata.state_machine.commands import (
-    Command,
-    CommandResult,
-    CompleteUpload,
-    DeleteKey,
-    DeleteVersion,
-    PutVersion,
-)
 from objstore.model.instant import Clock, Instant
-from objstore.model.names import ObjectKey
 from objstore.model.objects import BucketRecord
 from objstore.model.restore_window import TOTALS_KEY, RestoreWindow, parse_totals
 from objstore.s3.configurations.restore_window import RESTORE_WINDOW
-from objstore.service.catalog_wrapper import CatalogWrapper
 from objstore.service.configurations import ConfigurationService
 from objstore.service.registry import BucketRegistry
 
-__all__ = ["RestoreWindows", "has_window", "with_commit_times"]
-
-_Catalog = TypeVar("_Catalog", bound=Catalog)
-_HISTORY: Final = (PutVersion, CompleteUpload, DeleteKey, DeleteVersion)
+__all__ = ["RestoreWindows", "has_window"]
 
 
 def has_window(bucket: BucketRecord) -> bool:
@@ -100,24 +85,3 @@ class RestoreWindows:
             bucket, prefix=TOTALS_KEY, delimiter=b"", after=(b"", None), limit=PARTITIONS_COUNT
         )
         return page.rows
-
-
-def with_commit_times(catalog: _Catalog, clock: Clock) -> _Catalog:
-    """Return the catalog with a `submit` that dates the changes of a bucket with a window by their commit.
-
-    A command otherwise has the time at which its request began, and a restore would include uploads that were unfinished.
-    """
-    return cast("_Catalog", _CommitTimes(catalog, clock))
-
-
-class _CommitTimes(CatalogWrapper):
-    def __init__(self, catalog: Catalog, clock: Clock) -> None:
-        self._catalog = catalog
-        self._clock = clock
-
-    def submit(
-        self, bucket: BucketRecord, key: ObjectKey, command: Command
-    ) -> Awaitable[CommandResult]:
-        if bucket.configurations and isinstance(command, _HISTORY) and has_window(bucket):
-            command = replace(command, at=Instant(max(command.at, self._clock.now())))
-        return self._catalog.submit(bucket, key, command)

@@ -35,6 +35,7 @@ from objstore.model.objects import (
     BucketRecord,
     Conditions,
     ExtentBody,
+    Identity,
     InlineBody,
     ObjectAttributes,
     ObjectVersion,
@@ -46,9 +47,11 @@ from objstore.model.objects import (
 from objstore.service.copying import StoredSource
 from objstore.service.encryption import DataKeys, stored_checksum, stored_part
 from objstore.service.ingest import Ingest, Ingested
-from objstore.service.ports import Ids
+from objstore.service.ports import Call, Ids
 from objstore.service.reading import one_piece
 from objstore.service.restore.records import RestoreRun
+from objstore.service.writes.path import WritePath
+from objstore.service.writes.validation import validate
 
 __all__ = ["Destination", "RestoreWriter"]
 
@@ -59,13 +62,18 @@ class Destination(NamedTuple):
     """The key that a restore changes."""
 
     run: RestoreRun
-    bucket: BucketRecord
+    call: Call
+    """The authorization that the write path requires."""
     key: ObjectKey
     current: ObjectVersion | None
     checkpoint: Callable[[], Awaitable[None]]
     """Called before each part. It raises if the restore was cancelled."""
     before_commit: Callable[[], Awaitable[None]]
     """Called when the data is copied. It raises if the commit has become destructive meanwhile."""
+
+    @property
+    def bucket(self) -> BucketRecord:
+        return self.call.bucket
 
     @property
     def conditions(self) -> Conditions:
@@ -82,9 +90,10 @@ class Destination(NamedTuple):
 class RestoreWriter:
     """Submits the commands of restores."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913, PLR0917 - its dependencies
         self,
         catalog: Catalog,
+        writes: WritePath,
         ingest: Ingest,
         keys: DataKeys,
         hash_pool: Executor,
@@ -92,6 +101,7 @@ class RestoreWriter:
         clock: Clock,
     ) -> None:
         self._catalog = catalog
+        self._writes = writes
         self._ingest = ingest
         self._keys = keys
         self._hash_pool = hash_pool
@@ -106,11 +116,15 @@ class RestoreWriter:
         command = DeleteKey(
             **header, key=to.key, marker=marker, conditions=to.conditions, actor=to.actor()
         )
-        await self._catalog.submit(to.bucket, to.key, command)
+        await self._writes.commit(to.call, command)
 
     async def copy(self, to: Destination, source: ObjectVersion) -> None:
         """The copy gets the bucket's default retention instead of the source's lock, as with CopyObject."""
-        data_key = None if source.encryption else await self._keys.create(to.bucket, None)
+        data_key = (
+            None
+            if source.encryption
+            else await self._keys.create(to.bucket, None, to.call.identity)
+        )
         attributes = ObjectAttributes(
             system=source.system,
             user=source.user,
@@ -145,10 +159,13 @@ class RestoreWriter:
                 **header,
                 version=version,
                 conditions=to.conditions,
-                quota=to.bucket.quota,
                 actor=to.actor(Cause.COPY),
             )
-            await self._catalog.submit(to.bucket, to.key, command)
+            await self._writes.commit(to.call, command)
+
+    def validate(self, to: Destination, source: ObjectVersion) -> None:
+        """Raise the error with which the write path would reject the attributes of a copy."""
+        validate(PutVersion(**self._header(to.run), version=replace(source, key=to.key)))
 
     async def read_through(self, to: Destination, source: ObjectVersion) -> None:
         """Read and verify the data that `copy` would read, and write nothing."""
@@ -202,7 +219,7 @@ class RestoreWriter:
             checksum_algorithm=None if checksum is None else checksum.algorithm,
             checksum_type=None if checksum is None else checksum.type,
         )
-        await catalog.submit(bucket, key, CreateUpload(**self._header(to.run), upload=upload))
+        await self._writes.commit(to.call, CreateUpload(**self._header(to.run), upload=upload))
         data_key = None
         if source.encryption is None:  # An earlier attempt may have chosen the data key.
             upload = await catalog.find_upload(bucket, key, upload_id)
@@ -229,10 +246,9 @@ class RestoreWriter:
             conditions=to.conditions,
             checksum=stored_checksum(source.checksum, data_key),
             object_size=source.size,
-            quota=bucket.quota,
             actor=to.actor(Cause.COPY),
         )
-        await catalog.submit(bucket, key, command)
+        await self._writes.commit(to.call, command)
 
     async def _copy_part(
         self, to: Destination, part: Part, storage_class: str, data_key: DataKey | None
@@ -243,10 +259,8 @@ class RestoreWriter:
             if data_key is not None:
                 part = stored_part(replace(part, etag=taken.etag, salt=taken.salt), data_key)
             upload_id = _upload_id(to.run, to.key)
-            command = PutPart(
-                **header, key=to.key, upload_id=upload_id, part=part, quota=to.bucket.quota
-            )
-            await self._catalog.submit(to.bucket, to.key, command)
+            command = PutPart(**header, key=to.key, upload_id=upload_id, part=part)
+            await self._writes.commit(to.call, command)
         return part
 
     @asynccontextmanager
@@ -273,8 +287,10 @@ class RestoreWriter:
 
     async def _abort(self, run: RestoreRun, bucket: BucketRecord, key: ObjectKey) -> None:
         command = AbortUpload(**self._header(run), key=key, upload_id=_upload_id(run, key))
+        owner = Identity("", "", bucket.owner, bucket.owner_account)
+        call = Call(owner, command.at, bucket=bucket, is_from_server=True)
         with suppress(NoSuchUpload):
-            await self._catalog.submit(bucket, key, command)
+            await self._writes.commit(call, command)
 
     def _header(self, run: RestoreRun) -> dict[str, Any]:
         """Every change is dated after the start, so that a restore to that time undoes it."""

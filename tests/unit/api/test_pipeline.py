@@ -94,7 +94,7 @@ class Application:
             edge,
             handlers=handlers,
             find_version=None,
-            find_upload=None,
+            find_encryption=None,
             hash_pool=self.pool,
             host_id=bytes(range(24)),
             public_url="https://public.example/",

@@ -231,13 +231,17 @@ def test_fence_holds_for_partitions_that_do_not_exist_yet(run):
 
 
 async def _put(world, bucket, catalog):
-    objects = ObjectService(catalog, world.ingest, world.reader, world.ids, world.keys)
+    objects = ObjectService(
+        catalog, world.write_path(catalog), world.ingest, world.reader, world.ids, world.keys
+    )
     world.objects = objects
     await world.put(bucket, KEY, BIG)
 
 
 async def _copy(world, bucket, catalog):
-    copies = CopyService(catalog, world.ingest, world.sources, world.ids, world.keys)
+    copies = CopyService(
+        catalog, world.write_path(catalog), world.ingest, world.sources, world.ids, world.keys
+    )
     source = CopySource(bucket.name, ObjectKey(b"source"), None, ReadConditions())
     destination = CopyDestination(
         NewObject(),
@@ -251,7 +255,9 @@ async def _copy(world, bucket, catalog):
 
 
 async def _part(world, bucket, catalog):
-    service = MultipartService(catalog, world.ingest, world.sources, world.ids, world.keys)
+    service = MultipartService(
+        catalog, world.write_path(catalog), world.ingest, world.sources, world.ids, world.keys
+    )
     await upload(world, bucket, BIG, service=service)
 
 

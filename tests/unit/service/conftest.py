@@ -20,6 +20,7 @@ from objstore.model.checksum import Checksum, ChecksumType
 from objstore.model.instant import Instant
 from objstore.model.names import AccountId, BucketName, CanonicalId, DriveId, ObjectKey
 from objstore.model.objects import Conditions, Identity, Scheme, Versioning
+from objstore.model.trusted_time import TrustedTime
 from objstore.observability.metrics import Metrics
 from objstore.replication import DataStore
 from objstore.s3.checksums import BodyExpectations
@@ -33,6 +34,7 @@ from objstore.s3.inputs import (
     PutObjectInput,
 )
 from objstore.s3.signature.outcome import RegionPolicy
+from objstore.service.account_quota import AccountQuotas
 from objstore.service.attribute_updates import AttributeUpdater
 from objstore.service.buckets import BucketService
 from objstore.service.configurations import ConfigurationService
@@ -46,6 +48,9 @@ from objstore.service.ports import Call, Ids
 from objstore.service.reading import ObjectReader
 from objstore.service.registry import BucketRegistry
 from objstore.service.tagging import TaggingService
+from objstore.service.writes.locking import LockedBuckets
+from objstore.service.writes.merge_rules import MergeRules
+from objstore.service.writes.path import WritePath
 from tests.kit.fakes.memory_drive import MemoryDrive
 from tests.kit.fakes.plain_ring import PlainRing
 
@@ -159,16 +164,31 @@ class World:
         self.keys = DataKeys(KeyService(self.control), configurations, Metrics())
         self.sources = CopySources(self.registry, self.catalog, self.reader, pool, self.keys)
         self.buckets = BucketService(*self.bucket_parts(), regions=RegionPolicy(), spread=1)
-        self.objects = ObjectService(self.catalog, self.ingest, self.reader, self.ids, self.keys)
-        self.copies = CopyService(self.catalog, self.ingest, self.sources, self.ids, self.keys)
+        self.configurations = configurations
+        self.writes = self.write_path(self.catalog)
+        self.objects = ObjectService(
+            self.catalog, self.writes, self.ingest, self.reader, self.ids, self.keys
+        )
+        self.copies = CopyService(
+            self.catalog, self.writes, self.ingest, self.sources, self.ids, self.keys
+        )
         self.uploads = MultipartService(
-            self.catalog, self.ingest, self.sources, self.ids, self.keys
+            self.catalog, self.writes, self.ingest, self.sources, self.ids, self.keys
         )
         self.listings = ListingService(self.catalog)
-        self.updater = AttributeUpdater(self.catalog, self.ids, FeatureGate(self.control))
+        self.updater = AttributeUpdater(self.writes, self.ids, FeatureGate(self.control))
         self.tagging = TaggingService(self.catalog, self.updater)
         self.asked = []
         """What callers wanted beyond their target: (bucket, key, version), or (key, version)."""
+
+    def write_path(self, catalog):
+        async def trusted_time():
+            return TrustedTime(self.clock.now(), self.clock.now())
+
+        quotas = AccountQuotas(lambda _: None, self.registry, catalog, self.clock)
+        locks = LockedBuckets(self.ids, trusted_time, Metrics())
+        merges = MergeRules(catalog, self.configurations, trusted_time, self.ids)
+        return WritePath(catalog, quotas, locks, merges, self.clock)
 
     def bucket_parts(self):
         configurations = ConfigurationService(self.registry, self.control, self.ids)
@@ -179,6 +199,10 @@ class World:
 
     async def to_touch(self, key, version_id, etag):
         self.asked.append((key, version_id))
+        return self
+
+    def to_commit(self, actions, bucket_id, key):
+        """Allow every command."""
 
     def to_use(self, version):
         """Allow every version."""

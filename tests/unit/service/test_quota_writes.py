@@ -12,7 +12,7 @@ import msgspec
 import pytest
 
 from objstore.model.errors import QuotaExceeded, Unavailable
-from objstore.model.objects import BucketRecord, Quota, Usage
+from objstore.model.objects import Quota, Usage
 from objstore.service import writes_in_flight as writes_under_way
 from objstore.service.account_quota import AccountQuotas
 from objstore.service.quota_writes import WRITES, register_quota_writes
@@ -21,13 +21,6 @@ from tests.kit.fakes.peer_nodes import SetClock
 from tests.kit.fakes.router_client import router_with
 
 LIMIT = 1_000
-
-
-class _Call(msgspec.Struct):
-    """What the judge sees of a `Call`."""
-
-    bucket: BucketRecord
-    body: object
 
 
 class _Peer:
@@ -85,18 +78,17 @@ class Nodes:
     async def put(self, number, size, *, last_byte=None):
         """Write an object through a node, whose end waits for an event; tell whether it was taken."""
 
-        async def store(call, _):
+        async def store(bucket):
             await self.pause()
             if last_byte is not None:
                 await last_byte.wait()
-            held = self.held[call.bucket.bucket_id] + size
-            if call.bucket.quota is not None and held > call.bucket.quota.bytes_max:
+            held = self.held[bucket.bucket_id] + size
+            if bucket.quota is not None and held > bucket.quota.bytes_max:
                 raise QuotaExceeded
-            self.held[call.bucket.bucket_id] = held
+            self.held[bucket.bucket_id] = held
 
-        call = _Call(self.buckets[number], SimpleNamespace(size=size))
         try:
-            await self.quotas[number].keep("put_object", store)(call, None)
+            await self.quotas[number].reserve(self.buckets[number], size, store)
         except QuotaExceeded:
             return False
         return True

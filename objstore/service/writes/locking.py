@@ -1,15 +1,14 @@
-"""A `Catalog` that adds the trusted time to commands for buckets with object lock, and counts denials and bypasses."""
+"""The step of the write path for buckets with object lock: adds the trusted time, and counts denials and bypasses."""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Awaitable
-from typing import TypeVar, cast
+from collections.abc import Awaitable, Callable
+from typing import TypeAlias
 
 import structlog
 from msgspec.structs import replace
 
-from objstore.metadata.catalog import Catalog
 from objstore.metadata.state_machine.commands import (
     Command,
     CommandResult,
@@ -24,19 +23,17 @@ from objstore.model.names import ObjectKey
 from objstore.model.objects import BucketRecord
 from objstore.model.trusted_time import ReadTrustedTime
 from objstore.observability.metrics import Metrics
-from objstore.s3.configurations.object_lock import has_object_lock
-from objstore.service.catalog_wrapper import CatalogWrapper
 from objstore.service.ports import Ids
 from objstore.service.versions import key_text
 
-__all__ = ["lock_events", "with_object_lock"]
+__all__ = ["LockedBuckets"]
 
-_Catalog = TypeVar("_Catalog", bound=Catalog)
+_Submit: TypeAlias = Callable[[BucketRecord, ObjectKey, Command], Awaitable[CommandResult]]
 
 _log = structlog.get_logger("objstore.lock")
 
 
-def lock_events(metrics: Metrics) -> Counter[str]:
+def _lock_events(metrics: Metrics) -> Counter[str]:
     """Declare the counter of denials and governance bypasses."""
     return metrics.counter(
         "objstore_object_lock_events",
@@ -51,41 +48,40 @@ def lock_events(metrics: Metrics) -> Counter[str]:
     )
 
 
-def with_object_lock(
-    catalog: _Catalog, ids: Ids, trusted_time: ReadTrustedTime, events: Counter[str]
-) -> _Catalog:
-    """Return the catalog with a `submit` for buckets with object lock. `events` comes from `lock_events`."""
-    return cast("_Catalog", _LockingCatalog(catalog, ids, trusted_time, events))
+class LockedBuckets:
+    """Prepares commands for the lock checks of the catalog, and passes them to the `submit` of the write path."""
 
-
-class _LockingCatalog(CatalogWrapper):
-    def __init__(
-        self, catalog: Catalog, ids: Ids, trusted_time: ReadTrustedTime, events: Counter[str]
-    ) -> None:
-        self._catalog = catalog
+    def __init__(self, ids: Ids, trusted_time: ReadTrustedTime, metrics: Metrics) -> None:
         self._ids = ids
         self._trusted_time = trusted_time
-        self._events = events
+        self._events = _lock_events(metrics)
 
     def submit(
-        self, bucket: BucketRecord, key: ObjectKey, command: Command
+        self, submit: _Submit, bucket: BucketRecord, key: ObjectKey, command: Command
     ) -> Awaitable[CommandResult]:
-        if bucket.configurations and has_object_lock(bucket):
-            if isinstance(command, PutVersion | CompleteUpload):
-                return self._write(bucket, key, command)
-            if isinstance(command, DeleteVersion | SetRetention):
-                return self._release(bucket, key, command)
-        return self._catalog.submit(bucket, key, command)
+        if isinstance(command, PutVersion | CompleteUpload):
+            return self._write(submit, bucket, key, command)
+        if isinstance(command, DeleteVersion | SetRetention):
+            return self._release(submit, bucket, key, command)
+        return submit(bucket, key, command)
 
     async def _write(
-        self, bucket: BucketRecord, key: ObjectKey, command: PutVersion | CompleteUpload
+        self,
+        submit: _Submit,
+        bucket: BucketRecord,
+        key: ObjectKey,
+        command: PutVersion | CompleteUpload,
     ) -> CommandResult:
         now = await self._trusted_time()
         start = now.earliest if type(command) is MergeVersion else now.latest
-        return await self._catalog.submit(bucket, key, replace(command, trusted_at=start))
+        return await submit(bucket, key, replace(command, trusted_at=start))
 
     async def _release(
-        self, bucket: BucketRecord, key: ObjectKey, command: DeleteVersion | SetRetention
+        self,
+        submit: _Submit,
+        bucket: BucketRecord,
+        key: ObjectKey,
+        command: DeleteVersion | SetRetention,
     ) -> CommandResult:
         """Try without the bypass first, so that only a bypass that overrode a retention is counted and logged."""
         change = "deletion" if isinstance(command, DeleteVersion) else "retention_change"
@@ -93,12 +89,12 @@ class _LockingCatalog(CatalogWrapper):
         try:
             try:
                 plain = replace(command, bypass_governance=False)
-                return await self._catalog.submit(bucket, key, plain)
+                return await submit(bucket, key, plain)
             except ObjectLocked:
                 if not command.bypass_governance:
                     raise
             # The rejection is the stored result of the first operation ID.
-            result = await self._catalog.submit(bucket, key, replace(command, op_id=self._ids.op()))
+            result = await submit(bucket, key, replace(command, op_id=self._ids.op()))
         except ObjectLocked:
             self._events[f"denied_{change}"] += 1
             raise

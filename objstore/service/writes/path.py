@@ -1,0 +1,165 @@
+"""The write path: the only code that submits a client's change of an object or upload to the catalog.
+
+S3 requests, forms, batches, merges, the console, restores and deliveries all end in `WritePath.commit`, which takes these steps:
+
+    authorize -> validate -> reserve quota -> add the commit time and the trusted time -> submit
+
+The partition then enforces conditions, quota, object lock and default encryption in the commit's transaction.
+`tests/tidy/test_write_path.py` rejects code that submits such a command elsewhere.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from operator import attrgetter
+from typing import Any, Final, NamedTuple, TypeVar
+
+from msgspec.structs import replace
+
+from objstore.metadata.catalog import Catalog
+from objstore.metadata.state_machine.commands import (
+    AbortUpload,
+    Command,
+    CommandResult,
+    CompleteUpload,
+    CreateUpload,
+    DeleteKey,
+    DeleteVersion,
+    MergeVersion,
+    PutPart,
+    PutVersion,
+    RewrapKey,
+    SetLegalHold,
+    SetRetention,
+    SetTags,
+    UpdateAttributes,
+)
+from objstore.model.instant import Clock, Instant
+from objstore.model.names import ObjectKey
+from objstore.model.objects import BucketRecord
+from objstore.s3.configurations.object_lock import has_object_lock
+from objstore.s3.configurations.restore_window import RESTORE_WINDOW
+from objstore.service.account_quota import AccountQuotas
+from objstore.service.ports import Call
+from objstore.service.writes.locking import LockedBuckets
+from objstore.service.writes.merge_rules import MergeRules
+from objstore.service.writes.validation import validate
+
+__all__ = ["CLIENT_COMMANDS", "WritePath"]
+
+_Result = TypeVar("_Result")
+
+
+class _Kind(NamedTuple):
+    """How the write path treats one type of command."""
+
+    actions: tuple[str, ...]
+    """The caller must have been authorized for an operation with one of these actions, on the command's key."""
+    key_of: Callable[[Any], ObjectKey] = attrgetter("key")
+
+
+_PUT: Final = ("s3:PutObject",)
+_DELETE: Final = ("s3:DeleteObject",)
+_UPDATE: Final = ("s3:PutObjectTagging", "s3:DeleteObjectTagging", "s3:PutObjectAcl")
+
+CLIENT_COMMANDS: Final[dict[type[Command], _Kind]] = {
+    PutVersion: _Kind(_PUT, attrgetter("version.key")),
+    MergeVersion: _Kind(_PUT + _DELETE, attrgetter("version.key")),
+    CreateUpload: _Kind(_PUT, attrgetter("upload.key")),
+    PutPart: _Kind(_PUT),
+    CompleteUpload: _Kind(_PUT),
+    AbortUpload: _Kind(("s3:AbortMultipartUpload",)),
+    DeleteKey: _Kind(_DELETE),
+    DeleteVersion: _Kind(_DELETE),
+    SetTags: _Kind(_UPDATE),
+    UpdateAttributes: _Kind(_UPDATE),
+    SetRetention: _Kind(("s3:PutObjectRetention",)),
+    SetLegalHold: _Kind(("s3:PutObjectLegalHold",)),
+    RewrapKey: _Kind(("s3:UpdateObjectEncryption",)),
+}
+
+_GROWING: Final = (PutVersion, PutPart, CompleteUpload)
+_HISTORY: Final = (PutVersion, CompleteUpload, DeleteKey, DeleteVersion)
+
+
+class WritePath:
+    """Applies the same rules to a change, whichever entry point it came through."""
+
+    def __init__(
+        self,
+        catalog: Catalog,
+        quotas: AccountQuotas,
+        locks: LockedBuckets,
+        merges: MergeRules,
+        clock: Clock,
+    ) -> None:
+        self._catalog = catalog
+        self._quotas = quotas
+        self._locks = locks
+        self._merges = merges
+        self._clock = clock
+
+    async def commit(self, call: Call, command: Command) -> CommandResult:
+        """Check a command, complete it with the quota and the times, and return the catalog's result."""
+        actions, key_of = CLIENT_COMMANDS[type(command)]
+        key = key_of(command)
+        if not call.is_from_server:
+            call.permission.to_commit(actions, command.bucket_id, key)
+        validate(command)
+        if isinstance(command, MergeVersion):
+            command = await self._merges.admit_version(call, command)
+        elif isinstance(command, CompleteUpload) and command.provenance is not None:
+            return await self._complete_merge(call, command)
+        return await self._within_quota(call, key, command)
+
+    def holding_quota(
+        self, call: Call, size: int | None, write: Callable[[Call], Awaitable[_Result]]
+    ) -> Awaitable[_Result]:
+        """Run a write that counts against the account's quota from its first byte, and not only during its commit."""
+        if call.holds_quota or not self._quotas.applies_to(call.bucket):
+            return write(call)
+        return self._quotas.reserve(
+            call.bucket, size, lambda bucket: write(replace(call, bucket=bucket, holds_quota=True))
+        )
+
+    async def _complete_merge(self, call: Call, command: CompleteUpload) -> CommandResult:
+        await self._merges.admit_completion(call, command)
+        result = await self._within_quota(call, command.key, command)
+        if (extension := await self._merges.retention_extension(call, command)) is not None:
+            await self._submit(call.bucket, command.key, extension)
+        return result
+
+    def _within_quota(
+        self, call: Call, key: ObjectKey, command: Command
+    ) -> Awaitable[CommandResult]:
+        bucket = call.bucket
+        has_quota = bucket.quota is not None or self._quotas.applies_to(bucket)
+        if not (has_quota and isinstance(command, _GROWING)) or (size := _growth(command)) is None:
+            return self._submit(bucket, key, command)
+        return self.holding_quota(
+            call,
+            size,
+            lambda held: self._submit(bucket, key, replace(command, quota=held.bucket.quota)),
+        )
+
+    def _submit(
+        self, bucket: BucketRecord, key: ObjectKey, command: Command
+    ) -> Awaitable[CommandResult]:
+        if not bucket.configurations:
+            return self._catalog.submit(bucket, key, command)
+        if isinstance(command, _HISTORY) and bucket.has_configuration(RESTORE_WINDOW.subresource):
+            # With the time at which its request began, a restore would include an upload that was still unfinished.
+            command = replace(command, at=Instant(max(command.at, self._clock.now())))
+        if has_object_lock(bucket):
+            return self._locks.submit(self._catalog.submit, bucket, key, command)
+        return self._catalog.submit(bucket, key, command)
+
+
+def _growth(command: PutVersion | PutPart | CompleteUpload) -> int | None:
+    """Return the bytes that a command adds, or None if no quota applies to it. The parts of an upload are already counted."""
+    if isinstance(command, PutPart):
+        return command.part.size
+    if isinstance(command, CompleteUpload):
+        return 0
+    is_update = isinstance(command, MergeVersion) and command.is_update
+    return None if is_update or command.version.is_delete_marker else command.version.size
