@@ -75,12 +75,12 @@ async def create(client: AdminClient, name: str) -> None:
     "  objstore-node master-keys rotate\n  objstore-node master-keys rotate invoices",
 )
 @click.argument("name", required=False)
-async def rotate(client: AdminClient, name: str | None) -> None:
+async def rotate(client: AdminClient, name: str | None) -> int:
     if name is None:
         name = (await client.api("GET", "master-keys"))["default_key"]
     key = await client.api("POST", f"master-keys/{quote(name, safe='')}/rotate", {})
     echo(f"{key['name']} is now at version {key['version']}.")
-    echo(_STARTED)
+    return await _follow_rewrap(client)
 
 
 @admin_command(
@@ -89,9 +89,9 @@ async def rotate(client: AdminClient, name: str | None) -> None:
     "Wrap all data keys under the current master key versions.\n\nUse it after Vault has rotated a key, or to repeat a run.",
     "  objstore-node master-keys rewrap",
 )
-async def rewrap(client: AdminClient) -> None:
+async def rewrap(client: AdminClient) -> int:
     await client.api("POST", "master-keys/rewrap", {})
-    echo(_STARTED)
+    return await _follow_rewrap(client)
 
 
 @admin_command(
@@ -106,10 +106,10 @@ async def rewrap(client: AdminClient) -> None:
     "If it is lost, so are the encrypted objects. Continue?",
     help="Do not ask for confirmation.",
 )
-async def protect(client: AdminClient) -> None:
+async def protect(client: AdminClient) -> int:
     state = await client.api("POST", "master-keys/protect", {})
     echo(f"Protection: {_PROTECTIONS[state['protection']]}.")
-    echo(_STARTED)
+    return await _follow_rewrap(client)
 
 
 @admin_command(
@@ -121,12 +121,10 @@ async def protect(client: AdminClient) -> None:
 @click.option("--wait", "waits", is_flag=True, help="Wait until the rewrap job has ended.")
 @_as_json
 async def status(client: AdminClient, *, waits: bool, is_json: bool) -> int:
-    import anyio  # noqa: PLC0415 - `--help` does not need it
-
     state = await client.api("GET", "master-keys")
-    while waits and state["rewrap"]["is_running"] and not (state["vault"] or {}).get("error"):
-        await anyio.sleep(_POLL_S)
-        state = await client.api("GET", "master-keys")
+    if waits and state["rewrap"]["is_running"]:
+        client.require_server("rewrap job", "master-keys rewrap")
+        state = await _wait(client, state)
     problems = [f"Problem: {text}" for text in dict.fromkeys(_problems(state)) if text]
     if is_json:
         echo_json(json.dumps(state, indent=2))
@@ -134,6 +132,35 @@ async def status(client: AdminClient, *, waits: bool, is_json: bool) -> int:
         for line in (*_status_lines(state), *problems):
             echo(line)
     return int(bool(problems))
+
+
+async def _follow_rewrap(client: AdminClient) -> int:
+    """A server runs the job in the background. On a stopped store, this command runs it to its end."""
+    if not client.has_store_open:
+        echo(_STARTED)
+        return 0
+    state = await client.api("GET", "master-keys")
+    if not state["error"]:
+        await client.run_job("rewrap")
+        state = await _wait(client, state)
+    run = state["rewrap"]
+    if not run["is_running"] and not run["failed"]:
+        echo(f"The rewrap job has ended: {counted(run['rewrapped'], 'data key')} rewrapped.")
+        return 0
+    for text in filter(None, dict.fromkeys(_problems(state))):
+        echo(f"Problem: {text}", err=True)
+    if run["is_running"]:
+        echo("The rewrap job continues when the server starts.", err=True)
+    return 1
+
+
+async def _wait(client: AdminClient, state: Any) -> Any:
+    import anyio  # noqa: PLC0415 - `--help` does not need it
+
+    while state["rewrap"]["is_running"] and not (state["vault"] or {}).get("error"):
+        await anyio.sleep(_POLL_S)
+        state = await client.api("GET", "master-keys")
+    return state
 
 
 def _status_lines(state: Mapping[str, Any]) -> Iterator[str]:

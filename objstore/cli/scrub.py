@@ -51,7 +51,8 @@ def scrub() -> None:
 async def status(client: AdminClient, *, wait: bool, is_json: bool) -> int:
     await client.api("GET", "scrub/unrecoverable")  # This clears the entries of deleted objects.
     found = await client.api("GET", "scrub")
-    if wait:
+    if wait and found["state"] == "running":
+        client.require_server("scrub", "scrub start --wait")
         found = await _wait(client, found)
     _print(found, _status_lines(found), is_json=is_json)
     return int(bool(found["unrecoverable"] or (found["last"] or {}).get("result") == "incomplete"))
@@ -70,7 +71,10 @@ async def status(client: AdminClient, *, wait: bool, is_json: bool) -> int:
 async def start(client: AdminClient, bucket: str, *, wait: bool, is_json: bool) -> int:
     found = await client.api("POST", "scrub", {"action": "start", "bucket": bucket})
     if wait:
+        await client.run_job("scrubber")
         found = await _wait(client, found)
+    elif client.has_store_open:
+        echo("The server is stopped, so the pass starts with it. --wait runs it now.", err=True)
     _print(found, _status_lines(found), is_json=is_json)
     if not wait:
         return 0

@@ -41,7 +41,7 @@ from objstore.drives.capacity import record_capacities
 from objstore.drives.discovery import discover_directories
 from objstore.drives.failed_mount import FailedMount
 from objstore.drives.file_owners import user_name
-from objstore.drives.startup_plan import Action, Place, StartupPlan, decide
+from objstore.drives.startup_plan import Action, Place, StartupPlan, decide, without_layout_changes
 from objstore.jobs.rebuild import mark_for_rebuild
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.errors import DriveUnavailable, StorageFull
@@ -138,10 +138,12 @@ class DataDirectories:
         system: System,
         *,
         wanted: str = "",
+        keeps_layout: bool = False,
     ) -> Self:
         """Look at directories and decide how they are opened; blocks. Raises `StartupError`."""
         seen, known = discover_directories(directories)
-        return cls(decide(seen, known, wanted=wanted), clock, settings, system)
+        plan = decide(seen, known, wanted=wanted)
+        return cls(without_layout_changes(plan) if keeps_layout else plan, clock, settings, system)
 
     @property
     def away(self) -> Mapping[str, str]:

@@ -14,7 +14,7 @@ import structlog
 
 from objstore.cluster.control.store import ControlStore
 from objstore.cluster.ring_builder import METADATA_WIDTH, local_metadata_ring
-from objstore.cluster.rings import METADATA_RINGS, publish_ring
+from objstore.cluster.rings import METADATA_RINGS, publish_ring, read_rings
 from objstore.consensus import Membership, ReplicaId
 from objstore.drives.directories import DataDirectory
 from objstore.drives.replica_stores import ReplicaStores
@@ -44,12 +44,14 @@ class NodeReplicas(ReplicaStores):
         node: NodeId = _ALONE,
         unnamed: Sequence[DriveId] = (),
         clock: Clock | None = None,
+        keeps_ring: bool = False,
     ) -> None:
         """Make it; `unnamed` are drives of the node that hold replicas, and that nobody has named at this start."""
         self._control = control
         self._node = node
         self._clock = clock
         self._unnamed = unnamed
+        self._keeps_ring = keeps_ring
         self._ring: Ring | None = None
         self.coordinator = LocalCoordinator(control, {})
         self.coordinator.away = frozenset(map(ReplicaId, unnamed))
@@ -78,7 +80,8 @@ class NodeReplicas(ReplicaStores):
         if len(drives) < METADATA_WIDTH:
             drives = [*drives, *self._unnamed]
         decide = partial(local_metadata_ring, self._control, node=self._node, drives=drives)
-        rings = await publish_ring(self._control, METADATA_RINGS, decide)
+        rings = await read_rings(self._control, METADATA_RINGS) if self._keeps_ring else {}
+        rings = rings or await publish_ring(self._control, METADATA_RINGS, decide)
         self._ring = rings[max(rings)]
         self.coordinator.want(_replicas(self._ring))
         has_others = len(self._ring.members) > len(drives)

@@ -37,6 +37,7 @@ __all__ = [
     "StartupPlan",
     "decide",
     "most_named",
+    "without_layout_changes",
 ]
 
 NO_DRIVE: Final = DriveId("")
@@ -186,6 +187,24 @@ def decide(seen: Sequence[DirectoryProbe], known: Known | None, *, wanted: str =
         _require_majorities(seen, known, places)
         return opening
     return _with_home(seen, known, opening)
+
+
+def without_layout_changes(plan: StartupPlan) -> StartupPlan:
+    """Return the plan for an admin command, which never adds, formats or renews a drive. Raises `StartupError`."""
+    if new := [place.path for place in plan.places if plan.is_founding or not place.replaces]:
+        raise StartupError(
+            f"{_list(new)}: not part of the store, and only a server adds directories",
+            next_step="list only the store's directories, or start the server with all of them first",
+        )
+    cause = "a new or outdated drive, which the next start of the server rebuilds"
+    places = [
+        place
+        if place.action is Action.AWAY
+        or (place.action is Action.OPEN and place.drive == place.replaces)
+        else replace(place, action=Action.AWAY, drive=place.replaces, cause=cause)
+        for place in plan.places
+    ]
+    return replace(plan, places=tuple(places))
 
 
 def most_named(nodes: Iterable[NodeId]) -> NodeId:

@@ -76,6 +76,8 @@ class KeyService:
         self.ring = KeyRing(control, settings)
         self.region = region
         self.default_key_id = key_arn(settings.kms_default_key, region)
+        self.creation_error = ""
+        """If set, no key or version is created, because this process lacks the server's protection for it."""
         self._control = control
         self._clock = clock or SystemClock()
         self._creating = asyncio.Lock()
@@ -162,6 +164,7 @@ class KeyService:
 
         Every local key gets a new version, because the old ones may survive in backups and in free space on the drives.
         """
+        self._require_protection()
         if self.ring.has_secret_key:
             await self.ring.reseal()
         elif self.transit is None:
@@ -187,6 +190,10 @@ class KeyService:
                 if await self._control.get(NAMES + name) is None:
                     await self._publish(await self._new_key(name, may_create=True))
         return decode_key(item.value)
+
+    def _require_protection(self) -> None:
+        if self.creation_error:
+            raise MasterKeyUnavailable(self.creation_error)
 
     async def _new_key(self, name: str, *, may_create: bool) -> MasterKeyRecord:
         key = MasterKeyRecord(name, self._clock.now())
@@ -215,6 +222,7 @@ class KeyService:
         raise KmsKeyNotFound(f"Invalid keyId '{name}': there is no such master key.")
 
     async def _rotated(self, key: MasterKeyRecord) -> MasterKeyRecord:
+        self._require_protection()
         if not key.vault_check:
             return replace(key, versions=(*key.versions, await self.ring.add_version()))
         transit = self._transit_for(key.name)

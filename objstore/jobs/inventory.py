@@ -143,6 +143,8 @@ class InventoryJob(Job):
         self._wait_s = _POLL_S_MAX
         for item in await self._control.list(INVENTORIES):
             state = CODEC.decode(item.value)
+            if self.subject not in {"", f"{state.bucket}/{state.inventory.id}"}:
+                continue
             bucket = await self._sources.registry.find(state.bucket)
             if bucket is None or bucket.bucket_id != state.bucket_id:
                 await self._control.delete(item.key, expected_revision=item.revision)

@@ -71,6 +71,8 @@ class Job(ABC):
     interval_s = 5.0
     """The default wait between two runs."""
     first_delay_s = 0.0
+    subject = ""
+    """Set for a command on a stopped store: a job with several tasks works only on this one."""
 
     def __init__(self, pause: Pause | None = None) -> None:
         """Simulations pass a `pause` that advances their own clock."""

@@ -49,6 +49,12 @@ class JobRunner:
             if self._is_coordinator is not None:
                 group.create_task(self._run_while(self._is_coordinator))
 
+    async def run_only(self, name: str, subject: str = "") -> None:
+        """Run one job until cancelled, for a command on a stopped store."""
+        job = next(job for job in self.jobs if job.name == name)
+        job.subject, job.first_delay_s = subject, 0.0
+        await self._run_job(job)
+
     async def statuses(self) -> dict[str, JobStatus]:
         """Return the jobs that have a status or are failing, by their name in the admin API."""
         found = {}

@@ -122,11 +122,16 @@ async def read_rings(control: ControlStore) -> DataRings:
     return DataRings(await read_all_rings(control, DATA_RINGS), control)
 
 
-async def open_rings(control: ControlStore, slots: Collection[DriveId]) -> DataRings:
+async def open_rings(
+    control: ControlStore, slots: Collection[DriveId], *, keeps_ring: bool = False
+) -> DataRings:
     """Publish a ring for the recorded drives and `slots` if one is needed, and return all versions. Raises `PlacementError`.
 
     If the new ring is invalid, the previous one stays in use, so the node can still start. `update_ring` reports the cause.
+    With `keeps_ring`, an existing ring is never replaced.
     """
+    if keeps_ring and (rings := await read_all_rings(control, DATA_RINGS)):
+        return DataRings(rings, control)
     try:
         rings = await publish_ring(control, DATA_RINGS, partial(_next_ring, control, slots=slots))
     except InvalidRing as error:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -39,7 +39,9 @@ from objstore.server.gateway.instruments import check_instruments
 from objstore.server.http.listener import AsgiApp
 from objstore.server.initial_buckets import BucketDirectories, create_configured_buckets
 from objstore.server.jobs import node_jobs
-from objstore.server.request_path import Process, RequestPath, new_ids, open_request_path
+from objstore.server.offline import offline_backend, read_status_once
+from objstore.server.recorded_settings import missing_key_protection, record_settings
+from objstore.server.request_path import Mode, Process, RequestPath, new_ids, open_request_path
 from objstore.server.scrub import open_scrub
 from objstore.service.targets import TargetRegistry
 
@@ -69,11 +71,17 @@ class Node(Struct, frozen=True):
     jobs: tuple[Job, ...]
     replica_statistics: Callable[[], ReplicaStatistics]
     targets: TargetRegistry
+    run_job: Callable[[str, str], Coroutine[None, None, None]]
+    """Offline: runs the job with a name, on one subject, until cancelled."""
 
 
 @asynccontextmanager
 async def open_node(
-    settings: Settings, readiness: Readiness | None = None, *, clock: Clock
+    settings: Settings,
+    readiness: Readiness | None = None,
+    *,
+    clock: Clock,
+    mode: Mode = Mode.SERVER,
 ) -> AsyncIterator[Node]:
     """Keep a node open for the length of the block. Raises `StartupError`.
 
@@ -83,11 +91,8 @@ async def open_node(
     check_instruments(settings.log)
     started_at, metrics, readiness = clock.now(), Metrics(), readiness or Readiness()
     async with AsyncExitStack() as stack:
-        process = Process(stack, clock, metrics, readiness)
-        try:
-            backend = await _open_backend(process, settings)
-        except PlacementError as error:
-            raise StartupError(error.message, next_step=error.next_step) from error
+        process = Process(stack, clock, metrics, readiness, mode)
+        backend = await _open_store(process, settings)
         register_catalog_metrics(metrics, backend.catalog_writers, backend.replica_statistics)
         ids = await new_ids(in_service(backend.directories), clock)
         repairer = Repairer(backend.job_catalog, ids, clock)
@@ -101,8 +106,7 @@ async def open_node(
             trusted_time=guard.read,
         )
         repairer.serve(path.data)
-        readiness.step = "creating buckets"
-        folders = await _prepare_buckets(path, backend)
+        folders = await _prepare_store(process, path, backend)
 
         console = LazyConsole()
         endpoints, workers = await _open_endpoints(process, backend, path, repairer, console)
@@ -121,19 +125,18 @@ async def open_node(
         )
         metrics.add(*runner.gauges())
         activity = _job_activity(runner, backend)
-        await process.start(runner.run)
+        await _start_jobs(process, runner, scrub)
 
         app = path.gateway.application(backend.settings, endpoints)
         console.make = partial(
             _make_console, backend, path, app, readiness, activity, history, guard, scrub
         )
         readiness.become_ready()
-        notices = tuple(_notices(backend, folders))
         yield Node(
             app,
             readiness,
             backend.root_keys,
-            notices,
+            tuple(_notices(backend, folders)),
             metrics,
             console,
             workers,
@@ -141,7 +144,24 @@ async def open_node(
             runner.jobs,
             backend.replica_statistics,
             path.gateway.targets,
+            runner.run_only,
         )
+
+
+async def _open_store(process: Process, settings: Settings) -> Backend:
+    try:
+        backend = await _open_backend(process, settings)
+    except PlacementError as error:
+        raise StartupError(error.message, next_step=error.next_step) from error
+    return backend if process.mode is Mode.SERVER else await offline_backend(backend, process.mode)
+
+
+async def _start_jobs(process: Process, runner: JobRunner, scrub: Scrub) -> None:
+    if process.mode is Mode.SERVER:
+        await process.start(runner.run)
+    else:
+        await read_status_once(runner.jobs)
+        await scrub.refresh()
 
 
 async def _open_backend(process: Process, settings: Settings) -> Backend:
@@ -191,9 +211,17 @@ def _key_monitor(process: Process, path: RequestPath) -> KeyMonitor:
     return monitor
 
 
-async def _prepare_buckets(path: RequestPath, backend: Backend) -> BucketDirectories | None:
-    """Create the initial buckets. Return the job that watches for bucket directories, if that is enabled."""
+async def _prepare_store(
+    process: Process, path: RequestPath, backend: Backend
+) -> BucketDirectories | None:
+    """Apply a server's settings to the store. Return the job that watches for bucket directories, if that is enabled."""
+    if process.mode is not Mode.SERVER:
+        keys = path.gateway.keys
+        keys.creation_error = await missing_key_protection(backend.control, keys.settings)
+        return None
+    process.readiness.step = "creating buckets"
     if backend.peers is None:
+        await record_settings(backend.control, backend.settings)
         # No deletion is in progress yet. In a cluster, `BucketRecovery` waits to be sure.
         await path.gateway.registry.recover(path.parts.clock.now())
     await create_configured_buckets(path)

@@ -7,6 +7,7 @@ import os
 from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
+from enum import Enum, auto
 from pathlib import Path
 from typing import NamedTuple
 
@@ -28,7 +29,17 @@ from objstore.server.reports import attach_access_log
 from objstore.service.ports import Ids
 from objstore.tasks import Loop, background
 
-__all__ = ["Process", "RequestPath", "Stores", "new_ids", "open_request_path"]
+__all__ = ["Mode", "Process", "RequestPath", "Stores", "new_ids", "open_request_path"]
+
+
+class Mode(Enum):
+    """The purpose for which a process opens a store."""
+
+    SERVER = auto()
+    OFFLINE_WRITE = auto()
+    """An admin command that changes a stopped store."""
+    OFFLINE_READ = auto()
+    """A reading command or dry run on a stopped store."""
 
 
 class Process(NamedTuple):
@@ -39,6 +50,7 @@ class Process(NamedTuple):
     clock: Clock
     metrics: Metrics
     readiness: Readiness
+    mode: Mode = Mode.SERVER
 
     async def start(self, *loops: Loop) -> None:
         """Run loops until the stack closes. A loop that fails stops the process."""
@@ -112,5 +124,6 @@ async def open_request_path(
         process.metrics.sample_loop_lag, gateway.directory.follow, stores.rings.follow
     )
     await gateway.directory.loaded()
-    await process.stack.enter_async_context(attach_access_log(gateway).delivering())
+    if process.mode is Mode.SERVER:
+        await process.stack.enter_async_context(attach_access_log(gateway).delivering())
     return RequestPath(data, parts, gateway)

@@ -1,6 +1,7 @@
 """The client of the admin commands: sends requests as root to the running server, or else opens the store briefly itself.
 
-Both paths deliver the same signed request to the same application, so a command behaves the same either way.
+Both paths deliver the same signed request to the same application, so a command behaves the same either way. On a stopped
+store no background job runs, except one that the command starts with `AdminClient.run_job`.
 """
 
 from __future__ import annotations
@@ -12,8 +13,9 @@ import os
 import re
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote, urlencode, urlsplit
@@ -26,14 +28,17 @@ from objstore.config.root_keys import RootKeys, stored_root_keys
 from objstore.config.settings import ClusterSettings, Settings
 from objstore.config.sources import load_settings
 from objstore.config.text import printable
+from objstore.model.errors import DriveUnavailable
 from objstore.model.instant import Instant
 from objstore.model.startup import StartupError
 from objstore.observability.logs import configure_logs
 from objstore.s3.signature.canonical import canonical_query, canonical_request, encode_component
 from objstore.s3.signature.client import ClientSigner
 from objstore.server.node import open_node
-from objstore.storage.layout import IDENTITY_NAME
+from objstore.server.request_path import Mode
+from objstore.storage.layout import IDENTITY_NAME, read_identity
 from objstore.storage.posix_drive import is_served
+from objstore.tasks import background
 
 __all__ = ["AdminClient", "RequestError", "administration", "signed_headers"]
 
@@ -74,7 +79,7 @@ class RequestError(Exception):
 
 @asynccontextmanager
 async def administration(
-    dirs: Sequence[Path], *, url: str | None, config: Path | None
+    dirs: Sequence[Path], *, url: str | None, config: Path | None, is_reading: bool = False
 ) -> AsyncIterator[AdminClient]:
     """Yield a client for the store. Raises `StartupError` if the store does not exist or cannot be reached."""
     flags = {"dirs": tuple(dirs)} if dirs else {}
@@ -89,16 +94,31 @@ async def administration(
         if url is not None or (isinstance(error, RequestError) and error.code != _UNKNOWN_KEY):
             raise _connection_error(served_at, error) from error
     else:
-        yield client
-        return
+        if url is not None or not await _is_other_store(client, dirs):
+            yield client
+            return
     _require_store(settings)
     _require_free(settings, served_at)
     configure_logs(replace(settings.log, log_level="error"))
     alone = replace(settings, workers=1, cluster=ClusterSettings())
-    async with open_node(alone, clock=SystemClock()) as node:
-        client = AdminClient(keys, _in_process(node.app))
-        client.has_store_open = True
-        yield client
+    mode = Mode.OFFLINE_READ if is_reading else Mode.OFFLINE_WRITE
+    async with open_node(alone, clock=SystemClock(), mode=mode) as node, AsyncExitStack() as jobs:
+
+        async def start_job(name: str, subject: str) -> None:
+            await jobs.enter_async_context(background(partial(node.run_job, name, subject)))
+
+        yield AdminClient(keys, _in_process(node.app), start_job=start_job)
+
+
+async def _is_other_store(client: AdminClient, dirs: Sequence[Path]) -> bool:
+    """Return whether --data names a stopped store other than the server's, such as a restored copy with the same root keys."""
+    try:
+        stores = {found.cluster_id for found in map(read_identity, dirs) if found is not None}
+        if not stores or any(map(_is_served, dirs)):
+            return False
+        return (await client.api("GET", "cluster"))["cluster_id"] not in stores
+    except (DriveUnavailable, RequestError):
+        return False
 
 
 def _connection_error(url: str, error: Exception) -> StartupError:
@@ -142,10 +162,17 @@ def _require_store(settings: Settings) -> None:
         )
 
 
+def _is_served(directory: Path) -> bool:
+    try:
+        return is_served(directory)
+    except OSError:  # It holds no usable drive, which the startup plan reports.
+        return False
+
+
 def _require_free(settings: Settings, url: str) -> None:
     """Fail if a server that listens on another address is using the directories."""
     for directory in settings.storage.dirs:
-        if is_served(directory):
+        if _is_served(directory):
             raise StartupError(
                 f"a server is using {directory}, but does not respond at {url}",
                 next_step="pass its endpoint, for example --url http://127.0.0.1:9090",
@@ -155,13 +182,34 @@ def _require_free(settings: Settings, url: str) -> None:
 class AdminClient:
     """Sends requests to a store as root. An error response raises `RequestError`."""
 
-    def __init__(self, keys: RootKeys, send: _Send, *, host: str = _HOST) -> None:
+    def __init__(
+        self,
+        keys: RootKeys,
+        send: _Send,
+        *,
+        host: str = _HOST,
+        start_job: Callable[[str, str], Awaitable[None]] | None = None,
+    ) -> None:
         """Share links are created for `host`, the host that admin API requests name."""
         self._keys = keys
         self._send = send
         self._host = host
-        self.has_store_open = False
+        self._start_job = start_job
+        self.has_store_open = start_job is not None
         """Whether this process opened the store itself, because no server runs."""
+
+    async def run_job(self, name: str, subject: str = "") -> None:
+        """Make sure that a job runs until the command ends. On a stopped store, it works only on `subject`, if one is given."""
+        if self._start_job is not None:
+            await self._start_job(name, subject)
+
+    def require_server(self, job: str, command: str) -> None:
+        """Raise on a stopped store, where a reading command would wait forever for a job."""
+        if self.has_store_open:
+            raise RequestError(
+                "ServerStopped",
+                f"The {job} does not advance while the server is stopped. Start the server, or run `objstore-node {command}`.",
+            )
 
     async def __call__(self, service: str, action: str, **parameters: str) -> ET.Element:
         """Call an IAM or STS action and return the response document."""

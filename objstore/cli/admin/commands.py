@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec
 import click
 
 from objstore.cli.admin.access_keys import chosen_key, create_key, key_options, print_key
+from objstore.cli.admin.offline import is_reading
 from objstore.cli.admin.quota import update_quota
 from objstore.cli.aliases import hidden_alias
 from objstore.cli.errors import print_startup_error
@@ -42,7 +43,8 @@ def admin_command(
         def run(
             *, data: tuple[Path, ...], url: str | None, config: Path | None, **given: Any
         ) -> int:
-            return _run(lambda client: function(client, **given), data, url, config)  # type: ignore[call-arg]  # click knows them
+            reads = is_reading(f"{group.name} {name}" if group.name else name, given)
+            return _run(lambda client: function(client, **given), data, url, config, reads=reads)  # type: ignore[call-arg]  # click knows them
 
         text = f"{summary}{_SHARED}\n\b\nExamples:\n{examples}"
         decorated = click.option(
@@ -72,13 +74,15 @@ def _run(
     data: tuple[Path, ...],
     url: str | None,
     config: Path | None,
+    *,
+    reads: bool,
 ) -> int:
     import anyio  # noqa: PLC0415 - see the module docstring
 
     from objstore.cli.admin.client import RequestError, administration  # noqa: PLC0415
 
     async def main() -> int:
-        async with administration(data, url=url, config=config) as client:
+        async with administration(data, url=url, config=config, is_reading=reads) as client:
             try:
                 return await work(client) or 0
             except RequestError as error:

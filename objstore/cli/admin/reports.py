@@ -68,6 +68,10 @@ async def run(client: AdminClient, /, *, bucket: str, name: str, wait: bool, is_
     import anyio  # noqa: PLC0415 - `--help` does not need it
 
     inventory = await client.api("POST", "inventories/run", {"bucket": bucket, "id": name})
+    if wait:
+        await client.run_job("inventory", f"{bucket}/{name}")
+    elif client.has_store_open:
+        echo("The server is stopped, so the report starts with it. --wait runs it now.", err=True)
     while wait and inventory["state"] == "running":
         await anyio.sleep(_POLL_S)
         deleted = inventory | {"state": "disabled", "error": "The configuration was deleted."}

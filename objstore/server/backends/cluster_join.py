@@ -56,7 +56,7 @@ async def join_cluster_node(
 
     `on_listening` is called as soon as the peer listener runs, before any wait for other nodes.
     """
-    stack, clock, metrics, readiness = process
+    stack, clock, metrics, readiness, _ = process
     cluster, paths = settings.cluster, settings.storage.dirs
     async with standalone_store(settings, clock, TimedSystem(metrics.flush_seconds)) as standalone:
         marked = await asyncio.to_thread(owner_of, paths)

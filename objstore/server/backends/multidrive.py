@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
+from typing import Final
 
 from objstore.cluster.control.proxy_store import register_control_reads
 from objstore.cluster.control.remote_store import STATE_WORD
@@ -29,10 +32,12 @@ from objstore.rpc.router import Router
 from objstore.rpc.shared_page import SharedPage
 from objstore.server.backends.interface import Backend, with_inline_limit
 from objstore.server.backends.standalone import add_health_checks, load_root_keys, startup_notices
-from objstore.server.request_path import Process
+from objstore.server.request_path import Mode, Process
 from objstore.server.workers.drive_updates import register_drive_failures
 
 __all__ = ["open_multidrive"]
+
+_ELECTIONS_S: Final = 5.0
 
 
 @dataclass(kw_only=True)
@@ -71,10 +76,19 @@ class MultidriveBackend(Backend):
         )
 
 
+async def _wait_for_leaders(host: LocalCoordinator) -> None:
+    """Wait for the elections, so that `status` does not report them as an outage."""
+    with suppress(TimeoutError):
+        async with asyncio.timeout(_ELECTIONS_S):
+            while (found := host.statistics()).writable < found.partitions:  # noqa: ASYNC110 - no event
+                await asyncio.sleep(0.02)
+
+
 async def open_multidrive(
     process: Process, settings: Settings, directories: DataDirectories
 ) -> Backend:
     """Open the control store on the formatted drives, format new or wiped drives, then open the catalog."""
+    is_offline = process.mode is not Mode.SERVER
     control = await open_control(process.stack, directories)
 
     async def adopt(site: DataDirectory, instead_of: DriveId) -> None:
@@ -83,19 +97,26 @@ async def open_multidrive(
 
     fresh = await directories.settle(control, adopt)
     replicas = NodeReplicas(
-        control, node=directories.node_id, unnamed=tuple(directories.unnamed), clock=process.clock
+        control,
+        node=directories.node_id,
+        unnamed=tuple(directories.unnamed),
+        clock=process.clock,
+        keeps_ring=is_offline,
     )
     process.stack.push_async_callback(replicas.close)
     await replicas.open(directories.sites, fresh=fresh)
     await process.start(replicas.coordinator.run)
-    rings = await open_rings(control, directories.drives)
+    rings = await open_rings(control, directories.drives, keeps_ring=is_offline)
     directories.end_founding()
     root_keys = await load_root_keys(settings, control, directories)
 
     def on_return(site: DataDirectory) -> None:
         copy_root_keys(root_keys, [site.directory])
 
-    await process.start(DriveMonitor(directories, control, replicas, on_return=on_return).run)
+    if is_offline:
+        await _wait_for_leaders(replicas.coordinator)
+    else:
+        await process.start(DriveMonitor(directories, control, replicas, on_return=on_return).run)
     backend = MultidriveBackend(
         settings=with_inline_limit(settings, INLINE_BYTES_REPLICATED),
         control=control,

@@ -28,7 +28,7 @@ from objstore.replication.data_rings import open_rings
 from objstore.rpc.router import Router
 from objstore.server.backends.interface import Backend, with_inline_limit
 from objstore.server.backends.standalone import add_health_checks, load_root_keys, startup_notices
-from objstore.server.request_path import Process
+from objstore.server.request_path import Mode, Process
 from objstore.server.workers.count import DEDICATED_MAIN_FROM
 from objstore.sqlite.ballast import KEPT_BYTES
 
@@ -86,7 +86,9 @@ async def open_single(
             reserve_bytes=directories.reserve_bytes,
         )
     catalog = SqlCatalog([await process.stack.enter_async_context(store)])
-    rings = await open_rings(control, directories.drives)
+    rings = await open_rings(
+        control, directories.drives, keeps_ring=process.mode is not Mode.SERVER
+    )
     directories.end_founding()
     root_keys = await load_root_keys(settings, control, directories)
     notices = await startup_notices(control, rings, directories)

@@ -24,7 +24,7 @@ from objstore.observability.health import Readiness
 from objstore.replication import durability
 from objstore.replication.data_rings import DataRings
 from objstore.server.backends.interface import Backend, in_service
-from objstore.server.request_path import Process
+from objstore.server.request_path import Mode, Process
 from objstore.storage.timed_system import TimedSystem
 
 __all__ = ["add_health_checks", "load_root_keys", "open_directories", "startup_notices"]
@@ -45,6 +45,7 @@ async def open_directories(
         drive_settings(settings),
         TimedSystem(process.metrics.flush_seconds),
         wanted=storage.store_id,
+        keeps_layout=process.mode is not Mode.SERVER,
     )
     process.stack.callback(directories.close)
     process.stack.callback(directories.record_clean_shutdown)

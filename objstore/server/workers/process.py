@@ -125,7 +125,7 @@ async def _exit_with(main_process: FramedConnection) -> None:
 async def _open(
     process: Process, assignment: Assignment, context: WorkerContext, router: Router
 ) -> _Worker:
-    _, clock, metrics, readiness = process
+    _, clock, metrics, readiness, _ = process
     if assignment.place is None:
         stores = await open_worker_stores(process, assignment, context)
     else:
