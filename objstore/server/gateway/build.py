@@ -99,7 +99,7 @@ class Gateway(Struct, frozen=True):
     names: HostNames
     """Below which a host names a bucket."""
     catalog: Catalog
-    """`GatewayParts.catalog` behind the feature gate. Changes of objects go through `services.writes` instead."""
+    """`GatewayParts.catalog` behind the feature gate. Only `WritePath` may submit a client's change of an object to it."""
     keys: KeyService
     parts: GatewayParts
     instruments: Instruments

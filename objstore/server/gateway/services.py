@@ -86,24 +86,14 @@ class Services:
         trusted_time: ReadTrustedTime,
     ) -> None:
         self.targets, self.hash_pool = targets, hash_pool
-        ingest = Ingest(
-            data,
-            inline_bytes_max=settings.storage.inline_bytes_max,
-            default_class=settings.s3.default_storage_class,
-        )
-        reader = ObjectReader(catalog, data)
         self.configurations = ConfigurationService(registry, control, ids)
         self.feed = ChangeFeed(catalog, registry, self.configurations, clock)
         self.notifications = NotificationService(self.configurations, targets, self.feed)
-        data_keys = DataKeys(keys, self.configurations, metrics)
-        sources = CopySources(registry, catalog, reader, hash_pool, data_keys)
+        self.data_keys = data_keys = DataKeys(keys, self.configurations, metrics)
         self.applied_encryption = AppliedEncryption(catalog, data_keys)
         merge_rules = MergeRules(catalog, self.configurations, trusted_time, ids)
         locks = LockedBuckets(ids, trusted_time, metrics)
-        self.writes = writes = WritePath(catalog, quotas, locks, merge_rules, clock)
-        self.restore_writer = partial(
-            RestoreWriter, catalog, writes, ingest, data_keys, hash_pool, ids
-        )
+        writes = WritePath(catalog, quotas, locks, merge_rules, clock)
         self._locks = ObjectLockService(
             registry,
             catalog,
@@ -116,23 +106,17 @@ class Services:
         updater = AttributeUpdater(writes, ids, FeatureGate(control))
         self.lists = AclService(registry, catalog, updater)
         self.lifecycle = self._lifecycle_service(settings, catalog)
-        self.uploads = MultipartService(catalog, writes, ingest, sources, ids, data_keys)
-        self.data_keys = data_keys
         self.bucket_replication = BucketReplicationService(
             registry, catalog, self.configurations, targets
         )
-        self._merges = MergeService(catalog, writes, ingest, ids, data_keys, hash_pool)
         self.deliveries = deliveries = DeliveryAuthorizer(directory, data_keys)
         self.access_logs = AccessLogTargets(registry, control, self.configurations, deliveries)
         self.inventories = InventoryService(registry, control, deliveries)
         self._all: tuple[object, ...] = (
+            *self._data_services(settings, registry, catalog, writes, data, ids),
             self.inventories,
-            self._merges,
             self.buckets,
             BucketAccessService(registry, PrincipalIds(directory)),
-            ObjectService(catalog, writes, ingest, reader, ids, data_keys),
-            CopyService(catalog, writes, ingest, sources, ids, data_keys),
-            self.uploads,
             ListingService(catalog),
             TaggingService(catalog, updater),
             ObjectEncryptionService(catalog, writes, keys, ids),
@@ -143,6 +127,33 @@ class Services:
             CorsService(registry, default_configuration(settings.s3.default_cors_origins)),
             QuotaService(registry, catalog),
             UnsetService(catalog),
+        )
+
+    def _data_services(
+        self,
+        settings: Settings,
+        registry: BucketRegistry,
+        catalog: Catalog,
+        writes: WritePath,
+        data: DataStore,
+        ids: Ids,
+    ) -> tuple[object, ...]:
+        """Return the services that read or store object data."""
+        keys, hash_pool = self.data_keys, self.hash_pool
+        ingest = Ingest(
+            data,
+            inline_bytes_max=settings.storage.inline_bytes_max,
+            default_class=settings.s3.default_storage_class,
+        )
+        reader = ObjectReader(catalog, data)
+        sources = CopySources(registry, catalog, reader, hash_pool, keys)
+        self.restore_writer = partial(RestoreWriter, catalog, writes, ingest, keys, hash_pool, ids)
+        self._merges = MergeService(catalog, writes, ingest, ids, keys, hash_pool)
+        return (
+            self._merges,
+            ObjectService(catalog, writes, ingest, reader, ids, keys),
+            CopyService(catalog, writes, ingest, sources, ids, keys),
+            MultipartService(catalog, writes, ingest, sources, ids, keys),
         )
 
     def _bucket_service(

@@ -66,6 +66,8 @@ class RestorePermissions:
         headers = {"x-amz-storage-class": source.storage_class}
         if source.system.website_redirect_location:
             headers["x-amz-website-redirect-location"] = source.system.website_redirect_location
+        if current is None:
+            headers["if-none-match"] = "*"  # The commit has this condition.
         if source.tags:
             headers["x-amz-tagging"] = urlencode(source.tags)
         if source.acl and takes_acls(bucket):

@@ -414,7 +414,7 @@ def test_unexpected_answer_to_a_complete_is_a_bug(run):
             async def submit(self, *_):
                 return None
 
-        world.uploads._completer._catalog = Odd()
+        world.writes._catalog = Odd()
         with pytest.raises(InvariantError):
             await upload.complete([CompletedPart(1, "x")])
 

@@ -440,7 +440,7 @@ def test_faults_of_ours_keep_their_text_to_themselves(run):
     async def story(world):
         bucket = await world.bucket()
         fault = InvariantError("row 7 of /secret/place is odd")
-        world.objects._catalog = Answering(world.catalog, fault)
+        world.writes._catalog = Answering(world.catalog, fault)
         (result,) = (await _delete_all(world, bucket, DeleteEntry(b"k"))).results
         assert result.error[0] == "InternalError"
         assert "secret" not in result.error[1]
@@ -454,7 +454,7 @@ def test_unexpected_answer_of_the_catalogue_is_a_bug(run):
     async def story(world):
         bucket = await world.bucket()
         await world.put(bucket, b"k", b"v")
-        world.objects._catalog = world.objects._writer._catalog = Answering(world.catalog, None)
+        world.writes._catalog = Answering(world.catalog, None)
         with pytest.raises(InvariantError):
             await world.put(bucket, b"k", b"v")
         with pytest.raises(InvariantError):

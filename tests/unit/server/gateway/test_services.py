@@ -25,7 +25,14 @@ def services():
         "keys",
         "targets",
     )
-    return Services(Settings(), metrics=Metrics(), clock=None, **dict.fromkeys(parts))
+    return Services(
+        Settings(),
+        metrics=Metrics(),
+        clock=None,
+        quotas=None,
+        trusted_time=None,
+        **dict.fromkeys(parts),
+    )
 
 
 def test_every_handler_of_the_table_is_a_method_of_a_service():
