@@ -125,6 +125,7 @@ _ELSEWHERE = {
     "master-keys": "objstore.cli.master_keys",
     "pitr": "objstore.cli.admin.pitr",
     "reports": "objstore.cli.admin.reports",
+    "resume": "objstore.cli.resume",
     "scrub": "objstore.cli.scrub",
     "server": "objstore.cli.server",
     "watch": "objstore.cli.watch",

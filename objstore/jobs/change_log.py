@@ -14,10 +14,12 @@ from typing import Final, NamedTuple
 
 from objstore.jobs.change_consumer import ChangeConsumer, ConsumerTask, TaskContext
 from objstore.jobs.job import Job, JobState, JobStatus, Scope
+from objstore.jobs.pauses import Pauses
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.commit_signals import Submitted, listeners_of
 from objstore.metadata.state_machine.changes import TRIMMED_ROWS_MAX
 from objstore.metadata.state_machine.commands import AdvanceLog, ApplySettings
+from objstore.model.bucket_replication import CONSUMER_KIND
 from objstore.model.changes import LogPage
 from objstore.model.errors import DriveUnavailable, NoSuchBucket, ObjstoreError
 from objstore.model.instant import MS_PER_SECOND, Clock, Instant
@@ -35,6 +37,8 @@ _ACTIVE_POLL_S: Final = 3.0
 _SAVE_S: Final = 1.0
 _REFRESH_GAP_S: Final = 0.02
 _MIRROR_WAITS_S: Final = (0.01, 0.02, 0.05, 0.1, 0.3, 1.0)
+_PAUSE_KINDS: Final = {"notify": "notifications", CONSUMER_KIND: "replication"}
+"""By consumer kind."""
 
 _Place = tuple[BucketId, PartitionId]
 
@@ -52,6 +56,7 @@ class ChangeLogParts(NamedTuple):
     age_s: int
     bytes_max: int
     """For one bucket. Its partitions get equal shares."""
+    pauses: Pauses
 
 
 @dataclass
@@ -186,6 +191,7 @@ class ChangeLogJob(Job):
 
     async def _poll(self, group: asyncio.TaskGroup) -> None:
         try:
+            await self._parts.pauses.current()
             pages = await self._parts.catalog.change_logs()
         except ObjstoreError as error:
             self._error = str(error)
@@ -225,7 +231,8 @@ class ChangeLogJob(Job):
             elif task.cursor.position < log.page.end:
                 task.wake.set()
         for name in cursors.keys() - log.consumers.keys():
-            if consumer := self._consumers.get(name.partition(":")[0]):
+            consumer = self._consumers.get(name.partition(":")[0])
+            if consumer and _PAUSE_KINDS.get(consumer.kind) not in self._parts.pauses.paused:
                 task = ConsumerTask(consumer, name, log.page, self._context)
                 log.consumers[name] = (task, group.create_task(task.run()))
 
@@ -247,7 +254,7 @@ class ChangeLogJob(Job):
                     bucket_id=page.bucket_id,
                     cursors=moved,
                     now=now,
-                    age_s=parts.age_s,
+                    age_s=self._age_s(now),
                     bytes_max=bytes_max,
                 )
                 await parts.catalog.submit_to(page.partition, command)
@@ -260,6 +267,12 @@ class ChangeLogJob(Job):
         except (ObjstoreError, TimeoutError) as error:
             self._error = f"the change log cannot be updated: {error}"
 
+    def _age_s(self, now: Instant) -> int:
+        """Return the age limit. It is lifted during a pause, and afterwards for as long as a new change could wait."""
+        age_s = self._parts.age_s
+        is_held = self._parts.pauses.holds_changes(Instant(now - age_s * MS_PER_SECOND))
+        return max(age_s, now // MS_PER_SECOND) if is_held else age_s
+
     def _is_trim_due(self, page: LogPage, now: Instant, bytes_max: int) -> bool:
         state = page.state
         if not page.size_bytes:
@@ -267,7 +280,7 @@ class ChangeLogJob(Job):
         age_s = (now - page.oldest) / MS_PER_SECOND
         is_handled = all(cursor.position > state.trimmed for cursor in state.cursors.values())
         is_in_feed = state.feed is not None and age_s <= state.feed.retention_s
-        is_unneeded = not is_in_feed and (is_handled or age_s > self._parts.age_s)
+        is_unneeded = not is_in_feed and (is_handled or age_s > self._age_s(now))
         return is_unneeded or page.size_bytes > bytes_max
 
     async def _bucket(self, bucket_id: BucketId, revision: int) -> BucketRecord:

@@ -71,6 +71,8 @@ class Job(ABC):
     interval_s = 5.0
     """The default wait between two runs."""
     first_delay_s = 0.0
+    is_suspended: Callable[[], Awaitable[bool]] | None = None
+    """If set, the runner does not call `work` while it returns True."""
     subject = ""
     """Set for a command on a stopped store: a job with several tasks works only on this one."""
 

@@ -20,6 +20,7 @@ __all__ = ["JobRunner"]
 
 _BACKOFF_S_MAX: Final = 60.0
 _ROLE_POLL_S: Final = 0.5
+_RESUME_POLL_S: Final = 1.0
 
 _log = structlog.get_logger("objstore.worker")
 
@@ -101,6 +102,8 @@ class JobRunner:
             backoff_s = 1.0
             while True:
                 try:
+                    while job.is_suspended and await job.is_suspended():  # noqa: ASYNC110 - any node can resume it
+                        await asyncio.sleep(_RESUME_POLL_S)
                     state = await job.work()
                     backoff_s = 1.0
                     self._errors.pop(job.name, None)

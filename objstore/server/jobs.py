@@ -17,6 +17,7 @@ from objstore.jobs.import_gauges import ImportGauges
 from objstore.jobs.job import Job
 from objstore.jobs.lifecycle import LifecycleContext, LifecycleJob, lifecycle_gauges
 from objstore.jobs.notifications import NotificationConsumer
+from objstore.jobs.pauses import Pauses
 from objstore.jobs.rebalance import Rebalancer
 from objstore.jobs.rebuild import Rebuilder
 from objstore.jobs.repair import Repairer
@@ -42,6 +43,7 @@ def node_jobs(
     backend: Backend,
     path: RequestPath,
     repairer: Repairer,
+    pauses: Pauses,
     *,
     started_at: Instant,
     trusted_now: Callable[[], Instant],
@@ -91,8 +93,10 @@ def node_jobs(
         ),
         GarbageCollector(catalog, data, ids, clock),
         TrashPurger(local.drives.values(), clock, retention_s=storage.trash_retention_s),
-        *_lifecycle_jobs(backend, path, LifecycleContext(ids, clock, trusted_now)),
-        _change_log_job(backend, path, trusted_now),
+        *_pausable(
+            _lifecycle_jobs(backend, path, LifecycleContext(ids, clock, trusted_now)), pauses
+        ),
+        _change_log_job(backend, path, trusted_now, pauses),
         RewrapJob(control, registry, path.gateway.catalog, path.gateway.keys, ids, clock),
         *restore_jobs(path),
         inventory_job(path.gateway),
@@ -112,7 +116,9 @@ def _change_consumers(path: RequestPath) -> list[ChangeConsumer]:
     return [NotificationConsumer(path.gateway.services.configurations, path.gateway.targets)]
 
 
-def _change_log_job(backend: Backend, path: RequestPath, trusted_now: Callable[[], Instant]) -> Job:
+def _change_log_job(
+    backend: Backend, path: RequestPath, trusted_now: Callable[[], Instant], pauses: Pauses
+) -> Job:
     storage = backend.settings.storage
     parts = ChangeLogParts(
         backend.job_catalog,
@@ -123,6 +129,7 @@ def _change_log_job(backend: Backend, path: RequestPath, trusted_now: Callable[[
         path.gateway.feed.end_if_over,
         age_s=int(storage.change_log_age_s),
         bytes_max=storage.change_log_bytes,
+        pauses=pauses,
     )
     services = path.gateway.services
     sending = ReplicationParts(
@@ -150,6 +157,15 @@ def _lifecycle_jobs(
     yield from queues
     if idle_s := backend.settings.storage.abort_idle_uploads_s:
         yield IdleUploadJob(path.gateway.registry, catalog, context, idle_s)
+
+
+def _pausable(lifecycle_jobs: Iterator[Job], pauses: Pauses) -> Iterator[Job]:
+    async def is_paused() -> bool:
+        return "lifecycle" in await pauses.current()
+
+    for job in lifecycle_jobs:
+        job.is_suspended = is_paused
+        yield job
 
 
 def _backend_gauges(backend: Backend) -> Iterator[Gauge]:

@@ -23,6 +23,7 @@ from objstore.jobs.clock_guard import TRUSTED_TIME, ClockGuard
 from objstore.jobs.job import Job
 from objstore.jobs.key_monitor import KeyMonitor
 from objstore.jobs.metrics_history import History
+from objstore.jobs.pauses import Pauses
 from objstore.jobs.repair import Repairer
 from objstore.jobs.runner import JobRunner
 from objstore.metadata.metrics import register_catalog_metrics
@@ -116,7 +117,10 @@ async def open_node(
         history = History(
             metrics, clock, backend.control, backend.directories.node_id, gather=gather
         )
-        jobs = node_jobs(backend, path, repairer, started_at=started_at, trusted_now=guard.earliest)
+        pauses = await _open_pauses(process, backend)
+        jobs = node_jobs(
+            backend, path, repairer, pauses, started_at=started_at, trusted_now=guard.earliest
+        )
         jobs.append(_key_monitor(process, path))
         scrub = open_scrub(backend, path, repairer, readiness, gather)
         runner = JobRunner(
@@ -129,14 +133,14 @@ async def open_node(
 
         app = path.gateway.application(backend.settings, endpoints)
         console.make = partial(
-            _make_console, backend, path, app, readiness, activity, history, guard, scrub
+            _make_console, backend, path, app, readiness, activity, history, guard, scrub, pauses
         )
         readiness.become_ready()
         yield Node(
             app,
             readiness,
             backend.root_keys,
-            tuple(_notices(backend, folders)),
+            tuple(_notices(backend, folders, pauses)),
             metrics,
             console,
             workers,
@@ -203,6 +207,14 @@ async def _open_clock_guard(process: Process, backend: Backend) -> ClockGuard:
         guard.register(peers.router)
     process.readiness.add_notice("clock", guard.notice)
     return guard
+
+
+async def _open_pauses(process: Process, backend: Backend) -> Pauses:
+    pauses = Pauses(backend.control)
+    await pauses.refresh()
+    process.readiness.add_notice("paused", pauses.notice)
+    process.metrics.add(pauses.gauge())
+    return pauses
 
 
 def _key_monitor(process: Process, path: RequestPath) -> KeyMonitor:
@@ -291,22 +303,26 @@ def _make_console(  # noqa: PLR0913, PLR0917 - the sources of the admin API
     history: History,
     guard: ClockGuard,
     scrub: Scrub,
+    pauses: Pauses,
 ) -> ConsoleApps:
+    from objstore.console.admin.pauses import resume_operation
     from objstore.console.admin.scrub import ScrubView
     from objstore.server.admin_operations import store_operations
     from objstore.server.console.mount import mount_console
 
     operations = list(store_operations(backend, path, readiness, activity, history, guard))
-    operations += ScrubView(scrub).operations()
+    operations += [*ScrubView(scrub).operations(), resume_operation(pauses)]
     apps = mount_console(path.parts, path.gateway, app, operations)
     wrap = path.gateway.instruments.wrap
     return apps._replace(console=wrap(apps.console, "console"), api=wrap(apps.api, "admin"))
 
 
-def _notices(backend: Backend, folders: BucketDirectories | None) -> Iterator[str]:
+def _notices(backend: Backend, folders: BucketDirectories | None, pauses: Pauses) -> Iterator[str]:
     settings = backend.settings
     yield f"Durability    {backend.describe_durability()}"
     yield from backend.notices
+    if notice := pauses.notice():
+        yield f"PAUSED        {notice}"
     if not settings.dev:
         for directory, cause in ephemeral_directories(settings.storage.dirs).items():
             _log.warning("data_will_not_last", directory=str(directory), cause=cause)

@@ -119,6 +119,9 @@ def test_a_restored_site_sends_its_backlog_and_is_refilled_by_a_resync(tmp_path)
             set_target(peer, "peer", restored)
             replicate(two, bucket, "peer")
             admin(peer, f"buckets/{bucket}/replication/resync", {})
+            wait_until(lambda: len(history(one, bucket)["Versions"]) == 4, "the resync", 60)
+            assert [row[0] for row in history(two, bucket)["Versions"]] == ["later", "sent"]
+            admin(restored, "resume", {"kinds": ["replication"]})
             wait_until(lambda: history(one, bucket) == history(two, bucket), "equal sites", 60)
             keys = [row[0] for row in history(one, bucket)["Versions"]]
             assert keys == ["later", "new", "sent", "waiting"]

@@ -111,12 +111,10 @@ async def administration(
 
 
 async def _is_other_store(client: AdminClient, dirs: Sequence[Path]) -> bool:
-    """Return whether --data names a stopped store other than the server's, such as a restored copy with the same root keys."""
+    """Return whether --data names a store other than the server's, such as a restored copy with the same root keys."""
     try:
         stores = {found.cluster_id for found in map(read_identity, dirs) if found is not None}
-        if not stores or any(map(_is_served, dirs)):
-            return False
-        return (await client.api("GET", "cluster"))["cluster_id"] not in stores
+        return bool(stores) and (await client.api("GET", "cluster"))["cluster_id"] not in stores
     except (DriveUnavailable, RequestError):
         return False
 

@@ -19,6 +19,7 @@ from objstore.config.text import printable
 from objstore.drives.store_key import RESET_FILE, inspect_store_key
 from objstore.integrity.backup.file_errors import writing
 from objstore.integrity.backup.manifest import BackupManifest, SavedDrive, read_manifest
+from objstore.integrity.backup.pause import pause_restored_store
 from objstore.integrity.backup.shards import copy_shard, is_full
 from objstore.integrity.copy_check import missing_objects
 from objstore.integrity.database_check import check_databases
@@ -70,6 +71,7 @@ def restore_backup(
                 shards += 1
                 progress(shards, manifest.shards)
         restored = _verified(Restored(manifest, shards, damaged, [], [], []), folder, places)
+        pause_restored_store(places.values())
         os.sync()
         # Surviving nodes of a cluster must never take the restored store for their own.
         store = os.urandom(16).hex() if as_new or manifest.is_cluster else manifest.store
