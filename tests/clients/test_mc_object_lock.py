@@ -29,6 +29,7 @@ def test_mc_retention_and_legal_hold(tmp_path):
         assert "ON" in mc("legalhold info s/vault/a")
         mc("rm --versions --force --bypass s/vault/a", fails=True)
         mc("legalhold clear s/vault/a")
+        mc("rm --purge --force s/vault/a", fails=True)
         mc("rm --versions --force s/vault/a")
 
         mc("cp --retention-mode compliance --retention-duration 1d read.json s/vault/b")

@@ -22,6 +22,7 @@ from objstore.s3.request import Headers
 
 __all__ = [
     "ACCESS_HEADERS",
+    "DELETE_HEADERS",
     "READ_HEADERS",
     "WRITE_HEADERS",
     "not_implemented",
@@ -67,6 +68,16 @@ def _auto_extract(name: str, headers: Headers) -> None:
         )
 
 
+def _force_delete(name: str, headers: Headers) -> None:
+    """MinIO removes every version below the key as a prefix. An ordinary delete would report success and leave them."""
+    if headers[name].strip().lower() not in {"false", "f", "0"}:
+        raise NotImplementedByStore(
+            "Forced deletion (mc rm --purge) is not implemented, and nothing was deleted. "
+            "Delete each version instead, for example with mc rm --recursive --versions --force.",
+            header=name,
+        )
+
+
 # --- encryption (s3 rule 4.17.6) --------------------------------------------------------------------------------
 
 
@@ -106,6 +117,9 @@ WRITE_HEADERS: Final[Mapping[str, Rule]] = {
     **ACCESS_HEADERS,
 }
 """For everything that makes an object."""
+
+DELETE_HEADERS: Final[Mapping[str, Rule]] = {"x-minio-force-delete": _force_delete}
+"""For deletions of objects. DeleteBucket ignores the header, because it succeeds only if nothing remains."""
 
 READ_HEADERS: Final[Mapping[str, Rule]] = {_SSE: _fixed_elsewhere}
 """For reads of objects and their attributes."""
