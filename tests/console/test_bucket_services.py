@@ -253,6 +253,21 @@ def test_the_restore_window_undoes_changes_without_versioning(go, s3, bucket):
     assert contents() == {"a": b"bad", MARKUP: b"bad"}
 
 
+def test_a_restore_destroys_content_only_after_a_second_dry_run(go, s3, bucket):
+    s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Suspended"})
+    s3.put_object(Bucket=bucket, Key="a", Body=b"only copy")
+    page = go(f"browse/{bucket}/?at=2020-01-01T00:00:00Z")
+    page.get_by_role("button", name=text("past.restore")).click()
+    override = dialog(page).get_by_role("button", name=text("pitr.option.allow_data_loss"))
+    override.wait_for()
+    assert control(dialog(page), "restore").is_disabled()
+    override.click()
+    dialog(page).get_by_text(text("pitr.warning.allow_data_loss")).wait_for()
+    assert s3.list_objects_v2(Bucket=bucket)["KeyCount"] == 1
+    restore_after_dry_run(page)
+    assert "Versions" not in s3.list_object_versions(Bucket=bucket)
+
+
 def test_an_import_shows_its_progress(go, console, bucket, tmp_path):
     """The page shows what the real importer reported."""
     source = tmp_path / "source"

@@ -70,12 +70,15 @@ export const readReplication = (bucket, signal) => call("GET", `buckets/${bucket
 /** @type {(bucket: string, destination: string) => Promise<unknown>} */
 export const resync = (bucket, destination) => call("POST", `buckets/${bucket}/replication/resync`, { body: { destination } });
 
-/** @typedef {{bucket: string, prefix: string, at: string, dry_run?: boolean, allow_incomplete?: boolean}} RestoreRequest */
+/**
+ * @typedef {{bucket: string, prefix: string, at: string} &
+ *   Partial<Record<"dry_run" | "allow_incomplete" | "allow_data_loss" | "delete_after_failures", boolean>>} RestoreRequest
+ */
 /**
  * @typedef {RestoreRequest & Record<"scanned" | "restored" | "deleted" | "unchanged" | "skipped" | "failed" | "bytes" |
  *   "customer_encrypted", number> & {id: string, exact: boolean, requester: string, error: string, started: string,
  *   state: "running" | "done" | "cancelled" | "failed", position: string,
- *   changes: {key: string, action: "restore" | "delete"}[], failures: {key: string, message: string}[]}} Restore
+ *   changes: {key: string, action: "restore" | "delete"}[], failures: {key: string, code: string, message: string}[]}} Restore
  */
 
 /** @type {(request: RestoreRequest) => Promise<Restore>} */

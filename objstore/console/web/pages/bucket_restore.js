@@ -55,8 +55,8 @@ export function Restores({ bucket }) {
 
 /** @param {{restore: import("../data_services.js").Restore, changed: () => unknown}} props */
 function RestoreRow({ restore, changed }) {
-  const { bucket, prefix, at, started, requester, state } = restore;
-  const undo = () => reportFailure(reviewRestore({ bucket, prefix, at: started }, changed));
+  const { bucket, prefix, at, started, requester, state, exact } = restore;
+  const undo = () => reportFailure(reviewRestore({ bucket, prefix, at: started, allow_incomplete: !exact }, changed));
   const rows = [
     [t("pitr.time"), formatFullTime(new Date(at))],
     [t("pass.started"), formatFullTime(new Date(started))],

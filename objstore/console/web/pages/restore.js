@@ -21,13 +21,7 @@ export async function confirmRestore(bucket, key, run) {
       Dialog,
       { title: t("version.restore"), action: t("restore"), isDanger: true, close, run },
       h("p", null, quoted(key)),
-      h(RestoreEffect, { versioning }),
+      h("p", { class: "note bad" }, t(versioning === "Suspended" ? "restore.suspended" : "restore.unknown")),
     ),
   );
 }
-
-/** @param {{versioning: Awaited<ReturnType<typeof versioningOf>>}} props */
-export const RestoreEffect = ({ versioning }) =>
-  versioning === "Enabled"
-    ? h("p", null, t("restore.keeps"))
-    : h("p", { class: "note bad" }, t(versioning === "Suspended" ? "restore.suspended" : "restore.unknown"));

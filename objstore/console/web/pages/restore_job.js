@@ -9,16 +9,19 @@ import { showLoaded } from "../parts/page.js";
 import { Properties, reportFailure } from "../parts/settings.js";
 import { KeyTable } from "../parts/table.js";
 import { h, useEffect, useState } from "../preact.js";
-import { versioningOf } from "../s3.js";
 import { useLoaded } from "../state/loading.js";
 import { usePolling } from "../state/repeated.js";
 import { t } from "../texts.js";
-import { RestoreEffect } from "./restore.js";
 
 /** @typedef {import("../data_services.js").Restore} Restore */
 /** @typedef {import("../data_services.js").RestoreRequest} RestoreRequest */
 
 const REFRESH_MS = 500;
+/** The options that override a kind of failure. Each is offered only after a dry run has met that failure. */
+const OVERRIDES = /** @type {const} */ ([
+  ["WouldDestroyData", "allow_data_loss"],
+  ["DeletionWithheld", "delete_after_failures"],
+]);
 
 /**
  * Start a dry run and show its result, from which the user can start the restore.
@@ -27,8 +30,8 @@ const REFRESH_MS = 500;
  * @param {() => unknown} changed called when the restore starts and when it ends
  */
 export async function reviewRestore(request, changed) {
-  const [dryRun, versioning] = await Promise.all([startRestore({ ...request, dry_run: true }), versioningOf(request.bucket)]);
-  openDialog((close) => h(Review, { request, dryRun, versioning, changed, close }));
+  const dryRun = await startRestore({ ...request, dry_run: true });
+  openDialog((close) => h(Review, { request, dryRun, changed, close }));
 }
 
 /**
@@ -46,11 +49,8 @@ function useRestore(first) {
   return { restore, isRunning, reload: loaded.reload, report: showLoaded(loaded, (one) => h(Report, one)) };
 }
 
-/**
- * @param {{request: RestoreRequest, dryRun: Restore, versioning: Awaited<ReturnType<typeof versioningOf>>,
- *   changed: () => unknown, close: () => void}} props
- */
-function Review({ request, dryRun, versioning, changed, close }) {
+/** @param {{request: RestoreRequest, dryRun: Restore, changed: () => unknown, close: () => void}} props */
+function Review({ request, dryRun, changed, close }) {
   const { restore, isRunning, report } = useRestore(dryRun);
   const [skips, setSkips] = useState(false);
   // A dry run that cannot be cancelled changes nothing and ends by itself.
@@ -59,6 +59,9 @@ function Review({ request, dryRun, versioning, changed, close }) {
     await stop();
     showRestore(await startRestore(request), changed);
   };
+  const offered = isRunning ? [] : OVERRIDES.filter(([code]) => restore.failures.some((one) => one.code === code));
+  /** @param {(typeof OVERRIDES)[number][1]} name */
+  const repeat = (name) => (close(), reportFailure(reviewRestore({ ...request, [name]: true }, changed)));
   const isReady = restore.state === "done" ? restore.restored + restore.deleted > 0 : skips;
   return h(
     Dialog,
@@ -68,10 +71,15 @@ function Review({ request, dryRun, versioning, changed, close }) {
       null,
       t("pitr.question", { name: quoted(`${request.bucket}/${request.prefix}`), time: formatFullTime(new Date(request.at)) }),
     ),
-    restore.exact
-      ? h("p", null, t("pitr.exact"))
-      : [h(RestoreEffect, { versioning }), h("p", { class: "quiet" }, t("pitr.inexact"))],
+    restore.exact ? h("p", null, t("pitr.exact")) : h("p", { class: "quiet" }, t("pitr.inexact")),
+    OVERRIDES.map(([, name]) => request[name] && h("p", { class: "note bad" }, t(`pitr.warning.${name}`))),
     report,
+    offered.length > 0 &&
+      h(
+        "div",
+        { class: "actions" },
+        offered.map(([, name]) => h(Button, { onClick: () => repeat(name) }, `${t(`pitr.option.${name}`)}…`)),
+      ),
     isRunning && h(Switch, { label: t("pitr.skip"), checked: skips, onChange: setSkips }),
   );
 }
