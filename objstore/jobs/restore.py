@@ -203,7 +203,11 @@ class RestoreJob(Job):
 
         await checkpoint()
         permissions = self._permissions(run, bucket)
-        scan = HistoryScan(parts.catalog, bucket, run.prefix, run.at, run.started)
+        # The record of the bucket can be stale. `_require_coverage` checks the window of an exact restore.
+        windowed = run.is_exact or has_window(bucket)
+        scan = HistoryScan(
+            parts.catalog, bucket, run.prefix, run.at, run.started, has_window=windowed
+        )
         while True:
             page, is_last = await scan.page(plan.position)
             await self._require_coverage(run, bucket)

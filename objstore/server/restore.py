@@ -13,9 +13,14 @@ __all__ = ["restore_jobs", "restore_windows"]
 
 
 def restore_windows(path: RequestPath) -> RestoreWindows:
-    gateway = path.gateway
+    gateway, parts = path.gateway, path.parts
     return RestoreWindows(
-        gateway.registry, gateway.catalog, gateway.services.configurations, path.parts.clock
+        gateway.registry,
+        gateway.catalog,
+        gateway.services.configurations,
+        parts.clock,
+        parts.trusted_time,
+        parts.ids,
     )
 
 

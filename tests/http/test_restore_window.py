@@ -15,9 +15,12 @@ from objstore.integrity.scrub import service, throttle
 from objstore.integrity.store_check import check_store
 from objstore.jobs import rewrap
 from objstore.jobs.job import JobState
+from objstore.jobs.lifecycle import LifecycleJob
 from objstore.jobs.rebalance import Rebalancer
 from objstore.metadata.state_machine import lifecycle_walk, retired
 from objstore.model.restore_window import TOTALS_KEY
+from objstore.service.buckets import BucketService
+from objstore.service.restore import window
 from objstore.testing.own_client import OwnClient
 from objstore.testing.raw_client import RawCall
 from tests.http.conftest import Clock
@@ -66,8 +69,8 @@ async def retire_old(client, headers=()):
 
 
 async def held(client):
-    window = await client.window()
-    return window["versions"], window["bytes"]
+    status = await client.window()
+    return status["versions"], status["bytes"]
 
 
 async def collect_garbage(client):
@@ -115,18 +118,57 @@ def test_retired_data_is_released(store, monkeypatch, end):
     assert keys == [TOTALS_KEY] * (end in {"time", "shorter"})
 
 
-def test_a_bucket_waits_for_a_large_window_to_empty(store, monkeypatch):
-    monkeypatch.setattr(retired, "_RELEASED_AT_ONCE", 1)
+@pytest.mark.parametrize("spread", [1, 32])
+@pytest.mark.parametrize("seconds", [0, 60])
+def test_a_request_releases_what_it_discards(store, monkeypatch, seconds, spread):
+    """The lifecycle job is held back, as on a stopped store."""
+    monkeypatch.setattr(window, "_PAGE_ROWS", 3)
 
     async def story(client):
-        await retire_old(client)
-        async with client.job("lifecycle")._working:
-            await client.window(0)
-            assert "wait until" in (await client.s3("DELETE")).element("Message")
-        await client.advance(0)
         await client.ok("DELETE")
+        monkeypatch.setattr(BucketService, "_spread", property(lambda _: spread), raising=False)
+        await client.ok("PUT")
+        await retire_old(client)
+        for _ in range(8):
+            await client.ok("PUT", "busy", b"early")
+        await client.advance(120)
+        await client.ok("DELETE", "busy")
+        async with client.job("lifecycle")._working:
+            assert (await client.window(seconds))["versions"] == (1 if seconds else 0)
+            assert (await client.window(HOUR_S))["versions"] == (1 if seconds else 0)
 
     store[0](story)
+
+
+@pytest.mark.parametrize("seconds", [0, 60])
+def test_discarded_versions_never_return(store, monkeypatch, seconds):
+    """The request runs out of time after one version, and the server restarts before it has deleted the rest."""
+    monkeypatch.setattr(window, "_PAGE_ROWS", 1)
+    monkeypatch.setattr(window, "RELEASE_S", 0)
+    monkeypatch.setattr(retired, "_RELEASED_AT_ONCE", 1)
+
+    async def idle(_):
+        return JobState.IDLE
+
+    async def discard(client):
+        at = await retire_old(client)
+        await client.advance(120)
+        assert (await client.window(seconds))["versions"] == 3
+        return at
+
+    async def extend(client):
+        assert "still being deleted" in str(await client.window(HOUR_S))
+        if not seconds:
+            assert "wait until" in (await client.s3("DELETE")).element("Message")
+            await client.versioning("Enabled")
+            assert counts(await client.restore(at)) == {}
+        monkeypatch.undo()
+        await client.advance(0)
+        assert (await client.window(HOUR_S))["versions"] == 0
+
+    monkeypatch.setattr(LifecycleJob, "work", idle)
+    at = store[0](discard)
+    store[0](extend)
 
 
 def test_s3_requests_cannot_see_retired_versions(store):

@@ -51,13 +51,22 @@ class HistoryScan:
     """Reads the keys below a prefix in order."""
 
     def __init__(
-        self, catalog: Catalog, bucket: BucketRecord, prefix: bytes, at: Instant, started: Instant
+        self,
+        catalog: Catalog,
+        bucket: BucketRecord,
+        prefix: bytes,
+        at: Instant,
+        started: Instant,
+        *,
+        has_window: bool,
     ) -> None:
+        """Without a window, retired versions are only waiting for their deletion, and are not read."""
         self._catalog = catalog
         self._bucket = bucket
         self._prefix = prefix
         self._at = at
         self._started = started
+        self._spaces = (b"", RETIRED) if has_window else (b"",)
 
     async def page(self, after: bytes) -> tuple[list[KeyHistory], bool]:
         """Return the next keys, and whether they are the last ones.
@@ -65,7 +74,7 @@ class HistoryScan:
         Retired rows are read second. A version that is retired in between is then seen twice instead of never.
         """
         keys: dict[bytes, KeyHistory] = {}
-        ends = [await self._read(keys, space, after) for space in (b"", RETIRED)]
+        ends = [await self._read(keys, space, after) for space in self._spaces]
         end = min((end for end in ends if end is not None), default=None)
         return [keys[key] for key in sorted(keys) if end is None or key < end], end is None
 
