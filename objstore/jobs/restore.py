@@ -121,7 +121,7 @@ class RestoreJob(Job):
 
     async def work(self) -> JobState:
         self._revision = await self._parts.control.revision()
-        runs = [run for run, _ in await self._records.running()]
+        runs = [run for run, _ in await self._records.running(self.subject)]
         self._running = len(runs)
         errors = []
         for run in runs:

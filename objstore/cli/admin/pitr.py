@@ -76,6 +76,7 @@ def pitr() -> None:
 @click.option("--no-wait", is_flag=True, help="Return as soon as the restore has started.")
 @_as_json
 async def restore(client: AdminClient, /, *, no_wait: bool, is_json: bool, **request: Any) -> int:
+    no_wait = no_wait and not client.has_store_open  # Only this process can run the restore.
     run = await client.api("POST", "restores", request)
     if not no_wait:
         click.echo(f"Started restore {run['id']}", err=True)
@@ -162,6 +163,7 @@ async def _wait(client: AdminClient, run: Any) -> Any:
     """Poll until a restore ends. Progress goes to standard error if that is a terminal; the cause of a retry always does."""
     import anyio  # noqa: PLC0415 - `--help` does not need it
 
+    await client.run_job("restore", run["id"])
     clear, error = "\r\x1b[K" if sys.stderr.isatty() else "", ""
     while run["state"] == "running":
         if run["error"] not in {"", error}:
