@@ -11,6 +11,9 @@ format version is the highest feature level that the record uses, so older relea
 
 A change that appending cannot express needs a decoder for the old format. Tests decode a stored sample of every version
 from `tests/samples`.
+
+Format version 0 is a *sealed* record: its payload is a damaged record of which no replica has an intact copy. It passes the
+checksum, so it can be copied, but it never decodes (`objstore.metadata.state_machine.removal`).
 """
 
 from __future__ import annotations
@@ -24,11 +27,19 @@ from msgspec.structs import astuple
 from objstore.model.errors import CorruptRecord, UnknownFormat
 from objstore.model.features import gated_fields
 
-__all__ = ["ENVELOPE_BYTES", "RecordCodec", "verified_payload"]
+__all__ = [
+    "ENVELOPE_BYTES",
+    "RecordCodec",
+    "is_seal_error",
+    "is_sealed",
+    "seal",
+    "verified_payload",
+]
 
 T = TypeVar("T")
 
 ENVELOPE_BYTES = 9
+_SEALED = b"\x00"
 
 
 def verified_payload(data: bytes) -> bytes:
@@ -39,6 +50,20 @@ def verified_payload(data: bytes) -> bytes:
     if xxhash.xxh3_64_digest(data[:1] + payload) != data[1:ENVELOPE_BYTES]:
         raise CorruptRecord("record does not match its checksum", size=len(data))
     return payload
+
+
+def seal(damaged: bytes) -> bytes:
+    """Return a sealed record that preserves the damaged bytes."""
+    return b"".join((_SEALED, xxhash.xxh3_64_digest(_SEALED + damaged), damaged))
+
+
+def is_sealed(data: bytes) -> bool:
+    return data[:1] == _SEALED and data == seal(data[ENVELOPE_BYTES:])
+
+
+def is_seal_error(error: Exception) -> bool:
+    """Return whether `RecordCodec.decode` raised this error for a sealed record."""
+    return isinstance(error, CorruptRecord) and "is_sealed" in error.detail
 
 
 class RecordCodec(Generic[T]):
@@ -76,8 +101,17 @@ class RecordCodec(Generic[T]):
         """Return the record; raise `CorruptRecord` for damage, `UnknownFormat` for a newer version."""
         payload = verified_payload(data)
         if data[0] not in self._versions:
+            if data[:1] == _SEALED:
+                raise CorruptRecord("the record is damaged in every replica", is_sealed=1)
             raise UnknownFormat("record has an unsupported format version", version=data[0])
         try:
             return self._decoder.decode(payload)
         except msgspec.DecodeError as error:
             raise CorruptRecord(f"record cannot be decoded: {error}") from error
+
+    def decode_unverified(self, data: bytes) -> T | None:
+        """Return what a damaged record appears to say, or None. Any of its values can be wrong."""
+        try:
+            return self._decoder.decode(data[ENVELOPE_BYTES:])
+        except (msgspec.DecodeError, ValueError):
+            return None

@@ -19,7 +19,7 @@ from objstore.metadata.state_machine.bucket_partitions import versioning_rank
 from objstore.metadata.state_machine.records import PART_CODEC, VERSION_CODEC
 from objstore.model.names import BucketId, PartitionId
 from objstore.model.objects import BucketRecord, Extent, ExtentBody
-from objstore.model.versioned import RecordCodec
+from objstore.model.versioned import RecordCodec, is_sealed
 
 __all__ = ["CatalogCopy"]
 
@@ -102,8 +102,8 @@ class CatalogCopy:
 
         def relocated(*arguments: Any) -> Any:
             table, record = arguments
-            value = _CODECS[table].decode(record)
-            if type(value.body) is not ExtentBody:
+            value = None if is_sealed(record) else _CODECS[table].decode(record)
+            if value is None or type(value.body) is not ExtentBody:
                 return record
             body = ExtentBody(relocate(value.body.extent))
             return _CODECS[table].encode(replace(value, body=body))

@@ -15,8 +15,8 @@ Three optimizations go beyond the contract and are safe:
   WAL, and the apply cursor changes with the state. After a power failure, WAL recovery keeps a prefix, so a lost transaction is
   applied again from the log. No durable transaction can follow a lost one, because its fsync covers everything before it.
 
-A command that fails because of its own content gets `InvariantError` on every replica alike. A damaged row is a fault of this
-file only: the replica stops and the others continue.
+A command that fails because of its own content gets `InvariantError` on every replica alike. So does one that needs a
+sealed record. Any other damaged row is a fault of this file only: the replica stops and the others continue.
 """
 
 from __future__ import annotations
@@ -86,6 +86,7 @@ from objstore.metadata.state_machine.commands import Command
 from objstore.model.errors import Corrupt, DriveUnavailable, InvariantError, ObjstoreError, check
 from objstore.model.instant import Clock, Instant
 from objstore.model.names import PartitionId
+from objstore.model.versioned import is_seal_error
 from objstore.sqlite.file import FullAsSuch
 
 __all__ = ["ReplicaMachine"]
@@ -447,7 +448,9 @@ class ReplicaMachine:
             return error
         try:
             return applier.answer(command)
-        except Corrupt:
+        except Corrupt as error:
+            if is_seal_error(error):
+                raise PoisonError(at) from error
             raise
         except apsw.Error as error:
             if isinstance(error, FAULTS_OF_COMMAND):
@@ -458,7 +461,9 @@ class ReplicaMachine:
 
     def _applier(self, replica: PartitionReplica) -> Applier:
         if replica.applier is None:
-            replica.applier = Applier(self._connection, replica.partition, self._inline_ids)
+            replica.applier = Applier(
+                self._connection, replica.partition, self._inline_ids, is_replicated=True
+            )
         return replica.applier
 
     # --- snapshots

@@ -48,9 +48,14 @@ class Applier:
     """One partition in one file. Made anew after a rollback."""
 
     def __init__(
-        self, connection: apsw.Connection, partition: PartitionId, inline_ids: InlineIds
+        self,
+        connection: apsw.Connection,
+        partition: PartitionId,
+        inline_ids: InlineIds,
+        *,
+        is_replicated: bool = False,
     ) -> None:
-        self.state = SqlState(connection, partition, inline_ids)
+        self.state = SqlState(connection, partition, inline_ids, is_replicated=is_replicated)
         self.is_cluster_entry = False
         """Whether other nodes, which may run another release, apply the current log entry too."""
         self._results = OpResults(connection, partition)

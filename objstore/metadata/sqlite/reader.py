@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import apsw
 import msgspec
@@ -19,9 +19,11 @@ from objstore.metadata.listing import Position, Row
 from objstore.metadata.sqlite import statements as sql
 from objstore.metadata.sqlite.change_log import active_logs, read_page
 from objstore.metadata.sqlite.file import CHANGES_FORMAT, SETTINGS_FORMAT, open_catalog_reader
+from objstore.metadata.sqlite.final_damage import decode_unless_lost
 from objstore.metadata.sqlite.reference_walk import (
     Reference,
     ReferencePosition,
+    garbage_extent,
     read_references,
 )
 from objstore.metadata.sqlite.shard_columns import versioning_in
@@ -39,13 +41,21 @@ from objstore.metadata.state_machine.records import (
 from objstore.model.changes import LogPage
 from objstore.model.errors import CorruptRecord, NoSuchBucket
 from objstore.model.instant import Instant
-from objstore.model.names import BucketId, ObjectKey, PartitionId, UploadId, VersionId
+from objstore.model.names import (
+    BucketId,
+    CanonicalId,
+    DataId,
+    ObjectKey,
+    PartitionId,
+    UploadId,
+    VersionId,
+)
 from objstore.model.objects import (
     Extent,
-    ExtentBody,
     InlineBody,
     ObjectVersion,
     Part,
+    Scheme,
     Upload,
     Usage,
     Versioning,
@@ -54,6 +64,8 @@ from objstore.model.restore_window import RETIRED
 from objstore.sqlite.format import format_of
 
 __all__ = ["BucketPartitionView", "CatalogReader"]
+
+_NO_BLOCKS: Final = Extent(DataId(bytes(16)), 0, 0, 1, Scheme(1, 0), 1)
 
 
 class BucketPartitionView(NamedTuple):
@@ -224,7 +236,15 @@ class CatalogReader:
     ) -> list[Row]:
         """Return (key, record, upload id) of open uploads."""
         terms = (start.key, start.sub or "", upper, limit, *shards)
-        return self._execute(sql.list_uploads(len(shards)), terms).fetchall()
+        rows: list[Any] = self._execute(sql.list_uploads(len(shards)), terms).fetchall()
+        return [self._listed_upload(*row) for row in rows]
+
+    def _listed_upload(self, key: ObjectKey, record: bytes, upload_id: UploadId) -> Row:
+        """An upload whose record is lost is listed without attributes, so that a client can abort it."""
+        if decode_unless_lost(self._execute, UPLOAD_CODEC, record) is None:
+            unknown = CanonicalId("")
+            record = UPLOAD_CODEC.encode(Upload(upload_id, key, Instant(0), unknown, unknown))
+        return key, record, upload_id
 
     def sequence_of(self, shard: int, key: bytes, version_id: VersionId) -> int | None:
         """Return the sequence of a version, None if it is not there."""
@@ -262,7 +282,12 @@ class CatalogReader:
         """Return entries of the GC queue that are older than a time, from behind a sequence on."""
         terms = (partition, before, after, limit)
         rows: list[Any] = self._execute(sql.READ_GARBAGE, terms).fetchall()
-        return [_garbage(*row) for row in rows]
+        return [self._garbage(*row) for row in rows]
+
+    def _garbage(self, sequence: int, since: int, is_part: int, record: bytes) -> Garbage:
+        """An entry whose record is lost has no blocks, so it leaves the queue. The sweep finds its shards."""
+        extent = garbage_extent(self._execute, is_part, record)
+        return Garbage(sequence, Instant(since), extent or _NO_BLOCKS)
 
     def repairs(
         self, partition: PartitionId, after: RepairPosition, limit: int
@@ -361,12 +386,3 @@ def _inline(digest: bytes | None, data: bytes | None) -> InlineBody:
     if data is None or digest != xxhash.xxh3_64_digest(data):
         raise CorruptRecord("inline bytes do not match their checksum")
     return InlineBody(data) if data else EMPTY_INLINE
-
-
-def _garbage(sequence: int, since: int, is_part: int, record: bytes) -> Garbage:
-    if not is_part:
-        return Garbage(sequence, Instant(since), EXTENT_CODEC.decode(record))
-    body = PART_CODEC.decode(record).body
-    if not isinstance(body, ExtentBody):
-        raise CorruptRecord("a part in the GC queue has no extent", sequence=sequence)
-    return Garbage(sequence, Instant(since), body.extent)

@@ -9,6 +9,9 @@ tables over the same key range in one snapshot. Parts do not move, and a retired
 Anything that leaves these tables goes to the GC queue, which
 is read last. So every reference that exists during the whole walk is returned at least once; some are returned twice.
 
+A record with final damage refers to nothing that can be read. For the sweep, it keeps the extent that its damaged bytes still
+appear to name. If it is the record of a current object, the sweep fails instead, until the operator has dealt with the object.
+
 Positions hold IDs and keys but no row numbers, so they are valid in every replica's file.
 """
 
@@ -18,11 +21,13 @@ from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
 from objstore.metadata.sqlite import statements as sql
+from objstore.metadata.sqlite.final_damage import decode_unless_lost
 from objstore.metadata.state_machine.records import EXTENT_CODEC, PART_CODEC, VERSION_CODEC
 from objstore.model.names import BucketId, ObjectKey, PartitionId, UploadId, VersionId
 from objstore.model.objects import Extent, ExtentBody
+from objstore.model.versioned import ENVELOPE_BYTES, RecordCodec, is_sealed
 
-__all__ = ["Reference", "ReferencePosition", "read_references"]
+__all__ = ["Reference", "ReferencePosition", "garbage_extent", "read_references"]
 
 _LAST: Final = 2**62
 """Larger than every sequence and every time."""
@@ -75,7 +80,7 @@ def read_references(
     try:
         while left > 0 and position is not None:
             references, rows_count, position = _STEPS[position.table](
-                execute, partition, position, left
+                execute, partition, position, left, with_garbage
             )
             found += references
             if not with_garbage and position is not None and position.table == _GARBAGE:
@@ -88,7 +93,11 @@ def read_references(
 
 
 def _of_versions(
-    execute: _Execute, partition: PartitionId, position: ReferencePosition, limit: int
+    execute: _Execute,
+    partition: PartitionId,
+    position: ReferencePosition,
+    limit: int,
+    is_sweep: bool,  # noqa: FBT001 - see `_STEPS`
 ) -> _Step:
     """Read objects and versions of one span of keys.
 
@@ -107,9 +116,11 @@ def _of_versions(
         rest = (shard, key, last_key, limit - len(versions))
         versions += execute(sql.WALK_VERSIONS_BETWEEN, rest).fetchall()
     found = [
-        Reference(body.extent, bucket_id, row[0], row[3])
-        for row in objects + versions
-        if row[2] and type(body := VERSION_CODEC.decode(row[2]).body) is ExtentBody
+        Reference(extent, bucket_id, row[0], row[3])
+        for rows, if_lost in ((objects, _fail), (versions, _guess))
+        for row in rows
+        if row[2]
+        and (extent := _extent(execute, VERSION_CODEC, row[2], if_lost if is_sweep else None))
     ]
     if len(versions) == limit:
         following = ReferencePosition(_VERSIONS, bucket_id, *versions[-1][:2])
@@ -121,15 +132,19 @@ def _of_versions(
 
 
 def _of_parts(
-    execute: _Execute, partition: PartitionId, position: ReferencePosition, limit: int
+    execute: _Execute,
+    partition: PartitionId,
+    position: ReferencePosition,
+    limit: int,
+    is_sweep: bool,  # noqa: FBT001 - see `_STEPS`
 ) -> _Step:
     _, bucket_id, upload_id, number = position
     terms = (bucket_id, partition, upload_id, number, limit)
     rows = execute(sql.WALK_PARTS_OF_SHARD, terms).fetchall()
     found = [
-        Reference(body.extent, BucketId(bucket_id), upload_id=row[0])
+        Reference(extent, BucketId(bucket_id), upload_id=row[0])
         for row in rows
-        if row[2] and type(body := PART_CODEC.decode(row[2]).body) is ExtentBody
+        if row[2] and (extent := _extent(execute, PART_CODEC, row[2], _guess if is_sweep else None))
     ]
     if len(rows) == limit:
         return found, limit, ReferencePosition(_PARTS, bucket_id, *rows[-1][:2])
@@ -137,18 +152,49 @@ def _of_parts(
 
 
 def _of_garbage(
-    execute: _Execute, partition: PartitionId, position: ReferencePosition, limit: int
+    execute: _Execute,
+    partition: PartitionId,
+    position: ReferencePosition,
+    limit: int,
+    _is_sweep: bool,  # noqa: FBT001 - see `_STEPS`
 ) -> _Step:
     rows = execute(sql.READ_GARBAGE, (partition, _LAST, position.sub, limit)).fetchall()
-    found = [Reference(EXTENT_CODEC.decode(row[3])) for row in rows if not row[2]]
-    bodies = (PART_CODEC.decode(row[3]).body for row in rows if row[2])
-    found += [Reference(body.extent) for body in bodies if type(body) is ExtentBody]
+    found = [Reference(extent) for row in rows if (extent := garbage_extent(execute, *row[2:]))]
     if len(rows) == limit:
         return found, limit, ReferencePosition(_GARBAGE, sub=rows[-1][0])
     return found, len(rows), None
 
 
-_STEPS: Final[tuple[Callable[[_Execute, PartitionId, ReferencePosition, int], _Step], ...]] = (
+def garbage_extent(execute: _Execute, is_part: int, record: bytes) -> Extent | None:
+    """Return the extent of a row of the GC queue, or None if its record has final damage."""
+    if is_part:
+        return _extent(execute, PART_CODEC, record, None)
+    return decode_unless_lost(execute, EXTENT_CODEC, record)
+
+
+def _extent(
+    execute: _Execute,
+    codec: RecordCodec[Any],
+    record: bytes,
+    if_lost: Callable[[RecordCodec[Any], bytes], Any] | None,
+) -> Extent | None:
+    value = decode_unless_lost(execute, codec, record)
+    if value is None and if_lost is not None:
+        value = if_lost(codec, record)
+    return value.body.extent if value is not None and type(value.body) is ExtentBody else None
+
+
+def _fail(codec: RecordCodec[Any], record: bytes) -> Any:
+    return codec.decode(record)
+
+
+def _guess(codec: RecordCodec[Any], record: bytes) -> Any:
+    return codec.decode_unverified(record[ENVELOPE_BYTES:] if is_sealed(record) else record)
+
+
+_STEPS: Final[
+    tuple[Callable[[_Execute, PartitionId, ReferencePosition, int, bool], _Step], ...]
+] = (
     _of_versions,
     _of_parts,
     _of_garbage,

@@ -50,6 +50,14 @@ class RowBuffer:
         self._removed.clear()
         self._changes.clear()
 
+    def select(self, query: str, terms: tuple[Any, ...]) -> list[VersionRow]:
+        """Read version rows from the file. Undecodable text is replaced, so that a damaged row can still be removed."""
+        try:
+            return list(map(VersionRow._make, self._execute(query, terms)))
+        except UnicodeDecodeError:
+            rows = map(VersionRow._make, self._execute(sql.with_text_as_bytes(query), terms))
+            return [_with_text(row) for row in rows]
+
     # --- `objects`
 
     def read_ahead(self, shard: int, keys: Iterable[bytes]) -> None:
@@ -59,8 +67,8 @@ class RowBuffer:
         for chunk in _chunks(wanted):
             for key in chunk:
                 known[shard, key] = None
-            for row in self._execute(sql.SELECT_CURRENT_ROWS[len(chunk)], (shard, *chunk)):
-                known[shard, row[0]] = VersionRow._make(row)
+            for row in self.select(sql.SELECT_CURRENT_ROWS[len(chunk)], (shard, *chunk)):
+                known[shard, row.key] = row
 
     def current(self, shard: int, key: bytes) -> VersionRow | None:
         """Return the row of a key, None without one."""
@@ -69,8 +77,8 @@ class RowBuffer:
         if known is not _UNREAD:
             row: VersionRow | None = known
             return row
-        found = self._execute(sql.SELECT_CURRENT, place).get
-        row = self._known[place] = None if found is None else VersionRow._make(found)
+        found = self.select(sql.SELECT_CURRENT, place)
+        row = self._known[place] = found[0] if found else None
         return row
 
     def put_current(self, shard: int, row: VersionRow) -> None:
@@ -138,6 +146,13 @@ class RowBuffer:
             for row in chunk:
                 values += row
             self._execute(texts[len(chunk)], values)
+
+
+def _with_text(row: VersionRow) -> VersionRow:
+    values = ((name, getattr(row, name)) for name in sql.VERSION_TEXT)
+    return row._replace(
+        **{name: text.decode(errors="replace") for name, text in values if text is not None}
+    )
 
 
 def _chunks(items: Sequence[_T]) -> Iterator[Sequence[_T]]:

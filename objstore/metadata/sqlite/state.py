@@ -65,8 +65,14 @@ class SqlState:
     """The rows of one partition."""
 
     def __init__(
-        self, connection: apsw.Connection, partition: PartitionId, inline_ids: InlineIds
+        self,
+        connection: apsw.Connection,
+        partition: PartitionId,
+        inline_ids: InlineIds,
+        *,
+        is_replicated: bool = False,
     ) -> None:
+        self._is_replicated = is_replicated
         self._execute = connection.execute
         self._connection = connection
         self._inline_ids = inline_ids
@@ -159,6 +165,7 @@ class SqlState:
                 generation,
                 self._settings(number),
                 load_log(self._connection, number),
+                self._is_replicated,
             )
             self._shards[bucket_id] = shard
         return shard
@@ -201,6 +208,9 @@ class SqlState:
             self._rows.write_changes()
             self._execute(sql.REMOVE_CHANGES, (shard.number, shard.log.end))
             self._execute(sql.DROP_LOG, (shard.number,))
+        # Parts can outlive a damaged record. The next bucket partition with this number must not inherit them.
+        self._execute(sql.DROP_INLINE_OF_PARTS, (shard.number,))
+        self._execute(sql.DROP_PARTS, (shard.number,))
         self._execute(sql.DROP_FINISHED, (shard.number,))
         self._execute(sql.DROP_SHARD, (shard.number,))
         self._shards.pop(shard.bucket_id, None)
@@ -280,15 +290,15 @@ class SqlState:
 
     def newest_noncurrent(self, shard: BucketPartition, key: ObjectKey) -> VersionRow | None:
         """See `CatalogState`."""
-        row = self._execute(sql.SELECT_NEWEST, (shard.number, key)).get
-        return None if row is None else VersionRow._make(row)
+        rows = self._rows.select(sql.SELECT_NEWEST, (shard.number, key))
+        return rows[0] if rows else None
 
     def noncurrent(
         self, shard: BucketPartition, key: ObjectKey, version_id: VersionId
     ) -> VersionRow | None:
         """See `CatalogState`."""
-        row = self._execute(sql.SELECT_NONCURRENT, (shard.number, key, version_id)).get
-        return None if row is None else VersionRow._make(row)
+        rows = self._rows.select(sql.SELECT_NONCURRENT, (shard.number, key, version_id))
+        return rows[0] if rows else None
 
     def newest_noncurrents(
         self, shard: BucketPartition, key: ObjectKey, limit: int
@@ -324,7 +334,11 @@ class SqlState:
         return rows + self._versions(sql.SCAN_NONCURRENT, shard.number, below, limit - len(rows))
 
     def _versions(self, query: str, *terms: int | bytes) -> list[VersionRow]:
-        return [VersionRow._make(row) for row in self._execute(query, terms)]
+        return self._rows.select(query, terms)
+
+    def versions_of_size(self, shard: BucketPartition, size: int) -> Iterable[VersionRow]:
+        self._rows.write()  # the statement reads `objects` in the file
+        return map(VersionRow._make, self._execute(sql.SELECT_OF_SIZE, (shard.number, size)))
 
     def put_current(self, shard: BucketPartition, row: VersionRow) -> None:
         """See `CatalogState`."""
@@ -367,6 +381,13 @@ class SqlState:
         row = self._execute(sql.SELECT_UPLOAD, (shard.number, key, upload_id)).get
         return None if row is None else UploadRow(UPLOAD_CODEC.decode(row[0]), bool(row[1]))
 
+    def has_upload(self, shard: BucketPartition, key: ObjectKey, upload_id: UploadId) -> bool:
+        return bool(self._execute(sql.HAS_UPLOAD, (shard.number, key, upload_id)).get)
+
+    def completed_uploads(self, shard: BucketPartition, size: int) -> Sequence[UploadId]:
+        rows: Iterable[Any] = self._execute(sql.COMPLETED_OF_SIZE, (shard.number, size))
+        return [upload_id for (upload_id,) in rows]
+
     def scan_uploads(
         self, shard: BucketPartition, after: tuple[bytes, str], limit: int
     ) -> Sequence[tuple[ObjectKey, UploadId]]:
@@ -397,10 +418,10 @@ class SqlState:
         self.change_count += 1
         self._execute(sql.TOUCH_UPLOADS, (shard.number, key))
 
-    def remove_upload(self, shard: BucketPartition, upload: Upload) -> None:
+    def remove_upload(self, shard: BucketPartition, key: ObjectKey, upload_id: UploadId) -> None:
         """See `CatalogState`."""
         self.change_count += 1
-        self._execute(sql.REMOVE_UPLOAD, (shard.number, upload.key, upload.upload_id))
+        self._execute(sql.REMOVE_UPLOAD, (shard.number, key, upload_id))
 
     def remove_uploads(self, shard: BucketPartition, since: Instant) -> None:
         """See `CatalogState`."""

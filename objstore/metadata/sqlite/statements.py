@@ -11,6 +11,14 @@ _VERSION: Final = (
     "key, sequence, version_id, is_delete_marker, last_modified, size, etag, storage_class, "
     "checksum_algorithm, checksum_type, owner, inline_id, record"
 )
+VERSION_TEXT: Final = (
+    "version_id",
+    "etag",
+    "storage_class",
+    "checksum_algorithm",
+    "checksum_type",
+    "owner",
+)
 _VERSION_MARKS: Final = ",".join("?" * 14)
 _USAGE: Final = "objects, versions, delete_markers, size_bytes, uploads, part_bytes"
 
@@ -35,6 +43,10 @@ SAVE_SHARD: Final = (
     "size_bytes=?, uploads=?, part_bytes=? WHERE number=?"
 )
 DROP_SHARD: Final = "DELETE FROM shards WHERE number=?"
+DROP_INLINE_OF_PARTS: Final = (
+    "DELETE FROM inline WHERE id IN (SELECT inline_id FROM parts WHERE shard=?)"
+)
+DROP_PARTS: Final = "DELETE FROM parts WHERE shard=?"
 DROP_FINISHED: Final = "DELETE FROM finished WHERE shard=?"
 
 # --- settings and lifecycle schedule, in files of `SETTINGS_FORMAT`
@@ -93,6 +105,10 @@ SCAN_NONCURRENT: Final = (
 SELECT_NONCURRENT: Final = (
     f"SELECT {_VERSION} FROM versions WHERE shard=? AND key=? AND version_id=?"
 )
+SELECT_OF_SIZE: Final = " UNION ALL ".join(
+    f"SELECT {_VERSION} FROM {table} WHERE shard=?1 AND size=?2 AND inline_id IS NULL"
+    for table in ("objects", "versions")
+)
 PUT_CURRENT_ROWS: Final = {
     rows: f"INSERT OR REPLACE INTO objects VALUES {_marks(rows, f'({_VERSION_MARKS})')}"
     for rows in ROWS_AT_ONCE
@@ -110,6 +126,15 @@ ADD_INLINE_ROWS: Final = {
 REMOVE_INLINE_ROWS: Final = {
     rows: f"DELETE FROM inline WHERE id IN ({_marks(rows, '?')})" for rows in ROWS_AT_ONCE
 }
+
+
+def with_text_as_bytes(query: str) -> str:
+    """Return a query of version rows that also works if damage has made a text column undecodable."""
+    columns = (
+        f"CAST({name} AS BLOB)" if name in VERSION_TEXT else name for name in _VERSION.split(", ")
+    )
+    return query.replace(_VERSION, ", ".join(columns))
+
 
 # --- change log, in files of `CHANGES_FORMAT`
 
@@ -131,6 +156,11 @@ REMOVE_CHANGES: Final = "DELETE FROM changes WHERE shard=? AND number<=?"
 
 SELECT_UPLOAD: Final = (
     "SELECT record, is_touched FROM uploads WHERE shard=? AND key=? AND upload_id=?"
+)
+HAS_UPLOAD: Final = "SELECT 1 FROM uploads WHERE shard=? AND key=? AND upload_id=?"
+COMPLETED_OF_SIZE: Final = (
+    "SELECT upload_id FROM parts WHERE shard=?1 GROUP BY upload_id HAVING total(size)=?2 "
+    "AND upload_id NOT IN (SELECT upload_id FROM uploads WHERE shard=?1)"
 )
 SCAN_UPLOADS: Final = (
     "SELECT key, upload_id FROM uploads WHERE shard=? AND (key, upload_id)>(?,?) "

@@ -11,7 +11,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from objstore.metadata.state_machine.commands import SetLegalHold, SetRetention
-from objstore.metadata.state_machine.records import VersionRow, version_of
 from objstore.metadata.state_machine.state import BucketPartition
 from objstore.model.errors import BadRequestError, ObjectLocked
 from objstore.model.instant import Instant
@@ -41,12 +40,12 @@ def check_lockable(shard: BucketPartition) -> None:
 
 
 def check_removable(
-    shard: BucketPartition, row: VersionRow, now: Instant | None, *, bypass_governance: bool
+    shard: BucketPartition, version: ObjectVersion, now: Instant | None, *, bypass_governance: bool
 ) -> None:
-    """Raise `ObjectLocked` for a protected version, and `CorruptRecord` if its lock cannot be read."""
-    if row.is_delete_marker or not has_object_lock(shard):
+    """Raise `ObjectLocked` for a protected version."""
+    if version.is_delete_marker or not has_object_lock(shard):
         return
-    if is_protected(version_of(row).lock, now or _NO_TIME, bypass_governance=bypass_governance):
+    if is_protected(version.lock, now or _NO_TIME, bypass_governance=bypass_governance):
         raise ObjectLocked
 
 

@@ -33,7 +33,6 @@ from objstore.metadata.state_machine.commands import (
 from objstore.metadata.state_machine.encryption import check_encryption
 from objstore.metadata.state_machine.object_lock import (
     changed_lock,
-    check_removable,
     with_default_retention,
 )
 from objstore.metadata.state_machine.origin import with_destinations, with_stamps
@@ -44,6 +43,7 @@ from objstore.metadata.state_machine.records import (
     version_of,
     version_row,
 )
+from objstore.metadata.state_machine.removal import release_data, removable_version
 from objstore.metadata.state_machine.retired import arrival_after, retire
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
 from objstore.model.changes import Cause
@@ -65,7 +65,6 @@ from objstore.model.objects import (
     InlineBody,
     ObjectAttributes,
     ObjectVersion,
-    PartsBody,
     Quota,
     Versioning,
 )
@@ -88,6 +87,7 @@ __all__ = [
 
 NOTHING_DELETED: Final = Deleted(found=False, is_delete_marker=False, version_id=None)
 replace = msgspec.structs.replace
+_released_body = removable_version
 
 
 def put_version(state: CatalogState, shard: BucketPartition, command: PutVersion) -> Written:
@@ -173,7 +173,7 @@ def install(
     version_id = version.version_id if shard.versioning is Versioning.ENABLED else NULL_VERSION
     latest = current or _newest_hidden(state, shard, key)
     replaced = _replaced_null(state, shard, key, current)
-    body_lost = None if replaced is None else _released_body(shard, replaced)
+    removed = None if replaced is None else removable_version(shard, replaced)
     # Writes begin here.
     sequence = state.next_sequence()
     last_modified = _after(latest, at)
@@ -190,7 +190,7 @@ def install(
     if current is not None and current is not replaced:
         state.put_noncurrent(shard, current)
     if replaced is not None:
-        _forget(state, shard, replaced, body_lost, at)
+        _forget(state, shard, replaced, removed, at)
         if replaced is not current:
             state.remove_noncurrent(shard, replaced)
     row = version_row(final, state.add_inline(inline) if inline else None)
@@ -223,10 +223,10 @@ def delete_key(state: CatalogState, shard: BucketPartition, command: DeleteKey) 
         return _leave_marker(state, shard, command, current)
     if current is None:
         return NOTHING_DELETED
-    body = _released_body(shard, current)
+    removed = removable_version(shard, current)
     state.remove_current(shard, key)
     shard.usage.objects -= 1
-    _forget(state, shard, current, body, command.at)
+    _forget(state, shard, current, removed, command.at)
     _finish(state, shard, key)
     record_change(state, shard, command, Cause.DELETE, current, is_current=True)
     return Deleted(found=True, is_delete_marker=False, version_id=None)
@@ -240,7 +240,7 @@ def _leave_marker(
     version_id = command.marker.version_id if is_enabled else NULL_VERSION
     latest = current or _newest_hidden(state, shard, key)
     replaced = _replaced_null(state, shard, key, current)
-    body_lost = None if replaced is None else _released_body(shard, replaced)
+    removed = None if replaced is None else removable_version(shard, replaced)
     # Writes begin here.
     marker = replace(
         command.marker,
@@ -256,7 +256,7 @@ def _leave_marker(
         if current is not replaced:
             state.put_noncurrent(shard, current)
     if replaced is not None:
-        _forget(state, shard, replaced, body_lost, command.at)
+        _forget(state, shard, replaced, removed, command.at)
         if replaced is not current:
             state.remove_noncurrent(shard, replaced)
     row = version_row(with_destinations(shard, marker), None)
@@ -277,7 +277,7 @@ def delete_version(state: CatalogState, shard: BucketPartition, command: DeleteV
         return NOTHING_DELETED
     if command.etag is not None and command.etag != row.etag:
         raise PreconditionFailed(condition="If-Match")
-    body = _released_body(
+    removed = removable_version(
         shard, row, command.trusted_at, bypass_governance=command.bypass_governance
     )
     # Writes begin here.
@@ -289,7 +289,7 @@ def delete_version(state: CatalogState, shard: BucketPartition, command: DeleteV
         shard.usage.objects -= 1
     else:
         state.remove_noncurrent(shard, row)
-    _forget(state, shard, row, body, command.at)
+    _forget(state, shard, row, removed, command.at)
     if is_current or current is None:
         _promote(state, shard, key)
         _finish(state, shard, key)
@@ -418,42 +418,27 @@ def _after(latest: VersionRow | None, at: Instant) -> Instant:
     return at if latest is None or latest.last_modified < at else Instant(latest.last_modified + 1)
 
 
-def _released_body(
+def _forget(
+    state: CatalogState,
     shard: BucketPartition,
     row: VersionRow,
-    now: Instant | None = None,
-    *,
-    bypass_governance: bool = False,
-) -> Body | None:
-    """Return the data that a version's removal frees, for `_forget`. Raises for a protected version or a damaged record."""
-    if shard.settings is not None:
-        check_removable(shard, row, now, bypass_governance=bypass_governance)
-        if shard.settings.restore_window is not None:
-            return version_of(row).body  # `retire` rewrites the record, so it must be intact.
-    if row.inline_id is not None or row.is_delete_marker:
-        return None
-    return version_of(row).body
-
-
-def _forget(
-    state: CatalogState, shard: BucketPartition, row: VersionRow, body: Body | None, at: Instant
+    version: ObjectVersion | None,
+    at: Instant,
 ) -> None:
-    """Count a version out and let go of its bytes, unless the restore window keeps them."""
+    """Subtract a version from the usage and free its data, unless the restore window keeps it.
+
+    `version` comes from `removable_version`. It takes precedence over the columns, which have no checksum.
+    """
     usage = shard.usage
     is_retired = shard.settings is not None and retire(state, shard, row, at)
-    if row.is_delete_marker:
+    counted = row if version is None else version
+    if counted.is_delete_marker:
         usage.delete_markers -= 1
         return
     usage.versions -= 1
-    usage.size_bytes -= row.size
-    if is_retired:
-        return
-    if row.inline_id is not None:
-        state.remove_inline(row.inline_id)
-    elif type(body) is ExtentBody:
-        state.add_garbage(body.extent, at)
-    elif type(body) is PartsBody:
-        state.remove_parts(shard, body.upload_id, numbers=None, since=at)
+    usage.size_bytes -= counted.size
+    if not is_retired:
+        release_data(state, shard, row, version, at)
 
 
 def _promote(state: CatalogState, shard: BucketPartition, key: ObjectKey) -> None:

@@ -15,12 +15,13 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from objstore.metadata.state_machine.records import DueEntry, VersionRow, version_of, version_row
+from objstore.metadata.state_machine.removal import release_data, version_unless_lost
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
 from objstore.model.bucket_settings import BucketSettings
 from objstore.model.errors import BucketNotEmpty, CorruptRecord
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.model.names import NULL_VERSION, CanonicalId, DataId, ObjectKey, VersionId
-from objstore.model.objects import ExtentBody, ObjectVersion, PartsBody
+from objstore.model.objects import ObjectVersion
 from objstore.model.restore_window import (
     NEVER,
     RETIRED,
@@ -93,21 +94,23 @@ def retire(state: CatalogState, shard: BucketPartition, row: VersionRow, at: Ins
     """Keep a version that is being removed. Return False if the bucket has no window."""
     if not window_ms(shard.settings):
         return False
-    version = version_of(row)
+    version = version_unless_lost(shard, row)
     # A successor is at least 1 millisecond newer. An earlier time would leave a gap in which the key seems deleted.
-    retired_at = Instant(max(at, (version.arrived or row.last_modified) + 1))
+    arrived = None if version is None else version.arrived
+    retired_at = Instant(max(at, (arrived or row.last_modified) + 1))
     sequence = state.next_sequence()
-    version = replace(
-        version,
-        key=ObjectKey(RETIRED + row.key),
-        version_id=retired_id(retired_at, sequence, row.version_id),
-        sequence=sequence,
-    )
-    retired = version_row(version, row.inline_id)
+    key, version_id = ObjectKey(RETIRED + row.key), retired_id(retired_at, sequence, row.version_id)
+    if (
+        version is None
+    ):  # A restore must fail for this version, and not conclude that the key did not exist.
+        retired = row._replace(key=key, version_id=version_id, sequence=sequence)
+    else:
+        version = replace(version, key=key, version_id=version_id, sequence=sequence)
+        retired = version_row(version, row.inline_id)
     state.put_noncurrent(shard, retired)
     schedule_retired(state, shard, retired)
     count, size, since = _totals(state, shard)
-    _save_totals(state, shard, _Totals(count + 1, size + row.size, since))
+    _save_totals(state, shard, _Totals(count + 1, size + retired.size, since))
     return True
 
 
@@ -128,7 +131,7 @@ def expire_retired(
     elif _end(shard, row) > now:
         schedule_retired(state, shard, row)
     else:
-        _release(state, shard, row, version_of(row), now)
+        _release(state, shard, row, version_unless_lost(shard, row), now)
 
 
 def release_all(state: CatalogState, shard: BucketPartition, at: Instant) -> None:
@@ -139,7 +142,9 @@ def release_all(state: CatalogState, shard: BucketPartition, at: Instant) -> Non
     if window_ms(shard.settings) or count > _RELEASED_AT_ONCE:
         raise BucketNotEmpty(retired_versions=count)
     rows = state.scan_noncurrent(shard, None, count)
-    for row, version in [(row, version_of(row)) for row in rows if row.key.startswith(RETIRED)]:
+    for row, version in [
+        (row, version_unless_lost(shard, row)) for row in rows if row.key.startswith(RETIRED)
+    ]:
         _release(state, shard, row, version, at)
 
 
@@ -189,17 +194,12 @@ def _release(
     state: CatalogState,
     shard: BucketPartition,
     row: VersionRow,
-    version: ObjectVersion,
+    version: ObjectVersion | None,
     at: Instant,
 ) -> None:
     state.remove_noncurrent(shard, row)
-    state.remove_due(shard, version.key, _KIND, row.version_id)
-    if row.inline_id is not None:
-        state.remove_inline(row.inline_id)
-    elif type(version.body) is ExtentBody:
-        state.add_garbage(version.body.extent, at)
-    elif type(version.body) is PartsBody:
-        state.remove_parts(shard, version.body.upload_id, numbers=None, since=at)
+    state.remove_due(shard, ObjectKey(row.key), _KIND, row.version_id)
+    release_data(state, shard, row, version, at)
     count, size, since = _totals(state, shard)
     since = max(since, parse_retired_id(row.version_id)[0])
     _save_totals(state, shard, _Totals(count - 1, size - row.size, since))

@@ -12,7 +12,7 @@ Rules of use
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Protocol
 
 from msgspec import Struct, field
@@ -82,6 +82,8 @@ class BucketPartition(Struct):
     """None until the bucket's first `ApplySettings`."""
     log: ChangeLog | None = None
     """None until the change log is first enabled."""
+    is_replicated: bool = False
+    """Whether other replicas apply the same commands. It is not stored."""
 
 
 class CatalogState(Protocol):
@@ -203,6 +205,10 @@ class CatalogState(Protocol):
         """Return the other versions after a (key, sequence), or from the start. Keys descend, and sequences ascend."""
         ...
 
+    def versions_of_size(self, shard: BucketPartition, size: int) -> Iterable[VersionRow]:
+        """Yield the current and other versions of a size that have no inline data. It scans the whole bucket partition."""
+        ...
+
     def put_current(self, shard: BucketPartition, row: VersionRow) -> None:
         """Make a row the current one in place of whatever is there."""
         ...
@@ -235,6 +241,14 @@ class CatalogState(Protocol):
         """Return an open upload."""
         ...
 
+    def has_upload(self, shard: BucketPartition, key: ObjectKey, upload_id: UploadId) -> bool:
+        """Return whether an upload is open, without decoding its record."""
+        ...
+
+    def completed_uploads(self, shard: BucketPartition, size: int) -> Sequence[UploadId]:
+        """Return the uploads that are not open, and whose parts add up to a size."""
+        ...
+
     def scan_uploads(
         self, shard: BucketPartition, after: tuple[bytes, str], limit: int
     ) -> Sequence[tuple[ObjectKey, UploadId]]:
@@ -257,7 +271,7 @@ class CatalogState(Protocol):
         """Mark the open uploads of a key: it was written or deleted."""
         ...
 
-    def remove_upload(self, shard: BucketPartition, upload: Upload) -> None:
+    def remove_upload(self, shard: BucketPartition, key: ObjectKey, upload_id: UploadId) -> None:
         """Close an upload; its parts stay."""
         ...
 

@@ -45,7 +45,6 @@ from objstore.model.objects import (
     Conditions,
     ExtentBody,
     InlineBody,
-    Upload,
     new_version,
     with_provenance,
 )
@@ -108,12 +107,11 @@ def _judge_quota(command: PutPart, shard: BucketPartition, growth: int) -> None:
 
 def abort_upload(state: CatalogState, shard: BucketPartition, command: AbortUpload) -> Done:
     """Drop an open upload; a finished one is no longer there to be aborted."""
-    row = state.upload(shard, command.key, command.upload_id)
-    if row is None:
+    if not state.has_upload(shard, command.key, command.upload_id):
         raise NoSuchUpload(upload_id=command.upload_id)
     heads = state.part_heads(shard, command.upload_id)
     state.remove_parts(shard, command.upload_id, numbers=None, since=command.at)
-    _close(state, shard, row.upload, sum(head.size for head in heads))
+    _close(state, shard, command, sum(head.size for head in heads))
     state.save_shard(shard)
     return DONE
 
@@ -162,7 +160,7 @@ def complete_upload(
         state.save_shard(shard)
     if completion.unlisted:
         state.remove_parts(shard, command.upload_id, numbers=completion.unlisted, since=command.at)
-    _close(state, shard, row.upload, sum(head.size for head in heads))
+    _close(state, shard, command, sum(head.size for head in heads))
     if written is None:
         written = install(state, shard, command, version, current=current)
     result = CompletedUpload(
@@ -188,10 +186,17 @@ def _judge_race(command: CompleteUpload, *, is_touched: bool) -> None:
     raise ConditionalRequestConflict(condition=condition, key=key_text(command.key))
 
 
-def _close(state: CatalogState, shard: BucketPartition, upload: Upload, part_bytes: int) -> None:
-    state.remove_upload(shard, upload)
-    shard.usage.uploads -= 1
-    shard.usage.part_bytes -= part_bytes
+def _close(
+    state: CatalogState,
+    shard: BucketPartition,
+    command: AbortUpload | CompleteUpload,
+    part_bytes: int,
+) -> None:
+    state.remove_upload(shard, command.key, command.upload_id)
+    usage = shard.usage
+    usage.uploads -= 1
+    # The sizes come from a column without a checksum. A damaged one must not leave the counter wrong forever.
+    usage.part_bytes = max(0, usage.part_bytes - part_bytes) if usage.uploads else 0
 
 
 def _digest(parts: tuple[CompletePart, ...]) -> bytes:

@@ -220,6 +220,27 @@ class MemoryState:
         """See `CatalogState`."""
         return self.uploads.get((shard.number, key, upload_id))
 
+    def has_upload(self, shard: BucketPartition, key: ObjectKey, upload_id: UploadId) -> bool:
+        return (shard.number, key, upload_id) in self.uploads
+
+    def completed_uploads(self, shard: BucketPartition, size: int) -> Sequence[UploadId]:
+        still_open = {name[2] for name in self.uploads if name[0] == shard.number}
+        return [
+            UploadId(upload_id)
+            for (number, upload_id), rows in self.parts.items()
+            if number == shard.number
+            and upload_id not in still_open
+            and rows
+            and sum(row.size for row in rows.values()) == size
+        ]
+
+    def versions_of_size(self, shard: BucketPartition, size: int) -> Sequence[VersionRow]:
+        rows = [row for name, row in self.objects.items() if name[0] == shard.number]
+        rows += [
+            row for name, some in self.versions.items() if name[0] == shard.number for row in some
+        ]
+        return [row for row in rows if row.size == size and row.inline_id is None]
+
     def scan_uploads(
         self, shard: BucketPartition, after: tuple[bytes, str], limit: int
     ) -> Sequence[tuple[ObjectKey, UploadId]]:
@@ -250,17 +271,17 @@ class MemoryState:
             if name[:2] == (shard.number, key):
                 self.uploads[name] = UploadRow(row.upload, is_touched=True)
 
-    def remove_upload(self, shard: BucketPartition, upload: Upload) -> None:
+    def remove_upload(self, shard: BucketPartition, key: ObjectKey, upload_id: UploadId) -> None:
         """See `CatalogState`."""
         self.change_count += 1
-        del self.uploads[shard.number, upload.key, upload.upload_id]
+        del self.uploads[shard.number, key, upload_id]
 
     def remove_uploads(self, shard: BucketPartition, since: Instant) -> None:
         """See `CatalogState`."""
         for name, row in sorted(self.uploads.items(), key=lambda item: item[0]):
             if name[0] == shard.number:
                 self.remove_parts(shard, row.upload.upload_id, numbers=None, since=since)
-                self.remove_upload(shard, row.upload)
+                self.remove_upload(shard, row.upload.key, row.upload.upload_id)
 
     def part(self, shard: BucketPartition, upload_id: UploadId, number: int) -> PartRow | None:
         """See `CatalogState`."""

@@ -14,7 +14,7 @@ from objstore.metadata import CatalogStore
 from objstore.metadata.partitioning import partition_of
 from objstore.metadata.sqlite import wal_limiter as wal_keeper
 from objstore.metadata.sqlite.reader import CatalogReader
-from objstore.metadata.state_machine.commands import Deleted, Done, OpenShard, Written
+from objstore.metadata.state_machine.commands import Deleted, Done, OpenShard, SetTags, Written
 from objstore.metadata.unreplicated import writer as log_driver
 from objstore.metadata.unreplicated.transaction import Transactor
 from objstore.metadata.unreplicated.writer import CatalogWriter
@@ -134,7 +134,7 @@ def test_a_damaged_row_fails_only_who_needs_it(tmp_path):
         )
         pending = [
             writer.submit(PARTITION, kit.put(b"fine")),
-            writer.submit(PARTITION, kit.put(b"damaged")),
+            writer.submit(PARTITION, kit.make(SetTags, key=b"damaged", version_id=None, tags=())),
         ]
         fine, damaged = await asyncio.gather(*pending, return_exceptions=True)
         assert isinstance(fine, Written)

@@ -1,0 +1,98 @@
+"""Removal of an object version: the checks before it, and the release of its data. Pure.
+
+A damaged record does not prevent the removal of its version once the damage is *final*, which means that no intact copy exists:
+
+* In a catalog without replicas, all damage is final.
+* In a replicated catalog, damage is final when the scrub has sealed the record in every replica (`objstore.model.versioned`).
+  A replica that needs any other damaged record raises `CorruptRecord` and stops, because it would otherwise diverge.
+
+The row's columns then give the usage, and the data is found without the record. Inline data has its own column. Parts are those
+that nothing else refers to. An extent is left to the sweep, because damaged bytes must not decide which shards are deleted.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from objstore.metadata.state_machine.object_lock import check_removable, has_object_lock
+from objstore.metadata.state_machine.records import VersionRow, version_of
+from objstore.metadata.state_machine.state import BucketPartition, CatalogState
+from objstore.model.errors import CorruptRecord, ObjectLocked
+from objstore.model.instant import Instant
+from objstore.model.objects import ExtentBody, InlineBody, ObjectVersion, PartsBody
+from objstore.model.versioned import is_sealed
+
+__all__ = ["release_data", "removable_version", "version_unless_lost"]
+
+_UNKNOWN_LOCK: Final = "Access Denied because the record of this version is damaged, so its object lock cannot be read."
+
+
+def version_unless_lost(shard: BucketPartition, row: VersionRow) -> ObjectVersion | None:
+    """Return the version of a row, or None if its record has final damage. Raises `CorruptRecord` for other damage."""
+    try:
+        return version_of(row)
+    except CorruptRecord:
+        if shard.is_replicated and not is_sealed(row.record):
+            raise
+        return None
+
+
+def removable_version(
+    shard: BucketPartition,
+    row: VersionRow,
+    now: Instant | None = None,
+    *,
+    bypass_governance: bool = False,
+) -> ObjectVersion | None:
+    """Return the version of a row that may be removed, or None if its record is damaged. Raises `ObjectLocked`."""
+    try:
+        version = version_of(row)
+    except CorruptRecord:
+        may_be_locked = has_object_lock(shard) and not row.is_delete_marker
+        has_window = shard.settings is not None and shard.settings.restore_window is not None
+        if may_be_locked or has_window or not (row.inline_id is not None or row.is_delete_marker):
+            version_unless_lost(shard, row)
+        if may_be_locked:
+            raise ObjectLocked(_UNKNOWN_LOCK) from None
+        return None
+    if version.lock is not None:
+        check_removable(shard, version, now, bypass_governance=bypass_governance)
+    return version
+
+
+def release_data(
+    state: CatalogState,
+    shard: BucketPartition,
+    row: VersionRow,
+    version: ObjectVersion | None,
+    at: Instant,
+) -> None:
+    """Free the data of a row that is being removed. `version` is None if its record is damaged."""
+    body = None if version is None else version.body
+    if row.inline_id is not None and (body is None or type(body) is InlineBody):
+        state.remove_inline(row.inline_id)
+    elif type(body) is ExtentBody:
+        state.add_garbage(body.extent, at)
+    elif type(body) is PartsBody:
+        state.remove_parts(shard, body.upload_id, numbers=None, since=at)
+    elif body is None and not row.is_delete_marker:
+        _release_unowned_parts(state, shard, row, at)
+
+
+def _release_unowned_parts(
+    state: CatalogState, shard: BucketPartition, row: VersionRow, at: Instant
+) -> None:
+    """Free the completed uploads of the row's size that no other version refers to.
+
+    If another record of that size is damaged too, the parts could be its own. They are then freed with the last such record.
+    """
+    unowned = set(state.completed_uploads(shard, row.size))
+    is_ambiguous = False
+    for other in state.versions_of_size(shard, row.size) if unowned else ():
+        if (other.key, other.sequence) != (row.key, row.sequence):
+            version = version_unless_lost(shard, other)
+            is_ambiguous |= version is None
+            if version is not None and type(version.body) is PartsBody:
+                unowned.discard(version.body.upload_id)
+    for upload_id in () if is_ambiguous else sorted(unowned):
+        state.remove_parts(shard, upload_id, numbers=None, since=at)
