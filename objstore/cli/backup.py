@@ -14,7 +14,9 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from objstore.cli.errors import print_startup_error
+from objstore.cli.resume import paused_note
 from objstore.config.text import printable
+from objstore.integrity.remedies import REPAIR_STEP, SUPERSEDED_NOTE
 from objstore.model.plural import counted
 from objstore.model.startup import StartupError
 
@@ -25,24 +27,26 @@ __all__ = ["backup", "restore"]
 
 _LINE_S: Final = 0.2
 
-_REPLICA_WARNING: Final = "warning: damaged files for which the backup has an intact replica"
-_REPLICA_STEP: Final = "run `objstore-node check` on the store, and replace the affected directory as you would a failed disk."
-_LOST_STEP: Final = (
-    "run `objstore-node check` on the store. Upload lost objects again or copy them from an earlier backup; "
-    "--keep does not remove the last one that can hold them."
+_REPLICA_WARNING: Final = (
+    "warning: damaged files for which the backup has enough intact replicas or shards"
 )
-_CLUSTER_LOST_STEP: Final = (
-    "start the nodes that are down and back up again. `objstore-node cluster check` lists the objects that are lost; "
-    "--keep does not remove the last backup that can hold them."
+_REPLICA_STEP: Final = (
+    "run `objstore-node scrub start --wait` on the running store, which repairs catalogs and shards. A restart repairs a "
+    "control.sqlite. If the damage recurs, replace the drive."
 )
+_KEPT: Final = (
+    "Then back up again; --keep does not remove the last backup that can hold these objects."
+)
+_LOST_STEP: Final = f"{REPAIR_STEP} {_KEPT}"
+_CLUSTER_LOST_STEP: Final = f"start the nodes that are down. If all are running, {_LOST_STEP}"
 _NEW_CLUSTER: Final = (
     "This is a standalone store with a new ID. To make it a cluster again, create a new cluster secret, and start it with the "
     "cluster options as the first node of --join. The other nodes start with empty directories."
 )
+_RESTORED_STEP: Final = f"start the server and {REPAIR_STEP}"
 _MISSING_STEP: Final = (
-    "start the server, then run `objstore-node check` on its directories: it lists those of these objects that cannot be "
-    "read. Upload them again, copy them from another backup restored with --as-new, or delete them. For an incomplete multipart "
-    "upload, upload its parts again. Backups made by earlier versions can lack the data of writes that were in flight."
+    f"{_RESTORED_STEP} To copy objects from another backup, restore it with --as-new. Backups made by earlier versions can "
+    "lack the data of writes that were in flight."
 )
 
 _BACKUP_HELP: Final = """Back up a standalone store or a cluster, including all objects.
@@ -53,7 +57,7 @@ Cluster: omit the directories, and pass any running node and the cluster secret 
 the network from any machine, while clients keep writing, and holds one copy of the data.
 
 Each backup is a self-contained folder below FOLDER, so you can remove any of them. Shards that the previous backup has are
-hard-linked, not copied. A backup contains the root credentials, so protect it like the store itself.
+hard-linked and verified, not copied. A backup contains the root credentials, so protect it like the store itself.
 
 Do not copy the directories of a running server with other tools: such a copy can lack objects. A backup on the same disk
 protects only against accidental deletion.
@@ -171,6 +175,7 @@ def backup(
     )
     _describe_keys([made.folder / drive.folder for drive in made.manifest.drives])
     _report(_REPLICA_WARNING, made.replica_warnings, _REPLICA_STEP)
+    _report(SUPERSEDED_NOTE, made.manifest.superseded)
     return max(
         _report("warnings", made.warnings),
         _report(
@@ -233,12 +238,14 @@ def restore(folder: Path, dirs: tuple[Path, ...], *, as_new: bool) -> int:
     )
     if made.manifest.is_cluster:
         click.echo(_NEW_CLUSTER)
+    click.echo(paused_note(dirs))
     _describe_keys(dirs)
     _report(_REPLICA_WARNING, made.replica_warnings, _REPLICA_STEP)
+    _report(SUPERSEDED_NOTE, made.superseded)
     return max(
         _report("warnings", made.warnings),
-        _report("damaged files in the backup", made.damaged),
-        _report("objects that were not in the backup", made.manifest.unreadable),
+        _report("damaged files in the backup", made.damaged, _RESTORED_STEP),
+        _report("objects that were not in the backup", made.manifest.unreadable, _MISSING_STEP),
         _report("objects whose data is missing from the backup", made.unreadable, _MISSING_STEP),
     )
 

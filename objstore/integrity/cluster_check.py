@@ -7,26 +7,31 @@ command.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
 import apsw
 import msgspec
 
+from objstore.clock import SystemClock
+from objstore.cluster.control.store import ControlStore
 from objstore.cluster.peers.peers import Peers
-from objstore.config.text import printable
 from objstore.drives.cluster_drives import ClusterDrives
 from objstore.drives.directories import DataDirectories
 from objstore.integrity.extent_check import DriveFindings, ExtentCheck
+from objstore.integrity.remedies import version_name
+from objstore.integrity.scrub.findings import SUPERSEDED, Finding, Findings, history_of
 from objstore.metadata.nodes.node import CatalogNode
 from objstore.metadata.nodes.requests import position_bytes, position_of
 from objstore.metadata.replicas.comparison import ReplicaReading, judge, read_replicas
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.metadata.sqlite.reference_walk import Reference
+from objstore.metadata.sqlite.superseded import DamageHistory
 from objstore.model.errors import DriveUnavailable, ObjstoreError, ShardMissing
 from objstore.model.names import BucketId, DriveId, PartitionId
 from objstore.model.objects import Extent
+from objstore.model.restore_window import RETIRED
 from objstore.replication.data_rings import DataRings
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router
@@ -60,6 +65,8 @@ class SeenSlice(msgspec.Struct, kw_only=True):
     """By their places, as people know them."""
     unreadable: list[str] = msgspec.field(default_factory=list)
     """Objects of which too little is left."""
+    superseded: list[str] = msgspec.field(default_factory=list)
+    """Unreadable versions that the operator has dealt with."""
     agreement: str = ""
     """What the replicas are to each other; only at the beginning of a partition."""
     finding: str = ""
@@ -74,7 +81,7 @@ _REPLICA: Final = Method[PartitionId, dict[DriveId, ReplicaReading]]("cluster.ch
 class ClusterCheck:
     """A node's part."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913, PLR0917 - the components of a node
         self,
         catalogue: CatalogNode,
         drives: ClusterDrives,
@@ -82,7 +89,9 @@ class ClusterCheck:
         sites: DataDirectories,
         peers: Peers,
         bucket_names: BucketNames,
+        control: ControlStore,
     ) -> None:
+        self._superseded = Findings(control, SUPERSEDED)
         self._catalog = catalogue.catalog
         self._partitions = catalogue.map
         self._drives = drives
@@ -108,11 +117,16 @@ class ClusterCheck:
             # An extent that was deleted or moved meanwhile is not a fault.
             now, _ = await self._catalog.readable(look.partition, after, limit=_REFERENCES)
             names = await self._bucket_names()
+            settled = [finding for _, finding in await self._superseded.page()]
             for reference, check in zip(found, checks, strict=True):
-                if reference in now:
-                    check.report()
-                    if not check.is_readable:
-                        seen.unreadable.append(_name(reference, names))
+                if reference not in now:
+                    continue
+                if not check.is_readable and _is_superseded(reference, settled):
+                    seen.superseded.append(_name(reference, names))
+                    continue
+                check.report()
+                if not check.is_readable:
+                    seen.unreadable.append(_name(reference, names))
         seen.after = position_bytes(further)
         return seen
 
@@ -185,20 +199,29 @@ class ClusterCheck:
             for site in self._sites.sites
             if site.drive is not None
         }
-        return await asyncio.to_thread(lambda: dict(_read(files, partition)))
+        history = history_of(await self._superseded.page(), SystemClock().now())
+        return await asyncio.to_thread(lambda: dict(_read(files, partition, history)))
 
 
 def _read(
-    files: Mapping[DriveId, Path], partition: PartitionId
+    files: Mapping[DriveId, Path], partition: PartitionId, history: DamageHistory
 ) -> Iterator[tuple[DriveId, ReplicaReading]]:
     """Read the replicas of a partition; blocks."""
     for drive, path in files.items():
         try:
-            found = read_replicas(path, [partition])
+            found = read_replicas(path, [partition], history)
         except (ObjstoreError, apsw.Error) as error:
             yield drive, ReplicaReading(0, b"", b"", str(error))
         else:
             yield from ((drive, reading) for reading in found.values())
+
+
+def _is_superseded(reference: Reference, settled: Iterable[Finding]) -> bool:
+    """The node that runs the check may have no replica to decide from, so it relies on the scrub's list."""
+    return reference.key.startswith(RETIRED) or any(
+        one.data_id == reference.extent.data_id or one.subject.upload_id == reference.upload_id
+        for one in settled
+    )
 
 
 def _name(reference: Reference, buckets: Mapping[BucketId, str]) -> str:
@@ -206,5 +229,4 @@ def _name(reference: Reference, buckets: Mapping[BucketId, str]) -> str:
     bucket = "" if reference.bucket_id is None else buckets.get(reference.bucket_id, "?")
     if reference.upload_id:
         return f"{bucket}: part of upload {reference.upload_id}"
-    version = "" if reference.version_id == "null" else f" (version {reference.version_id})"
-    return printable(f"{bucket}/{reference.key.decode(errors='backslashreplace')}{version}")
+    return version_name(bucket, reference.key, reference.version_id or "")

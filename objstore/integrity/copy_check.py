@@ -7,16 +7,21 @@ back before it is purged. Shards written after their directory was copied are lo
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
-from functools import partial
 from pathlib import Path
 
 from objstore.cluster.drive_records import slot_of
-from objstore.integrity.store_reader import StoreLayout, catalog_walks, read_layout
+from objstore.integrity.extent_check import DriveFindings, ExtentCheck
+from objstore.integrity.store_reader import (
+    Losses,
+    StoreLayout,
+    catalog_walks,
+    find_losses,
+    read_layout,
+)
+from objstore.model.errors import ShardMissing
 from objstore.model.names import DriveId, PartitionId
 from objstore.model.objects import Extent
-from objstore.replication.data_rings import DataRings
-from objstore.replication.locations import located, shard_ids
+from objstore.storage import ShardId
 from objstore.storage.layout import TRASH_NAME, read_identity, shard_path
 
 __all__ = ["missing_objects", "repair_copy"]
@@ -33,7 +38,7 @@ def repair_copy(directories: Sequence[Path]) -> list[str]:
         record = None if identity is None else layout.records.get(identity.drive_id)
         if record is not None:
             slots[slot_of(record)] = drives[record.drive_id] = directory
-    return missing_objects(layout, drives, slots)
+    return missing_objects(layout, drives, slots).unreadable
 
 
 def missing_objects(
@@ -41,26 +46,21 @@ def missing_objects(
     drives: Mapping[DriveId, Path],
     slots: Mapping[DriveId, Path],
     applied: Mapping[DriveId, Mapping[PartitionId, int]] | None = None,
-) -> list[str]:
+) -> Losses:
     """Like `repair_copy`, for directories given by drive ID and by ring slot. See `catalog_walks` for `applied`."""
-    is_there = partial(_is_there, layout.data, slots)
-    walks = catalog_walks(drives, applied)
-    return [name for walk in walks for name in walk.unreadable(layout, is_there)]
 
+    def find(slot: DriveId, shard_id: ShardId) -> None:
+        path = shard_path(slots[slot], shard_id)
+        if not path.exists():
+            try:
+                (slots[slot] / TRASH_NAME / path.name).rename(path)
+            except FileNotFoundError:
+                raise ShardMissing from None
 
-def _is_there(rings: DataRings, slots: Mapping[DriveId, Path], extent: Extent) -> bool:
-    is_readable = True
-    for block in range(extent.blocks_count):
-        found = 0
-        for shard_id, home in zip(
-            shard_ids(extent, block), located(rings, extent, block), strict=True
-        ):
-            if home is None or home not in slots:
-                continue
-            path = shard_path(slots[home], shard_id)
-            if not path.exists():
-                with suppress(FileNotFoundError):
-                    (slots[home] / TRASH_NAME / path.name).rename(path)
-            found += path.exists()
-        is_readable = is_readable and found >= extent.scheme.k
-    return is_readable
+    def is_there(extent: Extent) -> bool:
+        check = ExtentCheck(extent, layout.data)
+        check.run(findings, find)
+        return check.is_readable
+
+    findings = {slot: DriveFindings() for slot in slots}
+    return find_losses(catalog_walks(drives, applied), layout, is_there)

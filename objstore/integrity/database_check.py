@@ -1,4 +1,4 @@
-"""Verification of a store's databases: SQLite's integrity check, record checksums and inline data.
+"""Verification of a store's databases: SQLite's integrity check, every catalog row and every control store item.
 
 `backup`, `restore` and `check` share it. Memory grows with the number of damaged objects, not with the size of the store.
 """
@@ -17,11 +17,12 @@ from objstore.cluster.control.reader import CACHE_KIB, ControlReader
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.config.text import printable
 from objstore.consensus import EntryKind
-from objstore.integrity.store_reader import StoreLayout, object_name
+from objstore.integrity.store_reader import Losses, StoreLayout, object_name
 from objstore.metadata.replicas.log import log_ends
 from objstore.metadata.sqlite.extent_owners import Owner
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_reader
-from objstore.metadata.sqlite.row_scan import READ_ERRORS, DamagedRow, scan_partition
+from objstore.metadata.sqlite.row_scan import DamagedRow, scan_partition
+from objstore.metadata.sqlite.row_verifier import READ_ERRORS, verify_structure
 from objstore.model.names import DriveId, PartitionId
 from objstore.model.versioned import verified_payload
 from objstore.sqlite.file import open_reader
@@ -39,30 +40,29 @@ class DatabaseCheck:
 
     damaged: dict[tuple[DriveId, str], str] = field(default_factory=dict)
     """The first fault of each damaged file, by drive and file name."""
-    unreadable: list[str] = field(default_factory=list)
-    """Printable names of the damaged objects in partitions without an intact replica."""
+    losses: Losses = field(default_factory=Losses)
+    """The damaged objects in partitions without an intact replica."""
     has_unknown_loss: bool = False
-    """There is damage without an intact replica that `unreadable` does not account for."""
+    """There is damage without an intact replica that `losses` does not account for."""
     applied: dict[DriveId, dict[PartitionId, int]] = field(default_factory=dict)
     """The replicas to read, for `catalog_walks`: a damaged one only if its partition has no intact one."""
 
     @property
     def has_loss(self) -> bool:
         """Whether any damage has no intact replica."""
-        return self.has_unknown_loss or bool(self.unreadable)
+        return self.has_unknown_loss or bool(self.losses.unreadable)
 
 
 @dataclass(slots=True)
 class _Replica:
     applied: int = 0
     logged: int = 0
-    cause: str = ""
-    owners: dict[Owner | None, None] = field(default_factory=dict)
-    """An ordered set of the damaged objects; None stands for damage that belongs to no known object."""
+    owners: dict[Owner | None, str] = field(default_factory=dict)
+    """The first cause for each damaged object; None stands for damage that belongs to no known object."""
+    superseded: set[Owner] = field(default_factory=set)
 
     def add(self, damage: DamagedRow) -> None:
-        self.cause = self.cause or damage.cause
-        self.owners[damage.owner] = None
+        self.owners.setdefault(damage.owner, damage.cause)
 
 
 def check_databases(layout: StoreLayout, directories: Mapping[DriveId, Path]) -> DatabaseCheck:
@@ -71,7 +71,7 @@ def check_databases(layout: StoreLayout, directories: Mapping[DriveId, Path]) ->
     partitions: dict[PartitionId, dict[DriveId, _Replica]] = {}
     for drive, path in _files(directories, CATALOG_FILE_NAME).items():
         try:
-            replicas, cause = _read_catalog(path)
+            replicas, cause = _read_catalog(path, layout)
         except READ_ERRORS as error:
             cause = str(error)
         else:
@@ -103,22 +103,31 @@ def _choose_replicas(
     replicas: Mapping[DriveId, _Replica],
 ) -> None:
     """Record which replicas of a partition to read, and what is lost if no intact one has all committed entries."""
+    for owner in sorted(set.intersection(*(replica.superseded for replica in replicas.values()))):
+        result.losses.superseded.append(object_name(owner, layout))
+        for replica in replicas.values():
+            del replica.owners[owner]
+    for drive, replica in replicas.items():
+        for cause in list(replica.owners.values())[:1]:
+            result.damaged.setdefault((drive, CATALOG_FILE_NAME), printable(cause))
     committed = max(replica.applied for replica in replicas.values())
     intact = {
         drive: replica
         for drive, replica in replicas.items()
-        if not replica.cause and max(replica.applied, replica.logged) >= committed
+        if not replica.owners and max(replica.applied, replica.logged) >= committed
     }
     for drive, replica in (intact or replicas).items():
         result.applied[drive][partition] = replica.applied
     if not intact:
         owners = {owner: None for replica in replicas.values() for owner in replica.owners}
-        result.unreadable += [object_name(owner, layout) for owner in owners if owner is not None]
+        result.losses.unreadable += [
+            object_name(owner, layout) for owner in owners if owner is not None
+        ]
         result.has_unknown_loss |= None in owners
 
 
-def _read_catalog(path: Path) -> tuple[dict[PartitionId, _Replica], str]:
-    """Return the replicas in a catalog file, and the first fault of the file."""
+def _read_catalog(path: Path, layout: StoreLayout) -> tuple[dict[PartitionId, _Replica], str]:
+    """Return the replicas in a catalog file, and the fault of its structure."""
     with closing(open_catalog_reader(path)) as connection:
         cursors: list[Any] = connection.execute(_CURSORS).fetchall()
         replicas = {PartitionId(int(number)): _Replica(int(index)) for number, index in cursors}
@@ -135,9 +144,14 @@ def _read_catalog(path: Path) -> tuple[dict[PartitionId, _Replica], str]:
                     replica.add(finding)
             for damage in _log_faults(connection, partition, replica.applied) if has_log else ():
                 replica.add(damage)
+            replica.superseded = {
+                owner
+                for owner in replica.owners
+                if owner and layout.damage.is_superseded(connection, owner)
+            }
             if connection.in_transaction:
                 connection.execute("ROLLBACK")
-    return replicas, structure or next((r.cause for r in replicas.values() if r.cause), "")
+    return replicas, structure
 
 
 def _log_faults(
@@ -153,10 +167,10 @@ def _log_faults(
 
 def _integrity_fault(connection: apsw.Connection) -> str:
     try:
-        verdict = str(connection.execute("PRAGMA integrity_check(1)").get)
+        verify_structure(connection)
     except READ_ERRORS as error:
         return str(error)
-    return "" if verdict == "ok" else f"integrity check: {verdict.splitlines()[-1]}"
+    return ""
 
 
 def _control_fault(path: Path) -> str:

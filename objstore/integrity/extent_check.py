@@ -1,23 +1,24 @@
-"""Extent verification, shared by the standalone check and the cluster check.
+"""Extent verification, which `check`, `cluster check`, `backup` and `restore` share.
 
-It does no I/O. The caller verifies each shard on its drive, locally or by RPC, and passes the result in.
+It does no I/O. The caller verifies each shard with the verifier of `objstore.storage`, locally or by RPC, and passes the result
+in. The scrub uses the same places and the same verifier, and lets the repair decide what is recoverable.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
 import msgspec
 
-from objstore.model.errors import ObjstoreError, ShardMissing
+from objstore.model.errors import Corrupt, DriveUnavailable, ObjstoreError, ShardMissing
 from objstore.model.names import DriveId
 from objstore.model.objects import Extent
 from objstore.replication.locations import ShardLocations, located, shard_ids
 from objstore.storage import ShardId
 
-__all__ = ["DriveFindings", "ExtentCheck", "ShardPlace"]
+__all__ = ["DriveFindings", "ExtentCheck", "ShardPlace", "shard_places"]
 
 
 class DriveFindings(msgspec.Struct):
@@ -46,6 +47,11 @@ class ShardPlace(NamedTuple):
     """None if the extent's record lists the shard as lost."""
 
 
+def shard_places(locations: ShardLocations, extent: Extent, block: int) -> list[ShardPlace]:
+    pairs = zip(shard_ids(extent, block), located(locations, extent, block), strict=True)
+    return [ShardPlace(block, shard, slot) for shard, slot in pairs]
+
+
 class ExtentCheck:
     """The verification of one extent. A shard without a recorded result counts as lost."""
 
@@ -57,12 +63,22 @@ class ExtentCheck:
 
     def blocks(self) -> Iterator[list[ShardPlace]]:
         """Yield the shards to verify, one block at a time."""
-        extent = self._extent
-        for block in range(extent.blocks_count):
-            pairs = zip(
-                shard_ids(extent, block), located(self._locations, extent, block), strict=True
-            )
-            yield [ShardPlace(block, shard, slot) for shard, slot in pairs]
+        for block in range(self._extent.blocks_count):
+            yield shard_places(self._locations, self._extent, block)
+
+    def run(
+        self, drives: Mapping[DriveId, DriveFindings], verify: Callable[[DriveId, ShardId], object]
+    ) -> None:
+        """Call `verify` for each shard that belongs on one of the drives, by slot. It raises for a shard that is not intact."""
+        for block in self.blocks():
+            for place in block:
+                if place.slot is not None and place.slot in drives:
+                    try:
+                        verify(place.slot, place.shard)
+                    except (Corrupt, DriveUnavailable) as error:
+                        self.record(place, drives[place.slot], error)
+                    else:
+                        self.record(place, drives[place.slot], None)
 
     def record(self, place: ShardPlace, drive: DriveFindings, error: ObjstoreError | None) -> None:
         """Count an intact shard at once. Keep a fault until `report`, because the extent may have been deleted meanwhile."""

@@ -19,12 +19,19 @@ from objstore.cluster.drive_records import DriveRecord, slot_of
 from objstore.drives.store_key import inspect_store_key
 from objstore.integrity.database_check import check_databases
 from objstore.integrity.extent_check import DriveFindings, ExtentCheck
-from objstore.integrity.store_reader import StoreLayout, catalog_walks, read_layout, why_no_layout
+from objstore.integrity.remedies import REPAIR_STEP, SUPERSEDED_NOTE
+from objstore.integrity.store_reader import (
+    Losses,
+    StoreLayout,
+    catalog_walks,
+    read_layout,
+    why_no_layout,
+)
 from objstore.metadata.replicas.comparison import Agreement, ReplicaReading, judge, read_replicas
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
-from objstore.metadata.sqlite.row_scan import READ_ERRORS
-from objstore.model.errors import Corrupt, DriveUnavailable, ObjstoreError, ShardMissing
-from objstore.model.names import DriveId, PartitionId
+from objstore.metadata.sqlite.row_verifier import READ_ERRORS
+from objstore.model.errors import DriveUnavailable, ObjstoreError
+from objstore.model.names import DataId, DriveId, PartitionId
 from objstore.model.objects import Extent
 from objstore.model.plural import counted
 from objstore.model.startup import StartupError
@@ -56,6 +63,8 @@ class StoreCheck:
     """Replicas that are not the same."""
     unreadable: list[str] = field(default_factory=list)
     """Objects of which too little is left."""
+    superseded: list[str] = field(default_factory=list)
+    """Unreadable versions that the operator has dealt with. They are no problem."""
     key_problems: list[str] = field(default_factory=list)
     """Copies of the store key that are damaged or missing."""
     database_problems: list[str] = field(default_factory=list)
@@ -90,7 +99,16 @@ class StoreCheck:
         yield from self.key_problems
         if self.unreadable:
             yield f"objects that cannot be read: {len(self.unreadable)}"
-            yield from (f"  {name}" for name in self.unreadable[:_FINDINGS_SHOWN])
+            yield from (f"  {name}" for name in self.unreadable)
+        if self.superseded:
+            yield f"{SUPERSEDED_NOTE}: {len(self.superseded)}"
+            yield from (f"  {name}" for name in self.superseded[:_FINDINGS_SHOWN])
+        if (
+            self.unreadable
+            or self.database_problems
+            or any(d.missing or d.damaged for d in self.directories)
+        ):
+            yield f"Next step: {REPAIR_STEP}"
 
 
 def check_store(directories: Sequence[Path]) -> StoreCheck:
@@ -116,7 +134,7 @@ def check_store(directories: Sequence[Path]) -> StoreCheck:
             path = checked.directory / CATALOG_FILE_NAME
             if layout.metadata is not None or path.exists():
                 files[record.drive_id] = checked
-                readings[record.drive_id] = read_replicas(path)
+                readings[record.drive_id] = read_replicas(path, history=layout.damage)
         except (ObjstoreError, OSError, *READ_ERRORS) as error:
             checked.problem = str(error)
     present = [checked.directory for checked, _ in by_slot.values()]
@@ -126,8 +144,17 @@ def check_store(directories: Sequence[Path]) -> StoreCheck:
         result.partitions[agreement] += 1
         if agreement is not Agreement.SAME:
             result.findings.append(f"partition {partition}: {agreement.value} ({text})")
-    check_extent = partial(_check_extent, layout.data, by_slot, result.unwritten)
-    _check_objects(result, layout, files, check_extent)
+    lost: list[tuple[DataId, ExtentCheck]] = []
+    losses = _check_objects(
+        result, layout, files, partial(_check_extent, layout.data, by_slot, result.unwritten, lost)
+    )
+    for data_id, check in lost:
+        if data_id not in losses.superseded_data:
+            check.report()
+    result.unwritten = {
+        shard for shard in result.unwritten if shard.data_id not in losses.superseded_data
+    }
+    result.unreadable, result.superseded = losses.unreadable, losses.superseded
     return result
 
 
@@ -136,24 +163,24 @@ def _check_objects(
     layout: StoreLayout,
     files: Mapping[DriveId, CheckedDirectory],
     is_readable: Callable[[Extent], bool],
-) -> None:
-    """Verify the databases and the data that they refer to, and add the faults to the result."""
+) -> Losses:
+    """Verify the databases and the data that they refer to. Add the faults of the files to the result."""
     directories = {drive: checked.directory for drive, checked in files.items()}
     databases = check_databases(layout, directories)
     result.database_problems = [
         f"{directories[drive] / name} is damaged ({cause})"
         for (drive, name), cause in databases.damaged.items()
     ]
-    unreadable = list(databases.unreadable)
+    losses = Losses() + databases.losses
     for drive, checked in files.items():
         if drive not in databases.applied:
             checked.problem = checked.problem or f"its {CATALOG_FILE_NAME} cannot be read"
     for walk in catalog_walks(directories, databases.applied):
         try:
-            unreadable += walk.unreadable(layout, is_readable)
+            losses += walk.losses(layout, is_readable)
         except (ObjstoreError, OSError, *READ_ERRORS) as error:
             files[walk.drive].problem = str(error)  # a server may give up its catalog at any moment
-    result.unreadable = list(dict.fromkeys(unreadable))
+    return losses
 
 
 def _absence(directory: Path) -> str:
@@ -202,21 +229,18 @@ def _check_extent(
     rings: DataRings,
     by_slot: Mapping[DriveId, tuple[CheckedDirectory, ShardDirectory]],
     unwritten: set[ShardId],
+    lost: list[tuple[DataId, ExtentCheck]],
     extent: Extent,
 ) -> bool:
-    """Verify the shards in the given directories. Return whether the extent is readable."""
+    """Verify the shards in the given directories. An unreadable extent goes to `lost`, because it may be superseded."""
     check = ExtentCheck(extent, rings)
-    for place in chain.from_iterable(check.blocks()):
-        if place.slot is None:
-            unwritten.add(place.shard)
-        if place.slot is None or place.slot not in by_slot:
-            continue
-        findings, shards = by_slot[place.slot]
-        try:
-            shards.verify(place.shard)
-        except (ShardMissing, Corrupt, DriveUnavailable) as error:
-            check.record(place, findings, error)
-        else:
-            check.record(place, findings, None)
-    check.report()
+    unwritten.update(
+        place.shard for place in chain.from_iterable(check.blocks()) if place.slot is None
+    )
+    findings = {slot: checked for slot, (checked, _) in by_slot.items()}
+    check.run(findings, lambda slot, shard: by_slot[slot][1].verify(shard))
+    if check.is_readable:
+        check.report()
+    else:
+        lost.append((extent.data_id, check))
     return check.is_readable

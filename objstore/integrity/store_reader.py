@@ -6,24 +6,26 @@ For commands that run outside the server process.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
 import apsw
 import msgspec
 
+from objstore.clock import SystemClock
 from objstore.cluster.control.reader import ControlReader
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
-from objstore.cluster.control.store import CLUSTER_KEY
+from objstore.cluster.control.store import CLUSTER_KEY, Item
 from objstore.cluster.drive_records import DRIVES, RUNS, DriveRecord, Runs, slot_of
 from objstore.cluster.feature_level import LEVEL_KEY, check_level
 from objstore.cluster.rings import DATA_RINGS, METADATA_RINGS
-from objstore.config.text import printable
 from objstore.drives.control_mirror import cluster_known_in
 from objstore.drives.file_owners import require_readable
+from objstore.integrity.remedies import version_name
+from objstore.integrity.scrub.findings import SUPERSEDED, UNRECOVERABLE, decode_findings, history_of
 from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.metadata.replicas.unapplied import read_unapplied
 from objstore.metadata.sqlite.extent_owners import Owner, owners_of
@@ -31,8 +33,9 @@ from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_reader
 from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.sqlite.reference_walk import ReferencePosition
 from objstore.metadata.sqlite.row_scan import scan_partition
+from objstore.metadata.sqlite.superseded import DamageHistory
 from objstore.model.errors import Corrupt, ObjstoreError
-from objstore.model.names import BucketId, DriveId, PartitionId
+from objstore.model.names import BucketId, DataId, DriveId, PartitionId
 from objstore.model.objects import Extent
 from objstore.placement import Ring
 from objstore.replication.data_rings import DataRings
@@ -40,8 +43,10 @@ from objstore.service.registry import read_buckets
 
 __all__ = [
     "CatalogWalk",
+    "Losses",
     "StoreLayout",
     "catalog_walks",
+    "find_losses",
     "object_name",
     "read_layout",
     "why_no_layout",
@@ -66,6 +71,7 @@ class StoreLayout:
     """The copy that this was read from."""
     cluster: str = ""
     """The cluster that the store has joined; empty for a standalone store."""
+    damage: DamageHistory = field(default_factory=DamageHistory)
 
     def other_directories(self, slots: Collection[DriveId]) -> list[str]:
         """Return the last known paths of the store's directories, except those with these ring slots."""
@@ -126,7 +132,33 @@ def _decode(reader: ControlReader, path: Path) -> StoreLayout:
         0 if runs is None else msgspec.json.decode(runs.value, type=Runs).last,
         path,
         "" if cluster is None else cluster.value.decode(),
+        _damage_history(reader),
     )
+
+
+def _damage_history(reader: ControlReader) -> DamageHistory:
+    items: list[Item] = []
+    for prefix in (UNRECOVERABLE, SUPERSEDED):
+        with suppress(Corrupt):  # `check_databases` reports it.
+            items += reader.list(prefix, after="", limit=0)
+    return history_of(decode_findings(items), SystemClock().now())
+
+
+@dataclass(slots=True)
+class Losses:
+    """Printable names of the objects and uploads that cannot be read."""
+
+    unreadable: list[str] = field(default_factory=list)
+    superseded: list[str] = field(default_factory=list)
+    """Versions that the operator has dealt with (`objstore.metadata.sqlite.superseded`)."""
+    superseded_data: set[DataId] = field(default_factory=set)
+
+    def __add__(self, other: Losses) -> Losses:
+        return Losses(
+            list(dict.fromkeys(self.unreadable + other.unreadable)),
+            list(dict.fromkeys(self.superseded + other.superseded)),
+            self.superseded_data | other.superseded_data,
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,16 +174,23 @@ class CatalogWalk:
         """Yield every extent that an object or a part can refer to once the store has started from these files."""
         return read_unapplied(self.path, self.partitions, self.logs).with_applied(self._applied())
 
-    def unreadable(self, layout: StoreLayout, is_readable: Callable[[Extent], bool]) -> list[str]:
-        """Call `is_readable` for each of the `extents`; return printable names of the objects and uploads that fail."""
+    def losses(self, layout: StoreLayout, is_readable: Callable[[Extent], bool]) -> Losses:
+        """Call `is_readable` for each of the `extents`, and name the objects and uploads for which it fails."""
         unapplied = read_unapplied(self.path, self.partitions, self.logs)
         extents = unapplied.with_applied(self._applied())
         lost = {extent.data_id for extent in extents if not is_readable(extent)}
         if not lost:
-            return []
+            return Losses()
         owners, data_ids = unapplied.resolve(lost)
-        owners += owners_of(self.path, self.partitions, data_ids)
-        return [object_name(owner, layout) for owner in dict.fromkeys(owners)]
+        losses = Losses([object_name(owner, layout) for owner in owners])
+        with closing(open_catalog_reader(self.path)) as connection:
+            for owner, data_id in owners_of(self.path, self.partitions, data_ids):
+                if layout.damage.is_superseded(connection, owner):
+                    losses.superseded.append(object_name(owner, layout))
+                    losses.superseded_data.add(data_id)
+                else:
+                    losses.unreadable.append(object_name(owner, layout))
+        return losses
 
     def _applied(self) -> Iterator[Extent]:
         with closing(CatalogReader(self.path)) as reader:
@@ -197,6 +236,12 @@ def catalog_walks(
     return [CatalogWalk(drive, files[drive], own, logs) for drive, own in walks.items()]
 
 
+def find_losses(
+    walks: Iterable[CatalogWalk], layout: StoreLayout, is_readable: Callable[[Extent], bool]
+) -> Losses:
+    return sum((walk.losses(layout, is_readable) for walk in walks), Losses())
+
+
 def _applied_in(path: Path) -> dict[PartitionId, int]:
     with closing(CatalogReader(path)) as reader:
         return reader.applied()
@@ -205,6 +250,4 @@ def _applied_in(path: Path) -> dict[PartitionId, int]:
 def object_name(owner: Owner, layout: StoreLayout) -> str:
     """Return the printable name under which reports list an object version or an open upload."""
     bucket = layout.buckets.get(owner.bucket_id, owner.bucket_id.hex())
-    version = f" (version {owner.version_id})" if owner.version_id != "null" else ""
-    what = version if owner.version_id else " (incomplete multipart upload)"
-    return printable(f"{bucket}/{owner.key.decode(errors='backslashreplace')}{what}")
+    return version_name(bucket, owner.key, owner.version_id)

@@ -137,6 +137,11 @@ ADDED = {
         [pack({"address": ROW_ADDRESS, "row": ROW_COPY})],
         [pack(True)],
     ),
+    "scrub.is_superseded": (
+        SizedMethod,
+        [pack({"drive": "d", "subject": {"key": b"key"}, "found": 1, "now": 2})],
+        [pack(True)],
+    ),
     "scrub.replace_file": (SizedMethod, [pack("d")], [b""]),
     "steward.relay": (
         Method,

@@ -10,6 +10,7 @@ import boto3
 import pytest
 from botocore.config import Config
 
+from objstore.integrity.store_check import check_store
 from objstore.testing import S3Server, ServerFailed
 from tests.kit.catalogues.replica_directories import roles_of
 from tests.pauses import Stopwatch
@@ -161,6 +162,21 @@ def test_a_row_that_is_damaged_everywhere_is_told_at_once(stopped):
     client.put_object(Bucket=BUCKET, Key="after", Body=b"x")
     time.sleep(1.5)
     assert "drive_lost" not in server.log_path.read_text()
+
+
+def test_deleting_a_record_that_one_replica_has_damaged_leaves_identical_replicas(stopped):
+    """That replica cannot know which extent to free, so it stops and is copied from the others."""
+    server, (leader, *_) = stopped
+    server.start()
+    client_of(server).put_object(Bucket=BUCKET, Key="large", Body=bytes(200_000))
+    server.stop()
+    damage_row(catalogue(leader), "objects", "record", "large")
+    server.start()
+    client_of(server).delete_object(Bucket=BUCKET, Key="large")
+    wait_until_renewed(server, leader)
+    check_everything(server)
+    server.stop()
+    assert check_store(server.directories).is_whole
 
 
 def empty_files(directory):

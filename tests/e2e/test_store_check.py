@@ -60,12 +60,12 @@ def test_what_is_whole_and_what_is_not(tmp_path):
     result = check_store(directories)
     assert [len(checked.missing) for checked in result.directories] == [1, 0, 0]
     assert [len(checked.damaged) for checked in result.directories] == [0, 1, 0]
-    assert [finding.split(" (")[0].split(": ")[1] for finding in result.findings] == ["different"]
+    assert [finding.split(" (")[0].split(": ")[1] for finding in result.findings] == ["damaged"]
     program = [sys.executable, "-m", "objstore.cli.main", "check", *map(str, directories)]
     done = subprocess.run(program, check=False, capture_output=True, text=True)
     assert done.returncode == 1
     assert f"{lost}: 2 shards verified, 1 missing, 0 damaged" in done.stdout
-    assert "1 different" in done.stdout
+    assert "0 different, 0 missing, 1 damaged" in done.stdout
 
 
 def test_directories_without_a_store_are_refused_by_name(tmp_path):
@@ -122,8 +122,8 @@ def test_a_directory_without_its_catalogue_is_told(tmp_path, monkeypatch, is_mea
         pass
     gone = directories[0] / "catalog.sqlite"
 
-    def read_and_lose(path):
-        found = read_replicas(path)
+    def read_and_lose(path, history):
+        found = read_replicas(path, history=history)
         gone.unlink(missing_ok=True)
         return found
 

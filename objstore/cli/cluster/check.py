@@ -56,6 +56,7 @@ def _add(result: StoreCheck, drives: dict[str, CheckedDirectory], seen: SeenSlic
     for place, found in seen.drives.items():
         drives.setdefault(place, CheckedDirectory(directory=Path(place))).add(found)
     result.unreadable += seen.unreadable
+    result.superseded += seen.superseded
 
 
 def json_of(result: StoreCheck) -> str:
@@ -75,5 +76,6 @@ def json_of(result: StoreCheck) -> str:
         "partitions": {kind.value: result.partitions[kind] for kind in Agreement},
         "findings": result.findings,
         "unreadable": result.unreadable,
+        "superseded": result.superseded,
     }
     return msgspec.json.format(msgspec.json.encode(told), indent=2).decode()

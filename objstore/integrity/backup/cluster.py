@@ -34,7 +34,7 @@ from objstore.integrity.backup.folder import (
 from objstore.integrity.backup.manifest import BackupManifest, SavedDrive, backups_in
 from objstore.integrity.copy_check import missing_objects
 from objstore.integrity.database_check import check_databases
-from objstore.integrity.store_reader import read_layout
+from objstore.integrity.store_reader import Losses, read_layout
 from objstore.metadata.partitioning import PARTITIONS_COUNT
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.metadata.sqlite.partition_rows import Slice
@@ -110,7 +110,7 @@ def _take(
     for name, text in root_key_files(control.keys).items():
         with writing(target / name):
             create_file(target / name, text.encode())
-    unreadable, damage = _verify(target, drive)
+    losses, damage = _verify(target, drive)
     warnings = tuple(filter(None, (control.warning, *download.warnings, *damage)))
     manifest = BackupManifest(
         store=control.cluster,
@@ -118,7 +118,8 @@ def _take(
         run=0,
         drives=(SavedDrive(_DRIVE_FOLDER, source.address, drive, made, drive),),
         shards=download.saver.saved,
-        unreadable=unreadable,
+        unreadable=tuple(losses.unreadable),
+        superseded=tuple(losses.superseded),
         problems=warnings,
         is_cluster=True,
     )
@@ -126,7 +127,7 @@ def _take(
     return Backup(part, manifest, download.saver.copied_bytes + database_bytes, warnings)
 
 
-def _verify(target: Path, drive: DriveId) -> tuple[tuple[str, ...], list[str]]:
+def _verify(target: Path, drive: DriveId) -> tuple[Losses, list[str]]:
     """Check the files as `restore` will. Return the objects that lack data, and the faults of the databases."""
     layout = read_layout([target])
     if layout is None:
@@ -138,7 +139,7 @@ def _verify(target: Path, drive: DriveId) -> tuple[tuple[str, ...], list[str]]:
     damage = [f"{name} is damaged ({cause})" for (_, name), cause in databases.damaged.items()]
     if databases.has_unknown_loss:
         damage.append(UNKNOWN_LOSS)
-    return tuple(dict.fromkeys(databases.unreadable + missing)), damage
+    return databases.losses + missing, damage
 
 
 class _Download:
@@ -152,7 +153,7 @@ class _Download:
         progress: Progress,
         catalog_progress: Progress,
     ) -> None:
-        self.saver = BlockSaver(target, None, self._show)
+        self.saver = BlockSaver(target, (), self._show)
         self.warnings: list[str] = []
         self.is_repeated = False
         """Snapshots were replaced, so some saved blocks may no longer be referenced."""
@@ -167,7 +168,7 @@ class _Download:
         async with self._source.connect():
             # Fails early if this version is too old or the secret does not open the keys.
             cluster = (await self._source.control()).cluster
-            self.saver.previous = _previous_drive(self.saver.target.parents[1], cluster)
+            self.saver.earlier = _earlier_drives(self.saver.target.parents[1], cluster)
             control = await self._read_catalog(_ALL)
             self._total = await asyncio.to_thread(self._count_blocks)
             failures = await self._read_data(_ALL, control)
@@ -218,7 +219,7 @@ class _Download:
         self._progress(saved, max(saved, self._total), copied_bytes)
 
 
-def _previous_drive(to: Path, cluster: str) -> Path | None:
-    """Return the drive of the cluster's last backup. Shards of the standalone store that it once was may be erasure-coded."""
+def _earlier_drives(to: Path, cluster: str) -> list[Path]:
+    """Return the drives of the cluster's backups, newest first. Its backups as a standalone store may be erasure-coded."""
     found = [path for path, saved in backups_in(to) if saved.store == cluster and saved.is_cluster]
-    return found[-1] / _DRIVE_FOLDER if found else None
+    return [path / _DRIVE_FOLDER for path in reversed(found)]

@@ -16,6 +16,7 @@ from objstore.cluster.feature_level import LEVEL_KEY
 from objstore.cluster.rings import DATA_RINGS, ring_key
 from objstore.config.root_keys import RootKeys
 from objstore.encryption.key_ring import PREFIX as MASTER_KEYS
+from objstore.integrity.scrub.findings import SUPERSEDED
 from objstore.model.names import BucketId, DriveId, NodeId
 from objstore.model.objects import BucketRecord
 from objstore.model.versioned import RecordCodec
@@ -31,6 +32,7 @@ _SAVED_PREFIXES: Final = (
     IAM,
     MASTER_KEYS,
     TARGETS,
+    SUPERSEDED,
     "inventories/",
     "shares/",
     "console/ended/",

@@ -1,21 +1,23 @@
 """The object data of a cluster backup: each block is read from the nodes and saved as a single copy.
 
 Blocks are read as a gateway reads them: verified, from any copy, reconstructed if shards are missing, and also from the trash.
-A block keeps its data ID, so one that the previous backup has is linked instead.
+A block keeps its data ID, so an intact one in the previous backup is linked instead. Older backups are the last resort for a
+block that the cluster cannot read. Every saved file is verified.
 """
 
 from __future__ import annotations
 
 import asyncio
+import errno
 import tempfile
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from objstore.integrity.backup.file_errors import writing
-from objstore.integrity.backup.shards import link
+from objstore.integrity.backup.shards import copy_shard, link_shard
 from objstore.model.errors import Corrupt, Unavailable
 from objstore.model.limits import MIB
 from objstore.model.names import DataId, PartitionId
@@ -23,6 +25,7 @@ from objstore.model.objects import Extent, Scheme
 from objstore.replication.block_reader import BlockReader
 from objstore.storage.format import Buffer, NewShard, ShardHeader, ShardId, encode_prefix
 from objstore.storage.layout import SHARDS_NAME, shard_path
+from objstore.storage.shard_directory import verify_file
 
 __all__ = ["BlockSaver", "Failures", "single_copy"]
 
@@ -47,8 +50,8 @@ class BlockSaver:
     """Fills the drive of a backup."""
 
     target: Path
-    previous: Path | None
-    """The drive of the cluster's previous backup."""
+    earlier: Sequence[Path]
+    """The drives of the cluster's earlier backups, newest first."""
     on_saved: Callable[[int, int], None]
     """Called with `saved` and `copied_bytes` after each block."""
     saved: int = 0
@@ -101,21 +104,30 @@ class BlockSaver:
         if path.exists():
             await asyncio.sleep(0)  # lets heartbeats through
             return
-        if not await asyncio.to_thread(self._link, shard_id, path):
+        if not await asyncio.to_thread(self._reuse, self.earlier[:1], shard_id, path):
             block_size = single_copy(extent).block_size
             offset = shard_id.block * block_size
             block, start = divmod(offset, extent.block_size)
             length = min(block_size, extent.size - offset)
-            data = await reader.read(block, start=start, length=length)
-            await asyncio.to_thread(_write, path, shard_id, data)
-            self.copied_bytes += length
+            try:
+                data = await reader.read(block, start=start, length=length)
+            except (Corrupt, Unavailable):
+                if not await asyncio.to_thread(self._reuse, self.earlier[1:], shard_id, path):
+                    raise
+            else:
+                await asyncio.to_thread(_write, path, shard_id, data)
+                self.copied_bytes += length
         self.saved += 1
         self.on_saved(self.saved, self.copied_bytes)
 
-    def _link(self, shard_id: ShardId, path: Path) -> bool:
+    def _reuse(self, drives: Sequence[Path], shard_id: ShardId, path: Path) -> bool:
+        """Take a block from the first backup that has it intact."""
         path.parent.mkdir(parents=True, exist_ok=True)
-        with suppress(FileNotFoundError):
-            return self.previous is not None and link(shard_path(self.previous, shard_id), path)
+        for source in (shard_path(drive, shard_id) for drive in drives):
+            with suppress(FileNotFoundError, Corrupt):
+                if not link_shard(source, path, shard_id):
+                    copy_shard(source, path, shard_id)
+                return True
         return False
 
 
@@ -132,3 +144,7 @@ def _write(path: Path, shard_id: ShardId, data: Buffer) -> None:
     with writing(path), path.open("xb") as file:
         file.write(encode_prefix(NewShard(header, data)))
         file.write(data)
+    try:
+        verify_file(path, shard_id)
+    except Corrupt as error:
+        raise OSError(errno.EIO, "the file differs from what was written", str(path)) from error

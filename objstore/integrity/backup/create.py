@@ -27,6 +27,7 @@ from objstore.integrity.backup.folder import (
     write_backup,
 )
 from objstore.integrity.backup.manifest import (
+    DAMAGED_SHARD,
     BackupManifest,
     SavedDrive,
     backups_in,
@@ -34,7 +35,14 @@ from objstore.integrity.backup.manifest import (
 from objstore.integrity.backup.shards import ShardSaver
 from objstore.integrity.backup.snapshot import copy_databases
 from objstore.integrity.database_check import DatabaseCheck, check_databases
-from objstore.integrity.store_reader import StoreLayout, catalog_walks, read_layout, why_no_layout
+from objstore.integrity.store_reader import (
+    Losses,
+    StoreLayout,
+    catalog_walks,
+    find_losses,
+    read_layout,
+    why_no_layout,
+)
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
 from objstore.model.errors import DriveUnavailable
 from objstore.model.instant import Instant
@@ -137,7 +145,7 @@ def _sources(layout: StoreLayout, directories: Sequence[Path]) -> _Sources:
 
 def _take(sources: _Sources, progress: Progress, part: Path, made: Instant) -> Backup:
     store, drives, _ = sources
-    before = _newest(part.parent, store)
+    earlier = _earlier(part.parent, store)
     targets = {drive: part / drive.folder for drive in drives}
     for drive, target in targets.items():
         target.mkdir()
@@ -170,18 +178,20 @@ def _take(sources: _Sources, progress: Progress, part: Path, made: Instant) -> B
     saver = ShardSaver(
         {drive.slot: path for drive, path in drives.items()},
         {drive.slot: target for drive, target in targets.items()},
-        before,
+        earlier,
         layout.data,
         copied_bytes=sum(path.stat().st_size for path in part.glob("*/*")),
     )
-    unreadable = _save_shards(layout, targets, databases, saver, progress)
+    losses = databases.losses + _save_shards(layout, targets, databases, saver, progress)
+    damaged += [f"{DAMAGED_SHARD}{name}" for name in sorted(s.name for s in saver.degraded)]
     manifest = BackupManifest(
         store=store,
         made=made,
         run=layout.run,
         drives=tuple(drives),
         shards=saver.saved,
-        unreadable=tuple(dict.fromkeys(databases.unreadable + unreadable)),
+        unreadable=tuple(losses.unreadable),
+        superseded=tuple(losses.superseded),
         problems=(*warnings, *damaged),
     )
     return Backup(part, manifest, saver.copied_bytes, tuple(warnings), tuple(damaged))
@@ -209,13 +219,13 @@ def _left_out(layout: StoreLayout, sources: _Sources) -> Iterator[str]:
         yield f"{path} was left out: {cause}"
 
 
-def _newest(to: Path, store: str) -> dict[DriveId, Path]:
-    """Return the directories of the last backup of the store."""
-    found = [(path, manifest) for path, manifest in backups_in(to) if manifest.store == store]
-    if not found:
-        return {}
-    path, manifest = found[-1]
-    return {drive.slot: path / drive.folder for drive in manifest.drives}
+def _earlier(to: Path, store: str) -> list[dict[DriveId, Path]]:
+    """Return the directories of each backup of the store, newest first."""
+    return [
+        {drive.slot: path / drive.folder for drive in manifest.drives}
+        for path, manifest in backups_in(to)
+        if manifest.store == store and not manifest.is_cluster
+    ][::-1]
 
 
 def _save_shards(
@@ -224,7 +234,7 @@ def _save_shards(
     databases: DatabaseCheck,
     saver: ShardSaver,
     progress: Progress,
-) -> list[str]:
+) -> Losses:
     """Save what the copied databases name; return the objects of which too little is there."""
     walks = catalog_walks(
         {drive.drive_id: target for drive, target in targets.items()}, databases.applied
@@ -238,4 +248,4 @@ def _save_shards(
         progress(saver.saved, total, saver.copied_bytes)
         return is_readable
 
-    return [name for walk in walks for name in walk.unreadable(layout, save)]
+    return find_losses(walks, layout, save)

@@ -16,7 +16,7 @@ from objstore.config.root_keys import STORE_KEY_FILE
 from objstore.config.text import printable
 from objstore.integrity.backup.manifest import BackupManifest, backups_in, write_manifest
 from objstore.integrity.backup.shards import is_full
-from objstore.metadata.sqlite.row_scan import READ_ERRORS
+from objstore.metadata.sqlite.row_verifier import READ_ERRORS
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Instant
 from objstore.model.startup import StartupError
@@ -48,7 +48,7 @@ class Backup(NamedTuple):
     warnings: tuple[str, ...]
     """Problems of the store that the backup shares, other than unreadable objects."""
     replica_warnings: tuple[str, ...] = ()
-    """Damaged database files whose content the backup also holds in an intact replica."""
+    """Damaged files whose content the backup holds in other replicas or shards."""
 
 
 def write_backup(to: Path, keep: int, fill: Callable[[Path, Instant], Backup]) -> Backup:
@@ -120,6 +120,7 @@ def _forget_old(to: Path, new: Backup, keep: int) -> None:
         return
     has_complete = new.manifest.is_complete
     lacking = set(map(printable, new.manifest.unreadable))
+    superseded = set(new.manifest.superseded)
     others = [
         (path, manifest)
         for path, manifest in backups_in(to)
@@ -127,11 +128,15 @@ def _forget_old(to: Path, new: Backup, keep: int) -> None:
     ]
     for position, (path, manifest) in enumerate(reversed(others), 2):
         only_here = lacking.difference(map(printable, manifest.unreadable))
+        superseded_here = superseded.difference(
+            map(printable, manifest.unreadable), manifest.superseded
+        )
         if not manifest.problems:  # otherwise it may lack objects that it does not list
             lacking -= only_here
+            superseded -= superseded_here
         # A backup of an earlier version does not record its problems, so it may be the complete one.
         may_be_complete = not (manifest.problems or manifest.unreadable)
-        is_needed = only_here or (may_be_complete and not has_complete)
+        is_needed = only_here or superseded_here or (may_be_complete and not has_complete)
         has_complete = has_complete or manifest.is_complete
         if position > keep and not is_needed:
             doomed = to / f"{new.folder.name}{_UNFINISHED}"

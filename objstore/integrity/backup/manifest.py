@@ -23,10 +23,19 @@ from objstore.model.startup import StartupError
 from objstore.storage.drive import DriveIdentity
 from objstore.storage.publish import create_file
 
-__all__ = ["BackupManifest", "SavedDrive", "backups_in", "read_manifest", "write_manifest"]
+__all__ = [
+    "DAMAGED_SHARD",
+    "BackupManifest",
+    "SavedDrive",
+    "backups_in",
+    "read_manifest",
+    "write_manifest",
+]
 
 MANIFEST_NAME: Final = "objstore-backup.json"
 FORMAT_VERSION: Final = 1
+DAMAGED_SHARD: Final = "a damaged shard was left out: "
+"""Starts the entry of `problems` for a shard whose object can still be read."""
 
 
 class SavedDrive(msgspec.Struct, frozen=True):
@@ -53,6 +62,8 @@ class BackupManifest(msgspec.Struct, frozen=True, kw_only=True):
     shards: int
     unreadable: tuple[str, ...] = ()
     """Objects that the store could not read itself."""
+    superseded: tuple[str, ...] = ()
+    """Unreadable versions that had already been overwritten or deleted (`objstore.metadata.sqlite.superseded`)."""
     problems: tuple[str, ...] | None = None
     """Other faults, such as a missing directory. None if an earlier version made the backup without verifying its databases."""
     is_cluster: bool = False

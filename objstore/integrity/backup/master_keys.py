@@ -10,7 +10,7 @@ from objstore.cluster.control.reader import ControlReader
 from objstore.encryption.key_ring import VERSIONS, decode_version
 from objstore.encryption.key_service import NAMES, decode_key
 from objstore.integrity.store_reader import read_layout
-from objstore.metadata.sqlite.row_scan import READ_ERRORS
+from objstore.metadata.sqlite.row_verifier import READ_ERRORS
 from objstore.model.errors import ObjstoreError
 
 __all__ = ["master_key_notes"]

@@ -18,14 +18,19 @@ from objstore.config.root_keys import STORE_KEY_FILE
 from objstore.config.text import printable
 from objstore.drives.store_key import RESET_FILE, inspect_store_key
 from objstore.integrity.backup.file_errors import writing
-from objstore.integrity.backup.manifest import BackupManifest, SavedDrive, read_manifest
+from objstore.integrity.backup.manifest import (
+    DAMAGED_SHARD,
+    BackupManifest,
+    SavedDrive,
+    read_manifest,
+)
 from objstore.integrity.backup.pause import pause_restored_store
 from objstore.integrity.backup.shards import copy_shard, is_full
 from objstore.integrity.copy_check import missing_objects
 from objstore.integrity.database_check import check_databases
 from objstore.integrity.store_reader import StoreLayout, read_layout
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
-from objstore.metadata.sqlite.row_scan import READ_ERRORS
+from objstore.metadata.sqlite.row_verifier import READ_ERRORS
 from objstore.model.errors import Corrupt, DriveUnavailable, ObjstoreError
 from objstore.model.plural import counted
 from objstore.model.startup import StartupError
@@ -48,6 +53,8 @@ class Restored(NamedTuple):
     warnings: list[str]
     replica_warnings: list[str]
     """Damaged database files whose content the backup also holds in an intact replica."""
+    superseded: Sequence[str] = ()
+    """Missing versions that had already been overwritten or deleted."""
 
 
 def restore_backup(
@@ -185,7 +192,7 @@ def _verified(restored: Restored, folder: Path, places: Mapping[SavedDrive, Path
         warnings.append(
             "the damage has no intact replica and may affect more objects than are listed: restore another backup"
         )
-    lost = list(databases.unreadable)
+    lost = databases.losses
     try:
         slots = {drive.slot: directory for drive, directory in places.items()}
         lost += missing_objects(layout, drives, slots, databases.applied)
@@ -195,9 +202,11 @@ def _verified(restored: Restored, folder: Path, places: Mapping[SavedDrive, Path
     return restored._replace(
         # Earlier versions recorded too low a run number when the server restarted during the backup.
         manifest=msgspec.structs.replace(manifest, run=max(manifest.run, layout.run)),
-        unreadable=[name for name in dict.fromkeys(lost) if name not in known],
+        unreadable=[name for name in lost.unreadable if name not in known],
+        superseded=lost.superseded,
         warnings=warnings,
-        replica_warnings=damaged,
+        replica_warnings=damaged
+        + [one for one in manifest.problems or () if one.startswith(DAMAGED_SHARD)],
     )
 
 

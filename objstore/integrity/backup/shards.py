@@ -1,33 +1,32 @@
-"""Shard backup: hard-links each shard where possible, and otherwise makes a verified copy.
+"""Shard backup: hard-links each shard where possible, otherwise copies it, and verifies the result in both cases.
 
-Shards are immutable and their names are never reused, so a link to the file in the previous backup is as good as a copy. A shard
-that is deleted during the backup is found in the trash of its drive.
+A link shares its bytes with the source, which may have been damaged since it was last verified. A file that fails is therefore
+replaced by the next source: the previous backup, the store, the trash of its drives, and then the older backups.
 """
 
 from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Iterator, Mapping
-from contextlib import suppress
-from dataclasses import dataclass
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
 import apsw
 
 from objstore.integrity.backup.file_errors import writing
-from objstore.model.errors import Corrupt, CorruptShard
+from objstore.integrity.extent_check import DriveFindings, ExtentCheck
+from objstore.model.errors import Corrupt, CorruptShard, ShardMissing
 from objstore.model.names import DriveId
 from objstore.model.objects import Extent
 from objstore.replication.data_rings import DataRings
-from objstore.replication.locations import located, shard_ids
 from objstore.sqlite.file import NO_ROOM
 from objstore.storage.format import ShardId
 from objstore.storage.layout import TRASH_NAME, shard_path
 from objstore.storage.shard_directory import verify_file
 
-__all__ = ["ShardSaver", "copy_shard", "is_full", "link"]
+__all__ = ["ShardSaver", "copy_shard", "is_full", "link", "link_shard"]
 
 _HOPELESS: Final = (errno.ENOENT, errno.EROFS, *NO_ROOM)
 """What keeps a link from being made, and would keep a copy as well."""
@@ -40,49 +39,66 @@ class ShardSaver:
     sources: Mapping[DriveId, Path]
     """The directories of the store by their names in the rings."""
     targets: Mapping[DriveId, Path]
-    before: Mapping[DriveId, Path]
-    """The same directories in the last backup."""
+    earlier: Sequence[Mapping[DriveId, Path]]
+    """The same directories in the earlier backups, newest first."""
     rings: DataRings
     saved: int = 0
     copied_bytes: int = 0
+    degraded: set[ShardId] = field(default_factory=set)
+    """Damaged shards that were left out of extents which can still be read."""
+    _damaged: set[ShardId] = field(default_factory=set)
 
     def save(self, extent: Extent) -> bool:
-        """Save all shards of an extent that can be had; tell whether they are enough to read it."""
-        is_readable = True
-        for block in range(extent.blocks_count):
-            homes = located(self.rings, extent, block)
-            intact = sum(
-                self._save(shard_id, home)
-                for shard_id, home in zip(shard_ids(extent, block), homes, strict=True)
-            )
-            is_readable = is_readable and intact >= extent.scheme.k
-        return is_readable
+        """Save all intact shards of an extent. Return whether they are enough to read it."""
+        self._damaged.clear()
+        check = ExtentCheck(extent, self.rings)
+        check.run(dict.fromkeys(self.targets, DriveFindings()), self._save)
+        if check.is_readable:
+            self.degraded |= self._damaged
+        return check.is_readable
 
-    def _save(self, shard_id: ShardId, home: DriveId | None) -> bool:
-        """Save a shard where the catalogue will look for it; one without a place there is left out."""
-        if home is None or home not in self.targets:
-            return False
+    def _save(self, home: DriveId, shard_id: ShardId) -> None:
+        """Save a shard where the catalog will look for it. Raises `ShardMissing` if no source is intact."""
         target = shard_path(self.targets[home], shard_id)
         if target.exists():
-            return True  # an object was copied: both refer to it
+            return  # The walk can return an extent twice.
         target.parent.mkdir(parents=True, exist_ok=True)
         for source in self._candidates(shard_id, home):
-            with suppress(
-                FileNotFoundError, Corrupt
-            ):  # other errors are those of the backup's disk
-                if not link(source, target):
+            try:
+                if not link_shard(source, target, shard_id):
                     self.copied_bytes += copy_shard(source, target, shard_id)
+            except FileNotFoundError:  # Other errors are those of the backup's disk.
+                continue
+            except Corrupt:
+                self._damaged.add(shard_id)
+            else:
+                self._damaged.discard(shard_id)
                 self.saved += 1
-                return True
-        return False
+                return
+        raise ShardMissing
 
     def _candidates(self, shard_id: ShardId, home: DriveId) -> Iterator[Path]:
-        if home in self.before:
-            yield shard_path(self.before[home], shard_id)
+        for drives in self.earlier[:1]:
+            if home in drives:
+                yield shard_path(drives[home], shard_id)
         others = (path for slot, path in self.sources.items() if slot != home)
         for directory in (self.sources[home], *others):
             yield shard_path(directory, shard_id)
             yield directory / TRASH_NAME / shard_id.name
+        for drives in self.earlier:
+            yield from (shard_path(directory, shard_id) for directory in drives.values())
+
+
+def link_shard(source: Path, target: Path, shard_id: ShardId) -> bool:
+    """Link and verify a shard. Return False if it must be copied. Raises `Corrupt` and leaves nothing if it is damaged."""
+    if not link(source, target):
+        return False
+    try:
+        verify_file(target, shard_id)
+    except (Corrupt, OSError) as error:
+        target.unlink()
+        raise CorruptShard(f"{source} is damaged: {error}") from error
+    return True
 
 
 def link(source: Path, target: Path) -> bool:

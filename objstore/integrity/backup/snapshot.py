@@ -27,7 +27,7 @@ import apsw
 from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.consensus import decode_membership
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_reader
-from objstore.metadata.sqlite.row_scan import READ_ERRORS
+from objstore.metadata.sqlite.row_verifier import READ_ERRORS
 from objstore.model.names import DriveId
 from objstore.model.startup import StartupError
 from objstore.service.registry import BUCKETS

@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple
 
 from msgspec import Struct
 
+from objstore.model.instant import Instant
 from objstore.model.names import DriveId, PartitionId
 from objstore.model.objects import Extent
 from objstore.rpc.method import SizedMethod
@@ -16,6 +17,7 @@ from objstore.rpc.method import SizedMethod
 __all__ = [
     "CHECK_FILE",
     "IS_BUSY",
+    "IS_SUPERSEDED",
     "METHODS",
     "READ_ROW",
     "READ_SLICE",
@@ -34,6 +36,7 @@ __all__ = [
     "RowSlice",
     "SliceRequest",
     "Subject",
+    "SupersededRequest",
     "SurveyRequest",
 ]
 
@@ -150,6 +153,17 @@ class RowCopy(Struct, frozen=True, kw_only=True):
     is_damaged: bool = False
     columns: dict[str, Any] = {}
     inline: bytes | None = None
+    damaged_record: bytes | None = None
+    """The record of a version, part or upload, if it is damaged or sealed. A node that cannot seal records never sends it."""
+
+
+class SupersededRequest(Struct, frozen=True):
+    """A damaged version, and when the scrub first found it."""
+
+    drive: DriveId
+    subject: Subject
+    found: Instant
+    now: Instant
 
 
 class RowPatch(Struct, frozen=True):
@@ -170,6 +184,17 @@ READ_SLICE: Final = SizedMethod[SliceRequest, RowSlice]("scrub.read_slice", _TIM
 READ_ROW: Final = SizedMethod[RowAddress, RowCopy]("scrub.read_row", _TIMEOUT_S)
 WRITE_ROW: Final = SizedMethod[RowPatch, bool]("scrub.write_row", _TIMEOUT_S)
 """Returns whether the row was overwritten."""
+IS_SUPERSEDED: Final = SizedMethod[SupersededRequest, bool]("scrub.is_superseded", _TIMEOUT_S)
+"""See `objstore.metadata.sqlite.superseded`."""
 REPLACE_FILE: Final = SizedMethod[DriveId, None]("scrub.replace_file", _TIMEOUT_S)
 """Asks for the replacement of a drive's catalog file. The request expires unless it is repeated."""
-METHODS: Final = (IS_BUSY, SURVEY, CHECK_FILE, READ_SLICE, READ_ROW, WRITE_ROW, REPLACE_FILE)
+METHODS: Final = (
+    IS_BUSY,
+    SURVEY,
+    CHECK_FILE,
+    READ_SLICE,
+    READ_ROW,
+    WRITE_ROW,
+    IS_SUPERSEDED,
+    REPLACE_FILE,
+)

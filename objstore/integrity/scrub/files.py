@@ -10,15 +10,13 @@ import apsw
 
 from objstore.integrity.scrub.calls import FileResult, PartitionSummary
 from objstore.metadata.replicas.trust import is_damage
+from objstore.metadata.sqlite.row_verifier import verify_counters, verify_structure
 from objstore.model.errors import Corrupt, CorruptRecord, DriveUnavailable
 from objstore.model.limits import MIB
 from objstore.model.names import PartitionId
 from objstore.sqlite.file import descriptors_of
 
-__all__ = ["READ_ERRORS", "check_range", "damage_cause", "summarize"]
-
-READ_ERRORS: Final = (Corrupt, apsw.Error, ValueError, TypeError)
-"""The exceptions that reading a damaged database can raise. `damage_cause` tells damage from other failures."""
+__all__ = ["check_range", "damage_cause", "summarize"]
 
 _RANGE_BYTES: Final = 8 * MIB
 _FULL_CHECK_BYTES_MAX: Final = 256 * MIB
@@ -29,11 +27,6 @@ _UNREADABLE: Final = (apsw.SQLITE_IOERR_READ, apsw.SQLITE_IOERR_CORRUPTFS)
 _BUCKETS: Final = (
     "SELECT partition, total(versions + delete_markers), total(size_bytes + part_bytes) FROM shards "
     "WHERE ?1 IN (x'', bucket_id) GROUP BY partition"
-)
-_MISCOUNTED: Final = (
-    "SELECT (SELECT count(*) FROM objects WHERE shard=s.number) "
-    "+ (SELECT count(*) FROM versions WHERE shard=s.number AND key<x'ff') "
-    "AS stored, s.versions + s.delete_markers AS counted FROM shards s WHERE partition>=0 AND stored!=counted"
 )
 _PARTITIONS: Final = (
     "SELECT CAST(partition AS INTEGER), CAST(coalesce(applied, 0) AS INTEGER), "
@@ -84,17 +77,8 @@ def check_range(connection: apsw.Connection, offset: int) -> FileResult:
     if read_bytes and offset + read_bytes < size:
         return FileResult(read_bytes=read_bytes, is_last=False)
     small = [name for name in _SMALL_TABLES if connection.table_exists("main", name)]
-    for scope in ["1"] if size <= _FULL_CHECK_BYTES_MAX else small:
-        verdict: Any = connection.execute(f"PRAGMA integrity_check({scope})").fetchall()[0][0]
-        if verdict != "ok":
-            raise CorruptRecord(f"SQLite's integrity check failed: {verdict.splitlines()[-1]}")
+    for table in [""] if size <= _FULL_CHECK_BYTES_MAX else small:
+        verify_structure(connection, table)
     if size <= _FULL_CHECK_BYTES_MAX and not connection.table_exists("main", "replicas"):
-        _count_rows(connection)
+        verify_counters(connection)  # Replicas are compared instead.
     return FileResult(read_bytes=read_bytes)
-
-
-def _count_rows(connection: apsw.Connection) -> None:
-    """Find lost rows in a catalog that has no replica to compare with."""
-    counts: Any = connection.execute(_MISCOUNTED).fetchone()
-    if counts is not None:
-        raise CorruptRecord(f"a bucket has {counts[0]} versions, but its counters say {counts[1]}")

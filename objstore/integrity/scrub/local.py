@@ -18,6 +18,7 @@ from objstore.integrity.scrub import calls, files, rows
 from objstore.metadata.replicas.host import ReplicaHost
 from objstore.metadata.replicas.store import ReplicaStore
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_reader
+from objstore.metadata.sqlite.row_verifier import READ_ERRORS
 from objstore.model.errors import CorruptRecord, DriveUnavailable
 from objstore.model.names import DriveId
 from objstore.observability.metrics import Totals
@@ -74,6 +75,7 @@ class LocalScrub:
             calls.READ_SLICE.name: self._read_slice,
             calls.READ_ROW.name: self._read_row,
             calls.WRITE_ROW.name: self._write_row,
+            calls.IS_SUPERSEDED.name: self._is_superseded,
             calls.REPLACE_FILE.name: self._replace_file,
         }
 
@@ -114,13 +116,16 @@ class LocalScrub:
         except CorruptRecord:
             return calls.RowCopy(is_damaged=True)
 
+    async def _is_superseded(self, request: calls.SupersededRequest) -> bool:
+        return await self._read(request.drive, partial(rows.is_superseded, request=request))
+
     async def _write_row(self, patch: calls.RowPatch) -> bool:
         def write(connection: apsw.Connection) -> bool:
             try:
                 return rows.write_row(connection, patch)
             except apsw.IOError:
                 raise  # The outcome is unknown, so the store must go out of service.
-            except files.READ_ERRORS:
+            except READ_ERRORS:
                 return False
 
         try:
@@ -163,7 +168,7 @@ def _with_file(directory: Path, read: Callable[[apsw.Connection], T]) -> T:
         with closing(open_catalog_reader(directory / CATALOG_FILE_NAME)) as connection:
             connection.pragma("cell_size_check", "ON")
             return read(connection)
-    except files.READ_ERRORS as error:
+    except READ_ERRORS as error:
         raise CorruptRecord(files.damage_cause(error)) from error
     except OSError as error:
         raise DriveUnavailable(f"the catalog cannot be opened: {error.strerror}") from error

@@ -4,7 +4,8 @@ Every replica verifies the same slice of rows. Checksums find most damage. Compa
 and wrong counters, but only between replicas at the same log index.
 
 A damaged version or part is overwritten with the row of another replica. Any other damage marks the file, which is replaced at
-the end of the pass (`replacement`).
+the end of the pass (`replacement`). A record that is damaged in every replica is sealed, after which its object can be
+overwritten and deleted (`objstore.metadata.state_machine.removal`).
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ from objstore.integrity.scrub.state import PassRecord
 from objstore.integrity.scrub.throttle import Throttle
 from objstore.model.errors import ObjstoreError
 from objstore.model.names import DriveId, PartitionId
+from objstore.model.versioned import is_sealed, seal
 
 __all__ = ["WHOLE_FILE", "ReplicaScrub", "diverged"]
 
@@ -195,12 +197,39 @@ class ReplicaScrub:
                 else:
                     self._mark(survey, drive, partition, fault.cause)
         for fault in lost.values():
-            self._record.found += 1
-            if partition not in self._record.lost_partitions:
+            can_be_copied = fault.position is not None and await self._seal(
+                survey, partition, fault.position
+            )
+            if not can_be_copied and partition not in self._record.lost_partitions:
                 self._record.lost_partitions.append(partition)
             if fault.hides_rows:
                 self._record.skip(f"some objects were not verified: {fault.cause}")
-            await self._report.add(partition, fault.subject, fault.cause, row=fault.position)
+            if await self._report.add(partition, fault.subject, fault.cause, row=fault.position):
+                self._record.found += 1
+
+    async def _seal(self, survey: Survey, partition: PartitionId, position: RowPosition) -> bool:
+        """Give all replicas the same sealed record, if each has a damaged one. Return whether they have it."""
+        if survey.ring is None:
+            return False
+        addresses = [
+            calls.RowAddress(drive, partition, position) for drive in survey.holders(partition)
+        ]
+        try:
+            rows = [await self._nodes.call(one.drive, calls.READ_ROW, one) for one in addresses]
+            records = [row.damaged_record for row in rows if row.damaged_record is not None]
+            if len(records) < len(rows):
+                return False
+            sealed = next(filter(is_sealed, records), seal(records[0]))
+            copy = calls.RowCopy(columns={"record": sealed})
+            written = [
+                await self._nodes.call(one.drive, calls.WRITE_ROW, calls.RowPatch(one, copy))
+                for one, record in zip(addresses, records, strict=True)
+                if record != sealed
+            ]
+        except ObjstoreError as error:
+            self._record.skip(f"a damaged record cannot be deleted yet: {error.message}")
+            return False
+        return all(written)
 
     def _mark(self, survey: Survey, drive: DriveId, partition: PartitionId, cause: str) -> None:
         """Record that a file has damage which only its replacement can repair."""

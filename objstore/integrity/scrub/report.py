@@ -9,8 +9,16 @@ import msgspec
 import structlog
 
 from objstore.integrity.scrub.calls import RowPosition, Subject
-from objstore.integrity.scrub.findings import FINDINGS_MAX, Finding, Findings, finding_id
+from objstore.integrity.scrub.findings import (
+    FINDINGS_MAX,
+    SUPERSEDED,
+    Finding,
+    Findings,
+    finding_id,
+)
+from objstore.integrity.scrub.nodes import Nodes, Survey
 from objstore.integrity.scrub.parts import ScrubParts
+from objstore.integrity.scrub.pruning import is_superseded
 from objstore.integrity.scrub.state import PassRecord
 from objstore.model.names import PartitionId
 from objstore.model.objects import BucketRecord, Extent
@@ -24,15 +32,20 @@ _log = structlog.get_logger("objstore.scrub")
 class Report:
     """Call `load` first."""
 
-    def __init__(self, parts: ScrubParts, record: PassRecord) -> None:
+    def __init__(self, parts: ScrubParts, nodes: Nodes, record: PassRecord) -> None:
+        self._nodes = nodes
+        self._survey: Survey | None = None
         self._parts = parts
         self._record = record
         self._findings = Findings(parts.control)
         self._known: dict[str, Finding] = {}
+        self._superseded_list = Findings(parts.control, SUPERSEDED)
+        self._superseded: dict[str, Finding] = {}
         self._buckets: dict[bytes, BucketRecord] = {}
 
     async def load(self) -> None:
         self._known = dict(await self._findings.page())
+        self._superseded = dict(await self._superseded_list.page())
         listed = sum(one.pass_number == self._record.number for one in self._known.values())
         self._record.unrecoverable = max(self._record.unrecoverable, listed)
 
@@ -51,24 +64,43 @@ class Report:
         *,
         data_id: bytes = b"",
         row: RowPosition | None = None,
-    ) -> None:
-        """List an object as unrecoverable."""
+    ) -> bool:
+        """List an object as unrecoverable. Return False instead if its damage is superseded."""
         record, cause = self._record, cause[:_CAUSE_CHARS_MAX]
         name = finding_id(subject, cause)
-        known = self._known.get(name)
-        if known is not None and known.pass_number == record.number:
-            return
-        record.unrecoverable += 1
+        listed = self._known.get(name)
+        if listed is not None and listed.pass_number == record.number:
+            return True
+        known = listed or self._superseded.get(name)
+        if known is not None and subject.upload_id and not subject.key:
+            subject = msgspec.structs.replace(known.subject, part=subject.part)
         bucket = await self.bucket(subject.bucket_id)
         found = self._parts.clock.now() if known is None else known.found
         bucket_name = "" if bucket is None else bucket.name
         finding = Finding(
             subject, bucket_name, cause, found, record.number, partition, data_id, row
         )
+        if await self._move_if_superseded(name, finding):
+            return False
+        record.unrecoverable += 1
         _log_finding(finding)
-        if known is not None or len(self._known) < FINDINGS_MAX:
+        if listed is not None or len(self._known) < FINDINGS_MAX:
             await self._findings.put(name, finding)
             self._known[name] = finding
+        return True
+
+    async def _move_if_superseded(self, name: str, finding: Finding) -> bool:
+        if not finding.subject.version_id:
+            return False
+        self._survey = self._survey or await self._nodes.survey()
+        if not await is_superseded(self._parts, self._nodes, self._survey, finding):
+            return False
+        if name in self._superseded or len(self._superseded) < FINDINGS_MAX:
+            await self._superseded_list.put(name, finding)
+            self._superseded[name] = finding
+        if name in self._known:
+            await self._findings.remove(name, self._known.pop(name))
+        return True
 
     async def name_parts(self, owners: Iterable[Subject]) -> None:
         """Add the key and the version ID to the entries of damaged parts."""
@@ -77,10 +109,15 @@ class Report:
             if finding is None or finding.pass_number != self._record.number:
                 continue
             named = msgspec.structs.replace(owner, part=finding.subject.part)
-            if named != finding.subject:
-                finding.subject = named
+            if named == finding.subject:
+                continue
+            finding = msgspec.structs.replace(finding, subject=named)
+            if await self._move_if_superseded(name, finding):
+                self._record.unrecoverable -= 1
+            else:
                 _log_finding(finding)
                 await self._findings.put(name, finding)
+                self._known[name] = finding
 
     async def note_intact(self, subject: Subject, extent: Extent) -> None:
         """Clear the entry of an extent that can be read again."""
@@ -92,10 +129,14 @@ class Report:
     async def clear_unconfirmed(self) -> None:
         """After a complete pass, clear the entries in its scope that it did not find again."""
         record = self._record
-        for name, finding in self._known.items():
-            is_in_scope = record.bucket_id in {b"", finding.subject.bucket_id}
-            if is_in_scope and finding.pass_number != record.number:
-                await self._findings.remove(name, finding)
+        for stored, entries in (
+            (self._findings, self._known),
+            (self._superseded_list, self._superseded),
+        ):
+            for name, finding in entries.items():
+                is_in_scope = record.bucket_id in {b"", finding.subject.bucket_id}
+                if is_in_scope and finding.pass_number != record.number:
+                    await stored.remove(name, finding)
 
 
 def _log_finding(finding: Finding) -> None:

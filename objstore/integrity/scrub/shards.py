@@ -11,34 +11,32 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
-import apsw
 import structlog
 
+from objstore.integrity.extent_check import shard_places
 from objstore.integrity.scrub.calls import Subject
 from objstore.integrity.scrub.parts import ScrubParts
+from objstore.integrity.scrub.pruning import current_extent
 from objstore.integrity.scrub.report import Report
 from objstore.integrity.scrub.state import PassRecord
 from objstore.integrity.scrub.throttle import Throttle
-from objstore.metadata.sqlite.reference_walk import ReferencePosition
 from objstore.metadata.state_machine.records import RepairItem
 from objstore.model.errors import (
     Corrupt,
     CorruptRecord,
     DriveUnavailable,
-    NotFound,
     ObjstoreError,
     UnknownFormat,
     UnreadableData,
 )
 from objstore.model.limits import MIB
 from objstore.model.names import BucketId, DriveId, ObjectKey, PartitionId, UploadId, VersionId
-from objstore.model.objects import BucketRecord, Extent, ExtentBody
+from objstore.model.objects import Extent
 from objstore.replication.coding import shard_bytes
-from objstore.replication.locations import located, shard_ids
 from objstore.storage import ShardId
 from objstore.storage.format import PREFIX_BYTES
 
-__all__ = ["ShardScrub", "current_extent"]
+__all__ = ["ShardScrub"]
 
 _STEP_BYTES: Final = 4 * MIB
 _STEP_SHARDS: Final = 16
@@ -46,8 +44,6 @@ _STEP_SHARDS: Final = 16
 _READS_PER_DRIVE: Final = 4
 """Half of a drive's threads, so that a client's read never waits for one."""
 _TIMEOUT_S: Final = 60.0
-_PARTS_TABLE: Final = 1
-"""`ReferencePosition.table` of the parts."""
 
 _log = structlog.get_logger("objstore.scrub")
 
@@ -78,34 +74,6 @@ class _Faults:
     def blocks(self) -> list[int]:
         """Return the blocks that need a repair."""
         return sorted({*self.degraded, *(shard.shard_id.block for shard in self.damaged)})
-
-
-async def current_extent(
-    parts: ScrubParts, partition: PartitionId, bucket: BucketRecord | None, subject: Subject
-) -> Extent | None:
-    """Return the extent that the leader now has for a version or part, or None if there is none."""
-    try:
-        return None if bucket is None else await _look_up(parts, partition, bucket, subject)
-    except (apsw.Error, UnicodeDecodeError) as error:
-        raise CorruptRecord(f"the catalog row cannot be read: {error}") from error
-
-
-async def _look_up(
-    parts: ScrubParts, partition: PartitionId, bucket: BucketRecord, subject: Subject
-) -> Extent | None:
-    if subject.upload_id:
-        before = ReferencePosition(
-            _PARTS_TABLE, subject.bucket_id, subject.upload_id, subject.part - 1
-        )
-        found, _ = await parts.catalog.readable(partition, before, limit=1)
-        wanted = subject.upload_id, subject.part
-        return next((r.extent for r in found if (r.upload_id, r.extent.part) == wanted), None)
-    try:
-        key, version_id = ObjectKey(subject.key), VersionId(subject.version_id)
-        version = (await parts.catalog.find(bucket, key, version_id)).version
-    except NotFound:
-        return None
-    return version.body.extent if version and isinstance(version.body, ExtentBody) else None
 
 
 class ShardScrub:
@@ -151,7 +119,7 @@ class ShardScrub:
     async def _repair(
         self, partition: PartitionId, subject: Subject, extent: Extent, faults: _Faults
     ) -> None:
-        record, lost = self._record, ""
+        record, lost, lost_count = self._record, "", 0
         for block in faults.blocks():
             damaged = {s: e for s, e in faults.damaged.items() if s.shard_id.block == block}
             for shard, error in damaged.items():
@@ -167,6 +135,7 @@ class ShardScrub:
                     return
                 first = next(iter(damaged.values()), error)
                 lost = lost or f"block {block}: {error.message} ({first.message})"
+                lost_count += len(damaged)
             except ObjstoreError as error:
                 record.skip(f"damaged shards were not repaired: {error.message}")
             else:
@@ -175,7 +144,8 @@ class ShardScrub:
             await self._throttle.step(extent.block_size // extent.scheme.k)
         if lost:
             cause = f"part {subject.part}, {lost}" if subject.upload_id else lost
-            await self._report.add(partition, subject, cause, data_id=extent.data_id)
+            if not await self._report.add(partition, subject, cause, data_id=extent.data_id):
+                record.found -= lost_count
         else:
             await self._report.note_intact(subject, extent)
 
@@ -245,8 +215,8 @@ class ShardScrub:
             yield step, max(sizes.values())
 
     def _shards(self, extent: Extent, block: int) -> list[_Shard]:
-        slots = located(self._parts.locations, extent, block)
-        return [_Shard(extent, *pair) for pair in zip(shard_ids(extent, block), slots, strict=True)]
+        places = shard_places(self._parts.locations, extent, block)
+        return [_Shard(extent, place.shard, place.slot) for place in places]
 
     async def _read_each(self, shards: Sequence[_Shard], faults: dict[Extent, _Faults]) -> None:
         for shard in shards:

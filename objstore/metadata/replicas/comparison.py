@@ -17,8 +17,10 @@ import apsw
 
 from objstore.metadata.replicas.log import LogEnd, log_ends
 from objstore.metadata.sqlite.file import open_catalog_reader
-from objstore.metadata.sqlite.partition_rows import SliceDigest, read_slices, verify
-from objstore.model.errors import Corrupt
+from objstore.metadata.sqlite.partition_rows import SliceDigest, read_slices
+from objstore.metadata.sqlite.row_scan import DamagedRow, scan_partition
+from objstore.metadata.sqlite.row_verifier import READ_ERRORS
+from objstore.metadata.sqlite.superseded import DamageHistory
 from objstore.model.names import DriveId, PartitionId
 
 __all__ = ["Agreement", "ReplicaReading", "judge", "read_replicas"]
@@ -34,7 +36,7 @@ class ReplicaReading(NamedTuple):
     rows: bytes
     """Digest of all rows."""
     damage: str = ""
-    """What is wrong with a row; empty if each carries its own checksum."""
+    """What is wrong with a row; empty if all are intact, apart from superseded damage."""
     end: LogEnd | None = None
     """Where its log ends; None in the file of a log of one replica."""
 
@@ -51,20 +53,26 @@ class Agreement(Enum):
 
 
 def read_replicas(
-    path: Path, partitions: Collection[PartitionId] | None = None
+    path: Path,
+    partitions: Collection[PartitionId] | None = None,
+    history: DamageHistory | None = None,
 ) -> dict[PartitionId, ReplicaReading]:
     """Return the replicas in a file, all or some; raises `apsw.Error` or `UnknownFormat` where it cannot be opened."""
     with closing(open_catalog_reader(path)) as connection:
         cursors: list[Any] = connection.execute(_CURSORS).fetchall()
         ends = log_ends(connection) if connection.table_exists("main", "replicas") else {}
         return {
-            partition: _read(connection, partition)._replace(end=ends.get(partition))
+            partition: _read(connection, partition, history or DamageHistory())._replace(
+                end=ends.get(partition)
+            )
             for partition, _, _ in cursors
             if partitions is None or partition in partitions
         }
 
 
-def _read(connection: apsw.Connection, partition: PartitionId) -> ReplicaReading:
+def _read(
+    connection: apsw.Connection, partition: PartitionId, history: DamageHistory
+) -> ReplicaReading:
     """Read one replica in one snapshot."""
     connection.execute("BEGIN")
     applied, state_hash = 0, b""
@@ -72,10 +80,14 @@ def _read(connection: apsw.Connection, partition: PartitionId) -> ReplicaReading
     try:
         row: Any = connection.execute(f"{_CURSORS} AND partition=?", (partition,)).fetchone()
         _, applied, state_hash = row
+        for found in scan_partition(connection, partition):
+            if isinstance(found, DamagedRow) and not (
+                found.owner and history.is_superseded(connection, found.owner)
+            ):
+                return ReplicaReading(applied, state_hash, b"", found.cause)
         for piece in read_slices(connection, partition):
-            verify(piece)
             digest.add(piece)
-    except (Corrupt, apsw.Error) as error:
+    except READ_ERRORS as error:
         return ReplicaReading(applied, state_hash, b"", str(error))
     finally:
         connection.execute("COMMIT")

@@ -22,7 +22,7 @@ _ROWS: Final = (
 )
 _PARTS: Final = f"SELECT t.upload_id, t.record {_ROWS.format('parts')}"
 _VERSIONS: Final = tuple(
-    f"SELECT s.bucket_id, t.key, t.record {_ROWS.format(table)} ORDER BY s.bucket_id, t.key"
+    f"SELECT s.bucket_id, t.record {_ROWS.format(table)} ORDER BY s.bucket_id, t.key"
     for table in ("objects", "versions")
 )
 _UPLOADS: Final = "SELECT s.bucket_id, t.key, t.upload_id FROM uploads t JOIN shards s ON s.number=t.shard WHERE s.partition=?"
@@ -39,8 +39,11 @@ class Owner(NamedTuple):
 
 def owners_of(
     path: Path, partitions: Collection[PartitionId], data_ids: Collection[DataId]
-) -> Iterator[Owner]:
-    """Yield the objects and uploads that refer to these data IDs. Reads every row of the partitions, and skips damaged ones."""
+) -> Iterator[tuple[Owner, DataId]]:
+    """Yield the objects and uploads that refer to these data IDs, with each such ID.
+
+    Reads every row of the partitions, and skips damaged ones.
+    """
     with closing(open_catalog_reader(path)) as connection:
         for partition in partitions:
             with suppress(apsw.CorruptError, UnicodeDecodeError):
@@ -49,24 +52,31 @@ def owners_of(
 
 def _owners_in(
     connection: apsw.Connection, partition: PartitionId, data_ids: Collection[DataId]
-) -> Iterator[Owner]:
+) -> Iterator[tuple[Owner, DataId]]:
     row: Any
-    uploads = set()
+    uploads: dict[str, list[DataId]] = {}
     for row in connection.execute(_PARTS, (partition,)):
         with suppress(Corrupt):
-            if _is_of(PART_CODEC.decode(row[1]).body, data_ids):
-                uploads.add(row[0])
+            for data_id in _wanted(PART_CODEC.decode(row[1]).body, data_ids):
+                uploads.setdefault(row[0], []).append(data_id)
     for statement in _VERSIONS:
         for row in connection.execute(statement, (partition,)):
             with suppress(Corrupt):
-                version = VERSION_CODEC.decode(row[2])
-                in_parts = isinstance(version.body, PartsBody) and version.body.upload_id in uploads
-                if in_parts or _is_of(version.body, data_ids):
-                    yield Owner(row[0], row[1], version.version_id)
+                version = VERSION_CODEC.decode(row[1])
+                body, owner = version.body, Owner(row[0], version.key, version.version_id)
+                found = (
+                    uploads.get(body.upload_id, [])
+                    if isinstance(body, PartsBody)
+                    else _wanted(body, data_ids)
+                )
+                yield from ((owner, data_id) for data_id in found)
     for row in connection.execute(_UPLOADS, (partition,)):
-        if row[2] in uploads:
-            yield Owner(row[0], row[1], "")
+        yield from ((Owner(row[0], row[1], ""), data_id) for data_id in uploads.get(row[2], ()))
 
 
-def _is_of(body: Body | None, data_ids: Collection[DataId]) -> bool:
-    return isinstance(body, ExtentBody) and body.extent.data_id in data_ids
+def _wanted(body: Body | None, data_ids: Collection[DataId]) -> list[DataId]:
+    return (
+        [body.extent.data_id]
+        if isinstance(body, ExtentBody) and body.extent.data_id in data_ids
+        else []
+    )

@@ -140,7 +140,7 @@ class ClusterBackend(Backend):
             etcd_nodes=None if self.etcd.membership is None else self.etcd.membership.addresses,
         )
         check = ClusterCheck(
-            self.node, self.drives, self.rings, self.directories, peers, bucket_names
+            self.node, self.drives, self.rings, self.directories, peers, bucket_names, self.control
         )
         self.redundancy = RedundancyHandler(
             self.control,

@@ -48,7 +48,10 @@ class Row(NamedTuple):
     def name(self) -> tuple[str, str] | str:
         """The key and the version ID, or the upload ID."""
         values = self.values
-        return values.get("upload_id") or (values["key"].decode(), values["version_id"])
+        return values.get("upload_id") or (
+            values["key"].decode(errors="replace"),
+            values["version_id"],
+        )
 
     @property
     def data_id(self) -> str:

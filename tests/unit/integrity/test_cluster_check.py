@@ -52,6 +52,9 @@ def seen(pages, **drives):
     async def names():
         return {BUCKET: "photos"}
 
+    async def no_items(_prefix, **_page):
+        return []
+
     slots = [DriveId(name) for name in drives]
     check = ClusterCheck(
         SimpleNamespace(catalog=SimpleNamespace(readable=readable), map=SimpleNamespace(ring=None)),
@@ -60,6 +63,7 @@ def seen(pages, **drives):
         SimpleNamespace(sites=[]),
         SimpleNamespace(others=[], views=lambda: [SimpleNamespace(state="self", address="here")]),
         names,
+        SimpleNamespace(list=no_items),
     )
     return asyncio.run(check.look(CheckRequest(PartitionId(0))))
 

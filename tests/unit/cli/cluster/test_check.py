@@ -39,5 +39,5 @@ def test_all_slices_of_all_partitions_are_put_together(monkeypatch):
         "a /d: 3 shards verified, 0 missing, 1 damaged",
         "  damaged x: torn",
     ]
-    assert list(result.lines())[-1] == "  1 behind (a /d)"
+    assert list(result.lines())[-2] == "  1 behind (a /d)"
     assert not json.loads(json_of(result))["is_whole"]

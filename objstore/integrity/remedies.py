@@ -1,0 +1,29 @@
+"""The texts with which `check`, `backup` and `restore` name damage, and tell the operator what to do about it."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Final
+
+from objstore.config.text import printable
+from objstore.model.restore_window import RETIRED, parse_retired_id
+
+__all__ = ["REPAIR_STEP", "SUPERSEDED_NOTE", "version_name"]
+
+REPAIR_STEP: Final = (
+    "run `objstore-node scrub start --wait`, which repairs what the redundancy allows, and then `objstore-node scrub list`, "
+    "which shows the rest and what to do about it."
+)
+SUPERSEDED_NOTE: Final = (
+    "note: damaged versions that have since been overwritten or deleted, and need no action"
+)
+
+
+def version_name(bucket: str, key: bytes, version_id: str) -> str:
+    """Return the printable name of an object version, or of an open upload if the ID is empty."""
+    if key.startswith(RETIRED):  # The operator knows it by its former name.
+        with suppress(ValueError):
+            key, version_id = key.removeprefix(RETIRED), parse_retired_id(version_id)[1]
+    version = f" (version {version_id})" if version_id != "null" else ""
+    what = version if version_id else " (incomplete multipart upload)"
+    return printable(f"{bucket}/{key.decode(errors='backslashreplace')}{what}")

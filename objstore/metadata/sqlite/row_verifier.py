@@ -1,0 +1,315 @@
+"""The row verifier of the catalog, which the scrub, `check`, `backup` and `restore` share. It follows the schema, and blocks.
+
+A row is intact if its record matches its checksum, and if its columns, its index entry, its inline data and its parts match the
+record. Damage can change the type of a value or make text undecodable, so text is read as bytes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+import apsw
+import msgspec
+import xxhash
+
+from objstore.metadata.state_machine.records import (
+    PART_CODEC,
+    UPLOAD_CODEC,
+    VERSION_CODEC,
+    part_row,
+    version_row,
+)
+from objstore.model.checksum import ChecksumAlgorithm, ChecksumType
+from objstore.model.digests import digest_of
+from objstore.model.encryption import stored_size
+from objstore.model.errors import Corrupt, CorruptRecord
+from objstore.model.objects import InlineBody, ObjectVersion, Part, PartsBody
+from objstore.model.versioned import verified_payload
+
+__all__ = [
+    "OBJECT_TABLES",
+    "READ_ERRORS",
+    "TABLES",
+    "RowVerifier",
+    "ScannedRow",
+    "Scope",
+    "Verified",
+    "intact_version",
+    "name_of",
+    "verify_counters",
+    "verify_structure",
+]
+
+READ_ERRORS: Final = (Corrupt, apsw.Error, ValueError, TypeError)
+"""The exceptions that reading a damaged database can raise."""
+OBJECT_TABLES: Final = ("parts", "uploads", "objects", "versions")
+"""The first of `TABLES`. Parts come before the rows that own them, so that a damaged part can be named."""
+
+_TEXT_COLUMNS: Final = (
+    "SELECT t.name, c.name, c.type='TEXT' FROM sqlite_schema t, pragma_table_info(t.name) c "
+    "WHERE t.type='table'"
+)
+_BUCKETS: Final = (
+    "SELECT CAST(bucket_id AS BLOB), number FROM shards "
+    "WHERE partition=?1 AND bucket_id>=?2 AND ?3 IN (x'', bucket_id) ORDER BY bucket_id"
+)
+_APPLIED: Final = "SELECT CAST(applied AS INTEGER) FROM partitions WHERE partition=?"
+_INLINE: Final = "SELECT CAST(digest AS BLOB), CAST(data AS BLOB) FROM inline WHERE id=?"
+_BY_VERSION_ID: Final = "SELECT sequence FROM versions INDEXED BY versions_by_id WHERE shard=? AND key=? AND version_id=?"
+_PARTS_COUNT: Final = "SELECT count(*) FROM parts WHERE shard=? AND upload_id=?"
+_MISCOUNTED: Final = (
+    "SELECT (SELECT count(*) FROM objects WHERE shard=s.number) "
+    "+ (SELECT count(*) FROM versions WHERE shard=s.number AND key<x'ff') "
+    "AS stored, s.versions + s.delete_markers AS counted FROM shards s WHERE partition>=0 "
+    "AND partition=coalesce(?, partition) AND stored!=counted"
+)
+
+
+class Table(msgspec.Struct, frozen=True, array_like=True):
+    """A table of the schema."""
+
+    name: str
+    columns: tuple[str, ...]
+    primary_key: tuple[str, ...]
+
+    @property
+    def is_of_bucket(self) -> bool:
+        return self.primary_key[0] != "partition"
+
+    @property
+    def compared(self) -> list[str]:
+        """The columns that are equal in all replicas, and `inline_id`."""
+        local = {self.primary_key[0], "epoch" if self.name == "partitions" else ""}
+        return [name for name in self.columns if name not in local]
+
+    def key_of(self, row: Mapping[str, Any]) -> tuple[Any, ...]:
+        """Return a key that ascends in scan order. The versions of a key are stored newest first."""
+        if self.name == "versions":
+            return row["key"], -row["sequence"]
+        return tuple(row[name] for name in self.primary_key[1:])
+
+    def at(self, key: tuple[Any, ...]) -> tuple[str, tuple[Any, ...]]:
+        """Return the condition that selects one row, and its values."""
+        condition = "".join(f' AND "{name}"=?' for name in self.primary_key[1:])
+        return condition, (key[0], -key[1]) if self.name == "versions" else key
+
+    def after(self, key: tuple[Any, ...]) -> Iterator[tuple[str, tuple[Any, ...]]]:
+        """Yield the conditions that select all later rows in order, and their values."""
+        names = ", ".join(f'"{name}"' for name in self.primary_key[1:])
+        if self.name == "versions":
+            order = " ORDER BY key, sequence DESC"
+            if key:
+                yield f" AND key=? AND sequence<?{order}", (key[0], -key[1])
+            yield (f" AND key>?{order}", key[:1]) if key else (order, ())
+        elif key:
+            yield f" AND ({names})>({','.join('?' * len(key))}) ORDER BY {names}", key
+        else:
+            yield f" ORDER BY {names}" if names else "", ()
+
+
+TABLES: Final = sorted(
+    (
+        table
+        for table in msgspec.json.decode(
+            Path(__file__).with_name("tables.json").read_bytes(), type=list[Table]
+        )
+        if table.name != "inline"
+    ),
+    key=lambda table: (*OBJECT_TABLES, table.name).index(table.name),
+)
+
+
+class Scope(NamedTuple):
+    """The rows of one table that belong to one bucket or partition."""
+
+    table: Table
+    owner: int
+    """The value of the first column of the primary key."""
+    bucket_id: bytes
+
+
+class Verified(NamedTuple):
+    """The content of an intact version or part; empty for a row of another table."""
+
+    record: ObjectVersion | Part | None = None
+    inline: bytes | None = None
+
+
+class ScannedRow(NamedTuple):
+    """A row with the result of its verification."""
+
+    columns: dict[str, Any]
+    key: tuple[Any, ...] | None
+    """None if the row is out of order."""
+    result: Verified | Exception
+
+
+class RowVerifier:
+    """Reads and verifies the rows of one partition, within a transaction of the caller."""
+
+    def __init__(self, connection: apsw.Connection, partition: int) -> None:
+        self.execute = connection.execute
+        self.partition = partition
+        self._text: dict[str, set[str]] = {}
+        """The text columns of each table that the file has."""
+        row: Any
+        for row in self.execute(_TEXT_COLUMNS).fetchall():
+            self._text.setdefault(row[0], set()).update([row[1]] if row[2] else [])
+        self.applied: int = self.execute(_APPLIED, (partition,)).get or 0
+
+    def buckets(self, first: bytes = b"", only: bytes = b"") -> list[tuple[bytes, int]]:
+        """Return the ID and the number of each bucket partition, in ID order."""
+        found: list[Any] = self.execute(_BUCKETS, (self.partition, first, only)).fetchall()
+        return found
+
+    def scan(self, scope: Scope, after: tuple[Any, ...] = ()) -> Iterator[ScannedRow]:
+        """Verify the rows after a key. Raises one of `READ_ERRORS` if the rest of the table cannot be read."""
+        last = after
+        for condition, values in scope.table.after(after):
+            for row in self.select(scope, condition, values):
+                key = _key_after(scope.table, row, last)
+                result: Verified | Exception
+                try:
+                    result = self.verify(scope, row)
+                    if key is None:
+                        raise CorruptRecord("the row is out of order")
+                    last = key  # Damage can change a key, so only intact rows advance the position.
+                except READ_ERRORS as error:
+                    result = error
+                yield ScannedRow(row, key, result)
+
+    def select(self, scope: Scope, condition: str, values: tuple[Any, ...]) -> Iterator[Any]:
+        """Yield rows by column name. A value of the wrong type is replaced by -1."""
+        table = scope.table
+        if table.name not in self._text:
+            return  # A file of an earlier format must give the same slices as one in which the table is empty.
+        names, text = table.compared, self._text[table.name]
+        columns = ", ".join(
+            f"CASE typeof([{name}]) WHEN 'text' THEN CAST([{name}] AS BLOB) WHEN 'null' THEN NULL ELSE -1 END"
+            if name in text
+            else f"iif(typeof([{name}])='text', -1, [{name}])"
+            for name in names
+        )
+        query = f"SELECT {columns} FROM {table.name} WHERE {table.primary_key[0]}=?{condition}"  # noqa: S608 - constants
+        for found in self.execute(query, (scope.owner, *values)):
+            row: dict[str, Any] = dict(zip(names, found, strict=True))
+            for name in text:
+                if type(row[name]) is bytes:
+                    row[name] = row[name].decode(errors="replace")
+            yield row
+
+    def find(self, scope: Scope, key: tuple[Any, ...]) -> dict[str, Any] | None:
+        return next(iter(list(self.select(scope, *scope.table.at(key)))), None)
+
+    def verify(self, scope: Scope, row: Mapping[str, Any]) -> Verified:
+        """Raise one of `READ_ERRORS` unless a row is intact."""
+        # The record of a deleted part moves to the GC queue even if it is damaged. Without replicas, the queue then drops it.
+        if "record" not in row or (row.get("is_part") and "replicas" not in self._text):
+            return Verified()
+        if not isinstance(row["record"], bytes):
+            raise CorruptRecord("the record has the wrong type")
+        if scope.table.name == "uploads":
+            upload = UPLOAD_CODEC.decode(row["record"])
+            _require_columns(row, {"key": upload.key, "upload_id": upload.upload_id})
+            return Verified()
+        if "inline_id" not in row:
+            verified_payload(row["record"])
+            return Verified()
+        if scope.table.name == "parts":
+            part = PART_CODEC.decode(row["record"])
+            _require_columns(row, part_row(part, None)._asdict())
+            return Verified(part, self._inline(part, row["inline_id"]))
+        version = self._version(scope, row)
+        return Verified(version, self._inline(version, row["inline_id"]))
+
+    def _version(self, scope: Scope, row: Mapping[str, Any]) -> ObjectVersion:
+        version = VERSION_CODEC.decode(row["record"])
+        _require_columns(row, version_row(version, None)._asdict())
+        if scope.table.name == "versions":
+            terms = scope.owner, row["key"], row["version_id"]
+            if self.execute(_BY_VERSION_ID, terms).get != row["sequence"]:
+                raise CorruptRecord("the version is missing from the index")
+        body = version.body
+        if isinstance(body, PartsBody):
+            count = self.execute(_PARTS_COUNT, (scope.owner, body.upload_id)).get
+            if count < body.parts_count:
+                raise CorruptRecord(f"the catalog has only {count} of {body.parts_count} parts")
+        return version
+
+    def _inline(self, record: ObjectVersion | Part, inline_id: int | None) -> bytes | None:
+        is_encrypted = bool(record.salt if isinstance(record, Part) else record.encryption)
+        size = stored_size(record.size) if is_encrypted else record.size
+        if not isinstance(record.body, InlineBody) or len(record.body.data) == size:
+            if inline_id is not None:
+                raise CorruptRecord("the column inline_id does not match the record")
+            return None
+        found: Any = self.execute(_INLINE, (inline_id,)).fetchone()
+        if found is None or found[1] is None:
+            raise CorruptRecord("the inline data is missing")
+        digest, data = found
+        if xxhash.xxh3_64_digest(data) != digest:
+            raise CorruptRecord("the inline data does not match its checksum")
+        # The checksum is stored beside the data, so it also matches if `inline_id` leads to the data of another object.
+        if len(data) != size or not (is_encrypted or _is_content_of(record, data)):
+            raise CorruptRecord("the inline data belongs to another object")
+        return bytes(data)
+
+
+def _require_columns(row: Mapping[str, Any], expected: Mapping[str, Any]) -> None:
+    for name, value in expected.items():
+        if name not in {"inline_id", "record"} and row[name] != value:
+            raise CorruptRecord(f"the column {name} does not match the record")
+
+
+def _is_content_of(record: ObjectVersion | Part, data: bytes) -> bool:
+    if digest_of(ChecksumAlgorithm.MD5, data).hex() == record.etag:
+        return True
+    # A version from another store keeps its ETag, which need not be an MD5.
+    checksum = record.checksum
+    if checksum is None or checksum.type is not ChecksumType.FULL_OBJECT:
+        return isinstance(record, ObjectVersion) and record.origin is not None
+    return digest_of(checksum.algorithm, data) == checksum.digest
+
+
+def _key_after(
+    table: Table, row: Mapping[str, Any], last: tuple[Any, ...]
+) -> tuple[Any, ...] | None:
+    """Return the key of a row, or None unless it follows `last`."""
+    try:
+        key = table.key_of(row)
+        is_later = not last or key > last
+    except TypeError:
+        return None
+    return key if is_later else None
+
+
+def intact_version(row: Mapping[str, Any]) -> ObjectVersion | None:
+    """Return the version in a row's record, whatever its columns say."""
+    try:
+        return VERSION_CODEC.decode(row["record"]) if "is_delete_marker" in row else None
+    except READ_ERRORS:
+        return None
+
+
+def name_of(row: Mapping[str, Any]) -> tuple[bytes, str]:
+    """Return the key and the version ID of a row, as far as it has them. The record is preferred, because it has a checksum."""
+    if version := intact_version(row):
+        return version.key, version.version_id
+    key = row.get("key")
+    return key if isinstance(key, bytes) else b"", str(row.get("version_id") or "")
+
+
+def verify_structure(connection: apsw.Connection, table: str = "") -> None:
+    """Raise one of `READ_ERRORS` unless a database, or one of its tables, passes SQLite's integrity check."""
+    verdict: Any = connection.execute(f"PRAGMA integrity_check({table or 1})").fetchall()[0][0]
+    if verdict != "ok":
+        raise CorruptRecord(f"SQLite's integrity check failed: {verdict.splitlines()[-1]}")
+
+
+def verify_counters(connection: apsw.Connection, partition: int | None = None) -> None:
+    """Raise one of `READ_ERRORS` if a partition, or any in the file, has lost a version."""
+    counts: Any = connection.execute(_MISCOUNTED, (partition,)).fetchone()
+    if counts is not None:
+        raise CorruptRecord(f"a bucket has {counts[0]} versions, but its counters say {counts[1]}")
