@@ -114,7 +114,7 @@ MULTIVALUED_KEYS: Final = frozenset(
 """These cannot be policy variables."""
 
 _CLAIM: Final = re.compile(
-    r"(?:[^:/]*[./][^:]*|localhost|[^:/]+:[0-9]+(?:/.*)?|\[[0-9a-f:]+\].*):.+"
+    r"(?:[^:/.]*[./][^:]*|localhost|[^:/]+:[0-9]+(?:/.*)?|\[[0-9a-f:]+\].*):.+"
 )
 """`<issuer>:<claim>` of an OIDC token. The issuer has a dot, a port or a path, which no service prefix has."""
 
