@@ -121,6 +121,29 @@ def test_replacing_a_null_version_counts_as_its_deletion(run, write):
     run(story)
 
 
+@pytest.mark.parametrize("write", [*UPLOADS, by_marker])
+def test_an_old_date_that_expires_the_predecessor_early_counts_as_its_deletion(run, write):
+    async def story(web):
+        root, now = Actor(web), web.clock.at
+        await set_versioning(root)
+        await by_put(root, identity("0" * 32, LONG_AGO))
+        expiry = "<NoncurrentVersionExpiration><NoncurrentDays>30</NoncurrentDays></NoncurrentVersionExpiration>"
+        rule = f"<Rule><Status>Enabled</Status><Filter/>{expiry}</Rule>"
+        await configure(
+            root, "lifecycle", f"<LifecycleConfiguration>{rule}</LifecycleConfiguration>"
+        )
+        keeper = await root.user("keeper", EVERYTHING, deny("s3:DeleteObjectVersion"))
+        early = identity(VERSION, now - 16 * MS_PER_DAY)
+        assert await write(keeper, early) == "AccessDenied"
+        assert await write(keeper, identity("b" * 32, now - 14 * MS_PER_DAY)) == ""
+        assert await write(keeper, identity("c" * 32, LONG_AGO - 1)) == ""
+        assert await write(keeper, early) == "AccessDenied"
+        assert await write(await root.user("site", allow(REPLICATION)), early) == ""
+        assert await write(keeper, early) == ""  # A repetition changes nothing.
+
+    run(story)
+
+
 def test_a_null_version_that_replaces_nothing_needs_no_deletion(run):
     async def story(web):
         root = Actor(web)

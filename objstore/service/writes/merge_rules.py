@@ -1,8 +1,8 @@
 """Authorization of what a merge does beyond the PutObject or DeleteObject that it was authorized as.
 
-A merge can change the tags and the lock of a stored version, replace a `null` version, and date a version in the past. Each
-effect is evaluated as the ordinary request that has it, with that request's condition keys. The permissions that
-`docs/replication.md` lists need an Allow. For the others, only an explicit Deny counts.
+A merge can change the tags and the lock of a stored version, replace a `null` version, and shorten a retention or a lifecycle
+period with an old date. Each effect is evaluated as the ordinary request that has it, with that request's condition keys.
+The permissions that `docs/replication.md` lists need an Allow. For the others, only an explicit Deny counts.
 """
 
 from __future__ import annotations
@@ -15,11 +15,13 @@ from objstore.metadata.catalog import Catalog
 from objstore.metadata.state_machine.commands import CompleteUpload, MergeVersion
 from objstore.model.errors import BadRequestError, InvariantError, NoSuchVersion
 from objstore.model.instant import MS_PER_DAY, Instant
+from objstore.model.lifecycle import Lifecycle
 from objstore.model.merge import NO_ORIGIN, NO_STAMPS, Origin, Provenance, Stamps
 from objstore.model.names import NULL_VERSION, ObjectKey, VersionId
 from objstore.model.object_lock import LockConfiguration, ObjectLock, Retention
 from objstore.model.objects import ObjectVersion, PartsBody, Versioning
 from objstore.model.trusted_time import ReadTrustedTime
+from objstore.s3.configurations.lifecycle import LIFECYCLE
 from objstore.s3.configurations.object_lock import OBJECT_LOCK, has_object_lock
 from objstore.service.configurations import ConfigurationService
 from objstore.service.ports import Call, Ids, ImpliedRequest
@@ -28,6 +30,7 @@ from objstore.service.versions import key_text
 __all__ = ["MergeRules"]
 
 _NO_LOCK: Final = ObjectLock()
+_VERSIONS_PER_PAGE: Final = 50
 _DELETE_NULL: Final = ImpliedRequest("DeleteObject", NULL_VERSION)
 _OLDEST_CHANGE: Final = Stamps(retention=1)
 """It replaces the retention that a version was first written with, and yields to every later change."""
@@ -58,7 +61,7 @@ class MergeRules:
         if command.is_update:
             return command
         provenance = Provenance(version.version_id, version.last_modified, version.etag)
-        await self._authorize_replacement(call, version.key, provenance)
+        await self._authorize_removals(call, version.key, provenance)
         lock = version.lock or _NO_LOCK
         if version.is_delete_marker or lock.retention or not (default := await self._default(call)):
             return command
@@ -75,7 +78,7 @@ class MergeRules:
 
     async def admit_completion(self, call: Call, command: CompleteUpload) -> None:
         if command.provenance is not None:
-            await self._authorize_replacement(call, command.key, command.provenance)
+            await self._authorize_removals(call, command.key, command.provenance)
 
     async def retention_extension(self, call: Call, command: CompleteUpload) -> MergeVersion | None:
         """Return the command that gives a completed upload the full default period, if its caller may not choose a shorter one.
@@ -116,6 +119,40 @@ class MergeRules:
             is_update=True,
             actor=command.actor,
         )
+
+    async def _authorize_removals(self, call: Call, key: ObjectKey, new: Provenance) -> None:
+        await self._authorize_replacement(call, key, new)
+        await self._authorize_early_expiry(call, key, new)
+
+    async def _authorize_early_expiry(self, call: Call, key: ObjectKey, new: Provenance) -> None:
+        """Lifecycle counts `NoncurrentDays` from the date of a version's successor, so an old date deletes that version early.
+
+        Every replica is somewhat late. A date counts as a deletion if it takes away more than half of the period.
+        """
+        if not call.bucket.has_configuration(LIFECYCLE.subresource):
+            return
+        lifecycle = await self._configurations.read(call.bucket, LIFECYCLE)
+        period_ms = _noncurrent_period_ms(lifecycle, key)
+        if period_ms is None or call.now - new.last_modified <= period_ms // 2:
+            return
+        if (version_id := await self._predecessor(call, key, new)) is not None:
+            await call.permission.to_imply(ImpliedRequest("DeleteObject", version_id))
+
+    async def _predecessor(self, call: Call, key: ObjectKey, new: Provenance) -> VersionId | None:
+        """Return the stored object that a new version would directly follow. A version that is already stored follows none."""
+        after: tuple[bytes, VersionId | None] | None = (b"", None)
+        while after is not None:
+            page = await self._catalog.list_versions(
+                call.bucket, prefix=key, delimiter=b"", after=after, limit=_VERSIONS_PER_PAGE
+            )
+            for row_key, last_modified, *_, version_id, _, is_delete_marker in page.rows:
+                if row_key != key:
+                    return None
+                if (last_modified, version_id) <= (new.last_modified, new.version_id):
+                    is_lost = version_id != new.version_id and not is_delete_marker
+                    return VersionId(str(version_id)) if is_lost else None
+            after = page.next_marker
+        return None
 
     async def _authorize_replacement(self, call: Call, key: ObjectKey, new: Provenance) -> None:
         """With versioning enabled, no ordinary write replaces a `null` version. Only its deletion removes it."""
@@ -178,6 +215,19 @@ async def _may_choose(call: Call, version_id: VersionId, retention: Retention) -
 def _retention_request(version_id: VersionId, retention: Retention | None) -> ImpliedRequest:
     lock = ObjectLock(retention)
     return ImpliedRequest("PutObjectRetention", version_id, "s3:putobjectretention", lock=lock)
+
+
+def _noncurrent_period_ms(lifecycle: Lifecycle | None, key: ObjectKey) -> int | None:
+    """Return the shortest time for which the rules of a key's prefix keep a noncurrent version."""
+    if lifecycle is None:
+        return None
+    periods = (
+        step.days * lifecycle.day_ms
+        for rule in lifecycle.rules
+        if rule.is_enabled and key.startswith((rule.filter.prefix or "").encode())
+        if (step := rule.noncurrent_expiration) is not None and step.days
+    )
+    return min(periods, default=None)
 
 
 def _period(default: LockConfiguration, start: Instant) -> Retention:
