@@ -1,0 +1,257 @@
+"""Admin commands on a stopped store start no background job, and change only what they name."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import json
+import os
+import shlex
+from contextlib import closing
+from dataclasses import replace
+
+import anyio
+import apsw
+import click
+import pytest
+from click.testing import CliRunner
+
+from objstore.cli.admin import client as admin_client
+from objstore.cli.main import cli
+from objstore.config.settings import KmsSettings
+from objstore.metadata.sqlite.file import CATALOG_FILE_NAME
+from objstore.server.node import open_node
+from objstore.server.request_path import Mode
+from tests.http.conftest import START_MS, Clock, Web, open_web, settings_for
+
+AT = "2025-06-15T15:06:41Z"
+"""One second after `START_MS`."""
+READING = [
+    *("access denied", "access refused", "account list", "bucket list", "clock", "status"),
+    *("access explain --user eve --action s3:GetObject box/due", "account quota press"),
+    *("bucket policy box", "bucket quota box", "explain box due", "locate box due"),
+    *("key list eve", "lifecycle preview box", "master-keys list", "master-keys status"),
+    *("pitr status box", "pitr window box", f"pitr restore kept --at {AT} --dry-run"),
+    *("policy list", "reports status box", "scrub list", "scrub status", "search box"),
+    *("share list", "target list", "target test hook", "user list", "watch kept"),
+]
+"""Every form of a command that must leave a store as it is."""
+CHANGING = {
+    *("account add", "account add-key", "account remove", "account remove-key", "bucket add"),
+    *("bucket remove", "key add", "key remove", "master-keys create", "master-keys protect"),
+    *("master-keys rewrap", "master-keys rotate", "pitr cancel", "policy add", "policy attach"),
+    *("policy detach", "reports run", "scrub cancel", "scrub pause", "scrub resume"),
+    *("scrub start", "share add", "share remove", "target add", "target remove", "target skip"),
+    *("user add", "user remove", "resume"),
+}
+"""Commands that have no reading form."""
+LIFECYCLE = (
+    "<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter/><Expiration><Days>1</Days></Expiration>"
+    "<AbortIncompleteMultipartUpload><DaysAfterInitiation>1</DaysAfterInitiation></AbortIncompleteMultipartUpload>"
+    "</Rule></LifecycleConfiguration>"
+)
+NOTIFICATION = (
+    "<NotificationConfiguration><QueueConfiguration><Queue>arn:aws:sqs:us-east-1:000000000000:hook</Queue>"
+    "<Event>s3:ObjectCreated:*</Event></QueueConfiguration></NotificationConfiguration>"
+)
+LOGGING = (
+    "<BucketLoggingStatus><LoggingEnabled><TargetBucket>kept</TargetBucket><TargetPrefix>log/</TargetPrefix>"
+    "</LoggingEnabled></BucketLoggingStatus>"
+)
+VERSIONING = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+INVENTORY = (
+    "<InventoryConfiguration><Id>{}</Id><IsEnabled>true</IsEnabled><Destination><S3BucketDestination>"
+    "<Bucket>arn:aws:s3:::kept</Bucket><Format>CSV</Format></S3BucketDestination></Destination>"
+    "<Schedule><Frequency>Daily</Frequency></Schedule><IncludedObjectVersions>Current</IncludedObjectVersions>"
+    "</InventoryConfiguration>"
+)
+BOOKKEEPING = ("partitions", "results", "replicas", "replica_log")
+"""Tables that an election changes."""
+
+
+def admin_commands(command=cli, words=()):
+    """Yield the name and the options of each command that can open a stopped store."""
+    if isinstance(command, click.Group):
+        context = click.Context(command)
+        for name in command.list_commands(context):
+            yield from admin_commands(command.get_command(context, name), (*words, name))
+    elif {"data", "url"} <= (options := {one.name for one in command.params}):
+        yield " ".join(words), options
+
+
+def content(directories):
+    """Return the rows and shard files of a store, without the records of its drives and starts."""
+    found = set()
+    for directory in directories:
+        found |= {str(path) for path in directory.glob("shards/*/*")}
+        for path in directory.glob("*.sqlite"):
+            with closing(apsw.Connection(str(path), flags=apsw.SQLITE_OPEN_READONLY)) as database:
+                if path.name == "control.sqlite":
+                    rows = database.execute("SELECT key, value FROM items")
+                    found |= {
+                        row
+                        for row in rows
+                        if not row[0].startswith(("control/", "runs", "metadata/leaders"))
+                    }
+                    continue
+                names = database.execute("SELECT name FROM sqlite_schema WHERE type = 'table'")
+                for table in {name for (name,) in names} - set(BOOKKEEPING):
+                    found |= {(table, *row) for row in database.execute(f"SELECT * FROM {table}")}
+    return found
+
+
+async def send(web, method, path, query=(), body=b""):
+    body = json.dumps(body) if isinstance(body, dict) else body
+    body = body.encode() if isinstance(body, str) else body
+    digest = base64.b64encode(hashlib.md5(body).digest()).decode()
+    response = await web.ask(method, path, query, (("content-md5", digest),), body)
+    assert response.status < 300, response.body
+
+
+async def fill(directories, closed_address):
+    """Create a store at a time long past, so that every job has work at the present."""
+    async with open_web(*directories, buckets=("box", "kept")) as web:
+        target = {"name": "hook", "kind": "webhook", "url": f"http://{closed_address}/"}
+        await send(web, "POST", "/_/api/v1/targets", body=target)
+        await send(web, "POST", "/_/api/v1/iam/CreateUser", body={"UserName": "eve"})
+        await send(web, "PUT", "/_/api/v1/restore-window", body={"bucket": "box", "seconds": 60})
+        feed = {"retention_seconds": 60}
+        await send(web, "PUT", "/_/api/v1/buckets/kept/change-feed", body=feed)
+        await send(web, "PUT", "/kept", (("versioning", ""),), VERSIONING)
+        await send(web, "PUT", "/box", (("lifecycle", ""),), LIFECYCLE)
+        headers = (("x-amz-skip-destination-validation", "true"),)
+        query = (("notification", ""),)
+        assert (await web.ask("PUT", "/box", query, headers, NOTIFICATION.encode())).status == 200
+        for name in ("first", "second"):
+            query = (("id", name), ("inventory", ""))
+            await send(web, "PUT", "/box", query, INVENTORY.format(name))
+        await send(web, "POST", "/box/upload", (("uploads", ""),))
+        for at in (START_MS, START_MS + 2000):
+            web.clock.at = at
+            await send(web, "PUT", "/box/due", body=os.urandom(200_000))
+            await send(web, "PUT", "/kept/key", body=os.urandom(10))
+        statement = {"Effect": "Allow", "Principal": {"Service": "s3.amazonaws.com"}}
+        statement |= {"Action": "s3:GetObject", "Resource": "arn:aws:s3:::box/*"}
+        await send(web, "PUT", "/box", (("policy", ""),), {"Statement": [statement]})
+        await send(web, "PUT", "/box", (("logging", ""),), LOGGING)
+    async with open_node(settings_for(*directories), clock=web.clock, mode=Mode.OFFLINE_READ):
+        with anyio.fail_after(60):
+            while has_lagging_replica(directories):  # noqa: ASYNC110 - there is no event for it
+                await anyio.sleep(0.05)
+
+
+def has_lagging_replica(directories):
+    positions = set()
+    for directory in directories:
+        path = str(directory / CATALOG_FILE_NAME)
+        with closing(apsw.Connection(path, flags=apsw.SQLITE_OPEN_READONLY)) as database:
+            positions |= set(database.execute("SELECT * FROM partitions"))
+    return len(positions) > len({row[0] for row in positions})
+
+
+@pytest.fixture
+def offline(monkeypatch, closed_address):
+    monkeypatch.setenv("OBJSTORE_ADDRESS", closed_address)
+    monkeypatch.setenv("OBJSTORE_ROOT_ACCESS_KEY", "root-key")
+    monkeypatch.setenv("OBJSTORE_ROOT_SECRET_KEY", "root-secret-0123456789")
+    monkeypatch.setattr(admin_client, "configure_logs", lambda _settings: None)
+
+    def run(line, directories):
+        words = [*shlex.split(line), *(f"--data={directory}" for directory in directories)]
+        return CliRunner().invoke(cli, words, standalone_mode=False, catch_exceptions=False)
+
+    return run
+
+
+def test_every_admin_command_is_classified() -> None:
+    for name, options in admin_commands():
+        lines = [line for line in READING if f"{line} ".startswith(f"{name} ")]
+        assert bool(lines) != (name in CHANGING), f"add `{name}` to READING or CHANGING"
+        assert "dry_run" not in options or any("--dry-run" in line for line in lines), name
+
+
+@pytest.mark.parametrize("count", [1, pytest.param(4, marks=pytest.mark.system)])
+def test_reading_commands_change_nothing(
+    offline, tmp_path, closed_address, monkeypatch, count
+) -> None:
+    directories = [tmp_path / f"d{number}" for number in range(count)]
+    anyio.run(fill, directories, closed_address)
+    monkeypatch.setenv("OBJSTORE_BUCKETS", "initial")
+    assert offline("account add press", directories).return_value == 0
+    before = content(directories)
+    for line in READING:
+        result = offline(line, directories)
+        assert result.return_value == line.startswith(("access explain", "target test")), (
+            result.output
+        )
+        assert not sorted(map(str, content(directories) ^ before)), line
+    assert "due" in offline("lifecycle preview box", directories).stdout.split()
+    assert "initial" not in offline("bucket list", directories).stdout
+
+
+def test_a_command_runs_only_the_task_that_it_names(offline, tmp_path, closed_address) -> None:
+    data = [tmp_path / "d"]
+    anyio.run(fill, data, closed_address)
+    assert "server is stopped" in offline("scrub start", data).stderr
+    assert "ServerStopped" in offline("scrub status --wait", data).stderr
+    assert "complete" in offline("scrub start --wait", data).stdout
+    assert "The rewrap job has ended" in offline("master-keys rotate", data).stdout
+    assert "1 restored" in offline(f"pitr restore kept --at {AT} --no-wait", data).stdout
+    second = json.loads(offline("reports status box --json", data).stdout)["inventories"][1]
+    assert "Last report: 1 row" in offline("reports run box first --wait", data).stdout
+    assert json.loads(offline("reports status box --json", data).stdout)["inventories"][1] == second
+    assert "due" in offline("search box", data).stdout
+
+
+def test_a_command_does_not_add_a_directory(offline, tmp_path, closed_address) -> None:
+    anyio.run(fill, [tmp_path / "d"], closed_address)
+    result = offline("status", [tmp_path / "d", tmp_path / "typo"])
+    assert result.return_value != 0
+    assert "typo: not part of the store" in result.stderr
+    assert not list(tmp_path.glob("typo/*"))
+
+
+@pytest.mark.system
+def test_an_omitted_directory_stays_in_the_rings(offline, tmp_path, closed_address) -> None:
+    directories = [tmp_path / f"d{number}" for number in range(4)]
+    anyio.run(fill, directories, closed_address)
+
+    def rings():
+        return {row for row in content(directories) if row[0].startswith("rings/")}
+
+    before = rings()
+    assert offline("bucket add new", directories[:3]).return_value == 0
+    assert rings() == before != set()
+
+
+def test_a_command_uses_the_settings_of_the_server(offline, tmp_path, monkeypatch) -> None:
+    data, secret = [tmp_path / "d"], tmp_path / "secret"
+    secret.write_text(os.urandom(32).hex())
+    kms = KmsSettings(kms_secret_key_file=secret, kms_default_key="main")
+    settings = settings_for(*data, kms=kms)
+
+    async def serve():
+        changed = replace(settings, s3=replace(settings.s3, region="eu-west-1"))
+        async with open_node(changed, clock=Clock()) as node:
+            web = Web(node, Clock(), "root-key", "root-secret-0123456789")
+            return json.loads((await web.ask("GET", "/_/api/v1/master-keys")).body)
+
+    anyio.run(serve)
+    before = content(data)
+    for line in ("master-keys create invoices", "master-keys rotate"):
+        assert "kms_secret_key_file, which this command lacks" in offline(line, data).stderr
+    assert content(data) == before
+    monkeypatch.setenv("OBJSTORE_KMS_SECRET_KEY_FILE", str(secret))
+    assert ":eu-west-1:" in offline("master-keys create invoices", data).stdout
+    assert "main is now" in offline("master-keys rotate", data).stdout
+    assert anyio.run(serve)["is_beside_data"] is False
+
+
+def test_data_is_not_mistaken_for_a_server_with_the_same_keys(
+    offline, tmp_path, closed_address, http_server, monkeypatch
+) -> None:
+    anyio.run(fill, [tmp_path / "d"], closed_address)
+    monkeypatch.setenv("OBJSTORE_ADDRESS", http_server.endpoint_url.removeprefix("http://"))
+    monkeypatch.setenv("OBJSTORE_ROOT_ACCESS_KEY", http_server.access_key)
+    monkeypatch.setenv("OBJSTORE_ROOT_SECRET_KEY", http_server.secret_key)
+    assert "kept" in offline("bucket list", [tmp_path / "d"]).stdout
