@@ -18,6 +18,7 @@ from objstore.service.iam.directory import LoadedEntity
 from objstore.service.iam.errors import Denied, EntityAlreadyExists, LimitExceeded, ValidationError
 from objstore.service.iam.lookup import own_user_name
 from objstore.service.iam.managed import managed_policy_text
+from objstore.service.iam.owner_guard import protect_owner
 from objstore.service.iam.permission import require_on
 from objstore.service.iam.records import Kind, ServiceAccount
 from objstore.service.iam.resources import Resource
@@ -75,6 +76,7 @@ async def _require(request: AdminRequest, action: str, user: str | None) -> None
     require_on(request.call, f"iam:{action}", Resource(arn, arn))
     if not request.call.caller.principal.is_account:
         raise Denied("Only the account itself can manage its own service accounts.")
+    await protect_owner(request.call, request.directory, action, Resource(arn, arn))
 
 
 async def _owner(request: AdminRequest, name: str | None, action: str) -> _Owner:
@@ -97,14 +99,6 @@ def _user_of(request: AdminRequest, record: ServiceAccount) -> str | None:
     return record.owner if user is None else user.name
 
 
-def _refuse_escalation(request: AdminRequest, user: str | None) -> None:
-    """A session or service account must not obtain a key of its owner that lacks its own policy and expiry."""
-    if request.call.caller.temporary is not None and (user is None or request.is_own_user(user)):
-        raise Denied(
-            "Temporary credentials and service accounts cannot create or change keys of their owner."
-        )
-
-
 async def _load(request: AdminRequest) -> LoadedEntity[ServiceAccount]:
     name = request.required("accessKey")
     audit.note_parameters({"AccessKeyId": name}.get)
@@ -120,7 +114,6 @@ async def _add(request: AdminRequest) -> dict[str, Any]:
     name, secret = wanted.access_key or new_id("AKIA", 16), wanted.secret_key or new_secret()
     audit.note_parameters({"AccessKeyId": name, "Status": wanted.status}.get)
     owner = await _owner(request, wanted.target_user, "CreateAccessKey")
-    _refuse_escalation(request, owner.name if owner.user_id else None)
     if owner.user_id and not (await request.load(Kind.USER, owner.name)).record.has_active_key:
         raise _not_allowed(f"The user {owner.name} is disabled: it has no active access key.")
     present = [one.record for one in await directory.list_service_accounts(call.account)]
@@ -159,7 +152,6 @@ async def _update(request: AdminRequest) -> None:
     await _require(request, "UpdateAccessKey", user)
     if change.new_secret_key or change.new_policy or change.new_expiration:
         await _require(request, "CreateAccessKey", user)  # the result amounts to a new key
-    _refuse_escalation(request, user)
     changed = _updated(request, record, change)
     await request.directory.save(request.call.account, Kind.SERVICE_ACCOUNT, changed, revision)
 

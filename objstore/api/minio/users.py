@@ -12,7 +12,6 @@ from objstore.api.minio.request import AdminError, AdminRequest, Route, is_enabl
 from objstore.s3.dates import iso_date
 from objstore.service.iam.errors import (
     ConcurrentModification,
-    Denied,
     EntityAlreadyExists,
     LimitExceeded,
 )
@@ -38,10 +37,6 @@ async def _add(request: AdminRequest) -> None:
     """Create a user, or replace the secret of an existing one."""
     name, wanted = request.required("accessKey"), request.document(_NewUser)
     await request.as_self_service(name).require("CreateAccessKey", UserName=name)
-    if request.call.caller.temporary is not None and request.is_own_user(name):
-        raise Denied(
-            "Temporary credentials and service accounts cannot set their user's secret key."
-        )
     if wanted.policy:
         raise AdminError(
             501, "NotImplemented", "Setting a policy here is not implemented. Attach it afterwards."

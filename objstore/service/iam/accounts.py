@@ -93,10 +93,6 @@ class AccountActions:
     async def _create_key(self, call: IamCall) -> Answer:
         """Make another key pair, to change the first."""
         held = await self._held(call)
-        if call.caller.temporary is not None and account_named(held.record.name) == call.account:
-            raise Denied(
-                "Temporary credentials and service accounts cannot create a key for their own account."
-            )
         if len(held.record.keys) >= KEYS_MAX:
             raise LimitExceeded(f"Cannot exceed quota for AccessKeysPerAccount: {KEYS_MAX}")
         key, secret = new_key(self._directory, call.now)

@@ -16,6 +16,7 @@ from objstore.s3.dates import iso_date
 from objstore.service.iam.call import IamCall
 from objstore.service.iam.directory import Directory
 from objstore.service.iam.errors import Denied, ValidationError
+from objstore.service.iam.owner_guard import protect_owner
 from objstore.service.iam.resources import ANY_RESOURCE, RESOLVERS, Resource
 
 __all__ = ["question_of", "require", "require_on"]
@@ -42,6 +43,7 @@ async def require(call: IamCall, directory: Directory, action: str) -> None:
         raise
     for resource in resources:
         require_on(call, action, resource)
+        await protect_owner(call, directory, name, resource)
         if action in _TAGGING_AT_CREATION and call.parameters.tags():
             require_on(call, _TAGGING_AT_CREATION[action], resource)
 

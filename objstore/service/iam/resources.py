@@ -28,6 +28,8 @@ class Resource(NamedTuple):
     """What a denial calls it: the request's own words, which reveal neither its path nor whether it exists."""
     tags: Tags = ()
     boundary: str = ""
+    entity_id: str = ""
+    """The ID of an existing user, group or role."""
 
 
 _Resolver: TypeAlias = Callable[[Directory, IamCall], Awaitable[list[Resource]]]
@@ -39,7 +41,8 @@ def _name_parameter(kind: Kind) -> str:
 
 
 def _of_entity(call: IamCall, kind: Kind, entity: Entity, shown: str) -> Resource:
-    return Resource(call.arn(kind, entity.path, entity.name), shown, entity.tags, entity.boundary)
+    arn = call.arn(kind, entity.path, entity.name)
+    return Resource(arn, shown, entity.tags, entity.boundary, entity.entity_id)
 
 
 async def _named(directory: Directory, call: IamCall, kind: Kind, name: str) -> Resource:

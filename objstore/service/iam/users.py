@@ -16,14 +16,13 @@ from objstore.service.iam.call import Answer, IamCall, attachable, group_element
 from objstore.service.iam.directory import Directory, LoadedEntity
 from objstore.service.iam.errors import (
     DeleteConflict,
-    Denied,
     EntityAlreadyExists,
     InvalidSecretKey,
     LimitExceeded,
     NoSuchEntity,
     ValidationError,
 )
-from objstore.service.iam.lookup import find_user, load_entity, own_user_name
+from objstore.service.iam.lookup import find_user, load_entity
 from objstore.service.iam.paging import entities_of, page_of
 from objstore.service.iam.records import AccessKey, Account, Entity, Kind
 
@@ -194,11 +193,6 @@ class UserActions:
     async def create_access_key(self, call: IamCall) -> Answer:
         """Make a key pair, and show its secret this once."""
         held = await self._key_holder(call)
-        if call.caller.temporary is not None and held.record.name == own_user_name(call):
-            # The new key would outlast the session and exceed its session policy.
-            raise Denied(
-                "Temporary credentials of a user cannot create an access key for that user."
-            )
         if len(held.record.keys) >= KEYS_MAX:
             raise LimitExceeded(f"Cannot exceed quota for AccessKeysPerUser: {KEYS_MAX}")
         key, secret = self._new_key(call)
@@ -254,8 +248,6 @@ class UserActions:
         caller = call.caller
         if call.parameters.get("UserName") or not caller.principal.is_account:
             return await find_user(self._directory, call)
-        if caller.temporary is not None:
-            raise Denied("Temporary credentials cannot manage the access keys of an account.")
         name = caller.identity.name
         return await self._directory.load_account(name) or LoadedEntity(Account(name, call.now), 0)
 
