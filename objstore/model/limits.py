@@ -17,6 +17,7 @@ __all__ = [
     "CHUNK_HEADER_BYTES_MAX",
     "CLOCK_SKEW_MS_MAX",
     "COMPLETE_XML_BYTES_MAX",
+    "CONFIGURATION_VALUE_CHARACTERS_MAX",
     "COPY_SOURCE_BYTES_MAX",
     "CORS_RULES_MAX",
     "CORS_XML_BYTES_MAX",
@@ -67,6 +68,8 @@ DELETE_XML_BYTES_MAX: Final = 2 * MIB
 """Maximum size of a DeleteObjects request body; S3 rule 1.6.4."""
 COMPLETE_XML_BYTES_MAX: Final = 4 * MIB
 """Maximum size of a CompleteMultipartUpload request body. Indented XML for 10,000 parts with checksums takes about 2.5 MiB."""
+CONFIGURATION_VALUE_CHARACTERS_MAX: Final = 2048
+"""Maximum length of any one value in a bucket configuration, such as a replication `Role`; that of the longest ARN."""
 CORS_XML_BYTES_MAX: Final = 64 * KIB
 """Maximum size of a CORS configuration, as in AWS S3."""
 BUCKET_POLICY_BYTES_MAX: Final = 20 * KIB

@@ -44,7 +44,7 @@ class _Variable(NamedTuple):
 _Token: TypeAlias = str | _Any | _Variable
 
 _VARIABLE: Final = re.compile(r"\$\{([^{}]*)\}")
-_DEFAULT: Final = re.compile(r"([^,]*?)\s*,\s*'([^']*)'\s*")
+_DEFAULT: Final = re.compile(r"([^,]*),\s*'([^']*)'\s*")
 _ITSELF: Final = frozenset("*?$")
 
 

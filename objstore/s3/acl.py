@@ -86,7 +86,7 @@ GRANT_HEADERS: Final = {
 _HEADERS: Final = frozenset({"x-amz-acl", *GRANT_HEADERS})
 _NOBODY: Final = {"id": "Invalid id", "uri": "Invalid group uri"}
 _GRANTEES_MAX: Final = 100
-_GRANTEE: Final = re.compile(r'\s*(id|uri|emailAddress)\s*=\s*"?([^",]*)"?\s*', re.ASCII)
+_GRANTEE: Final = re.compile(r'\s*(id|uri|emailAddress)\s*=\s*+"?+([^",]*+)"?\s*', re.ASCII)
 _CANONICAL_ID: Final = re.compile(r"[0-9a-f]{64}", re.ASCII)
 
 _PARTS: Final = ("READ", "WRITE", "READ_ACP", "WRITE_ACP")

@@ -36,7 +36,7 @@ _BESIDE_FILE_BYTES_MAX: Final = 1 * MIB
 """Of everything but the file; what follows it is ignored, but not for ever."""
 _HEAD_END: Final = b"\r\n\r\n"
 _FILE: Final = "file"
-_HEADER: Final = re.compile(r"([!-9;-~]+):[ \t]*(.*)")
+_HEADER: Final = re.compile(r"([!-9;-~]+):[ \t]*+(.*)")
 _PARAMETER: Final = re.compile(r';[ \t]*([!#-:<-~]+)=(?:"((?:\\"|[^"])*)"|([^;"\s]*))')
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from itertools import combinations
+from itertools import pairwise
 from typing import Final
 
 from objstore.model.bucket_replication import Replication, ReplicationRule, consumer_name
@@ -170,7 +170,7 @@ def _check_together(rules: Sequence[ReplicationRule]) -> None:
     prefixes = [r.filter.prefix or "" for r in rules if r.filter.form is FilterForm.RULE]
     if prefixes and len(prefixes) < len(rules):
         raise MalformedXml("Either all rules must have a Filter, or none.")
-    if any(b.startswith(a) for a, b in combinations(sorted(prefixes), 2)):
+    if any(b.startswith(a) for a, b in pairwise(sorted(prefixes))):
         raise BadRequestError("Found overlapping prefixes. Use Filter and Priority instead.")
     if not prefixes and len({rule.priority or 0 for rule in rules}) < len(rules):
         raise BadRequestError("Found duplicate priority. Give each rule its own Priority.")

@@ -7,7 +7,8 @@ from typing import Any, Generic, TypeVar
 
 from msgspec import Struct
 
-from objstore.model.errors import NotFound, check
+from objstore.model.errors import InvalidArgument, NotFound, check
+from objstore.model.limits import CONFIGURATION_VALUE_CHARACTERS_MAX
 from objstore.model.objects import BucketRecord
 from objstore.model.versioned import RecordCodec
 from objstore.s3.decode.address import document_of
@@ -60,7 +61,9 @@ class ConfigurationKind(Struct, Generic[T], frozen=True, kw_only=True):
         """Decode a Get, Put or Delete request. Only a Put has a value."""
         if request.method != "PUT":
             return Configuration(self, None)
-        return Configuration(self, self.parse(document_of(document, self.root)))
+        root = document_of(document, self.root)
+        _check_lengths(root)
+        return Configuration(self, self.parse(root))
 
     def encode(self, value: T | None, request: S3Request) -> Reply:
         """Encode the response to Get. Raises `missing`."""
@@ -69,6 +72,17 @@ class ConfigurationKind(Struct, Generic[T], frozen=True, kw_only=True):
         if isinstance(self.missing, str):
             return xml_reply(self.root, self.missing)
         raise self.missing(bucket_name=request.bucket or "")
+
+
+def _check_lengths(element: Element) -> None:
+    """Bound every value before a parser sees it. Most elements have a lower limit of their own."""
+    if len(element.text) > CONFIGURATION_VALUE_CHARACTERS_MAX:
+        raise InvalidArgument(
+            f"{element.name[:64]} must not be longer than {CONFIGURATION_VALUE_CHARACTERS_MAX:,} characters.",
+            argument_name=element.name[:64],
+        )
+    for child in element.children:
+        _check_lengths(child)
 
 
 class Configuration(Struct, frozen=True, gc=False):
