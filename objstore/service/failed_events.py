@@ -30,7 +30,9 @@ class FailedEvents:
         self._catalog = catalog
         self._ids = ids
 
-    async def skip(self, bucket: BucketRecord, target: str, key: str, now: Instant) -> None:
+    async def skip(
+        self, bucket: BucketRecord, target: str, key: str, now: Instant, *, shows_keys: bool
+    ) -> None:
         """Discard one event. Raises `InvalidArgument` unless the target is failing on an event of this key."""
         name = f"notify:{target}"
         failing = {
@@ -49,8 +51,9 @@ class FailedEvents:
         }
         if key not in partitions:
             keys = ", ".join(map(repr, sorted(partitions))) or "none"
+            hint = f" Failing keys in this bucket: {keys}." if shows_keys else ""
             raise InvalidArgument(
-                f"The target {target} is not failing on an event of that key. Failing keys in this bucket: {keys}."
+                f"The target {target} is not failing on an event of that key.{hint}"
             )
         cursor = failing[partitions[key]]
         moved = replace(

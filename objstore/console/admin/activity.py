@@ -7,6 +7,7 @@ from typing import Literal, TypeAlias, cast, get_args
 import msgspec
 
 from objstore.console.admin.operation import Nothing, Operation
+from objstore.console.admin.redaction import job_error
 from objstore.console.principal import AdminPrincipal
 from objstore.jobs.activity import JobActivity
 from objstore.s3.dates import iso_date
@@ -49,12 +50,12 @@ class Activity(msgspec.Struct, frozen=True):
 
 
 def activity_operation(activity: JobActivity) -> Operation:
-    async def serve(_principal: AdminPrincipal, _: Nothing) -> Activity:
+    async def serve(principal: AdminPrincipal, _: Nothing) -> Activity:
         statuses, silent = await activity.collect()
         jobs, others = [], []
         for name, job in statuses.items():
             ended = iso_date(job.ended) if job.ended else None
-            fields = job.is_running, job.left, job.done, ended, job.error
+            fields = job.is_running, job.left, job.done, ended, job_error(principal, job.error)
             if name in get_args(_StandardJob):
                 jobs.append(Job(cast("_StandardJob", name), *fields))
             else:

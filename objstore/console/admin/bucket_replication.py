@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Final, Literal
+from urllib.parse import urlsplit
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from objstore.console.admin.operation import Nothing, Operation
+from objstore.console.admin.redaction import delivery_error
 from objstore.console.errors import ConsoleError
 from objstore.console.principal import AdminPrincipal
 from objstore.metadata.catalog import Catalog
@@ -159,6 +161,8 @@ class BucketReplicationApi:
             parts = [progress_of(cursors[name].state) for cursors in logs if name in cursors]
             failures = [failure for part in parts for failure in part.failures]
             target, _, remote = destination.partition("/")
+            saved = await self._targets.find(target)
+            host = (saved and urlsplit(saved.url).hostname) or ""
             found.append(
                 DestinationStatus(
                     destination,
@@ -167,13 +171,13 @@ class BucketReplicationApi:
                     backlog=status.backlog,
                     lag_seconds=max(0, principal.now - (status.oldest or principal.now))
                     / MS_PER_SECOND,
-                    error=status.error,
+                    error=delivery_error(principal, bucket, status.error, host),
                     lost=status.lost,
                     lost_deletes=sum(part.lost_deletes for part in parts),
                     is_scanning=any(p.scan or replication.due_scan(destination, p) for p in parts),
                     scanned=sum(part.scanned for part in parts),
                     failed=len(failures) + sum(part.unlisted for part in parts),
-                    failures=_shown(principal, bucket, failures),
+                    failures=_shown(principal, bucket, failures, host),
                 )
             )
         return ReplicationReport(found)
@@ -214,7 +218,7 @@ class BucketReplicationApi:
 
 
 def _shown(
-    principal: AdminPrincipal, bucket: BucketRecord, failures: Sequence[Failure]
+    principal: AdminPrincipal, bucket: BucketRecord, failures: Sequence[Failure], host: str
 ) -> list[ReplicationFailure]:
     try:
         if failures:
@@ -226,7 +230,7 @@ def _shown(
             f.key.decode(),
             f.version_id,
             "delete" if f.is_delete else "write",
-            f.cause,
+            delivery_error(principal, bucket, f.cause, host),
             f.attempts,
             f.since,
         )

@@ -9,6 +9,7 @@ from typing import Annotated, Final
 import msgspec
 
 from objstore.console.admin.operation import Operation
+from objstore.console.admin.redaction import delivery_error
 from objstore.console.errors import ConsoleError
 from objstore.console.permissions import require
 from objstore.console.principal import AdminPrincipal
@@ -185,7 +186,7 @@ class ChangeFeedApi:
                 status.backlog,
                 max(0, now - (status.oldest or now)) / MS_PER_SECOND,
                 status.lost,
-                status.error,
+                delivery_error(principal, bucket, status.error),
             )
             for name, status in (await consumer_statuses(self._catalog, bucket)).items()
         ]

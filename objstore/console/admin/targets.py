@@ -9,6 +9,7 @@ from typing import Final, Literal
 import msgspec
 
 from objstore.console.admin.operation import Nothing, Operation
+from objstore.console.admin.redaction import may_list
 from objstore.console.errors import ConsoleError
 from objstore.console.principal import AdminPrincipal
 from objstore.model.errors import NoSuchBucket
@@ -228,7 +229,8 @@ class TargetsApi:
 
     async def _skip(self, principal: AdminPrincipal, event: FailedEvent) -> Nothing:
         bucket = await self._bucket(event.bucket)
-        await self._failed.skip(bucket, event.name, event.key, principal.now)
+        shows_keys = may_list(principal, bucket)
+        await self._failed.skip(bucket, event.name, event.key, principal.now, shows_keys=shows_keys)
         return Nothing()
 
     async def _bucket(self, name: str) -> BucketRecord:
