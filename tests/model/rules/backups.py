@@ -1,0 +1,49 @@
+"""Backups of the running store. Each one is restored, possibly days later, and compared with the model."""
+
+from __future__ import annotations
+
+from contextlib import closing
+
+from hypothesis import strategies as st
+
+from tests.model.client import ROOT
+from tests.model.clock import DAY
+from tests.model.invariants import READ_BACK, require, require_equal
+from tests.model.machine import Machine, step
+from tests.model.store import Shape, Store
+from tests.model.wire import read_bucket
+
+
+def back_up(store):
+    """Add a backup to the store's series, which is on the same filesystem and therefore shares hard links."""
+    source = store.directories
+    if store.is_cluster:
+        source = [
+            f"--peer-address={store.peer_addresses[0]}",
+            f"--cluster-secret-file={store.secret_file}",
+        ]
+    return store.command("backup", *source, f"--to={store.home / 'backups'}", "--keep=2")
+
+
+class Backups(Machine):
+    @step(at_most=2, days=st.sampled_from([0, 3]))
+    def back_up_and_restore(self, days):
+        saved = back_up(self.store)
+        require(saved.code == 0, READ_BACK, f"the backup of a healthy store ends with {saved}")
+        expected = self.bucket.versions()
+        self.clock.advance(days * DAY)
+        with closing(
+            Store(Shape(1, self.store.shape.directories), self.store.home / "restored")
+        ) as copy:
+            folder = max((self.store.home / "backups").glob("*Z"))
+            restored = self.store.command(
+                "restore", folder, "--as-new", *(f"--to={one}" for one in copy.directories)
+            )
+            require(
+                restored.code == 0,
+                READ_BACK,
+                f"the backup succeeded, but its restore ends with {restored}",
+            )
+            copy.start()
+            copy.run_lifecycle()
+            require_equal(expected, read_bucket(copy.servers[0].clients[ROOT], self.bucket.name))

@@ -1,0 +1,113 @@
+"""Damage to shards and catalog rows. The scrub repairs it from redundancy, or names it, and then its advice works."""
+
+from __future__ import annotations
+
+import json
+from random import Random
+
+from hypothesis import strategies as st
+from hypothesis.stateful import precondition
+
+from tests.kit.machines.corruptions import catalog_rows, damage_row, damage_shard, shard_files
+from tests.model.client import ROOT
+from tests.model.entry_points import delete_object, put_object
+from tests.model.invariants import READ_BACK, require
+from tests.model.machine import pick, picks, step
+from tests.model.reference import ENABLED, NULL
+from tests.model.rules.backups import back_up
+from tests.model.rules.locks import Locks
+from tests.model.rules.restore import Restore
+from tests.model.wire import get_version, list_versions
+
+faults = st.sampled_from(["payload", "header", "truncated", "deleted", "record"])
+"""A fault of a shard file, or `record`. An object without shards of its own always gets the latter."""
+
+
+def is_redundant(machine):
+    return len(machine.store.directories) > 1
+
+
+def with_full_redundancy(machine):
+    return [version for version in machine.bucket.objects() if version.storage_class == "STANDARD"]
+
+
+class Damage(Restore, Locks):
+    @precondition(lambda self: is_redundant(self) and with_full_redundancy(self))
+    @step(at_most=2, position=picks, fault=faults)
+    def damage_and_repair(self, position, fault):
+        """Damage one shard after the other, or one replica of the row, with a scrub after each."""
+        rows = self._rows_of(pick(with_full_redundancy(self), position))
+        for damage in self._damages(rows, fault):
+            damage()
+            self._require_scrub(unrecoverable=[])
+        self.read_again()
+
+    @precondition(
+        lambda self: not is_redundant(self) and not self.has_lock and self.bucket.objects()
+    )
+    @step(at_most=2, position=picks, fault=faults, overwrites=st.booleans())
+    def damage_and_replace(self, position, fault, overwrites):
+        version = pick(self.bucket.objects(), position)
+        self._damages(self._rows_of(version), fault)[0]()
+        read = get_version(self.root, self.bucket.name, *version.name)
+        require(
+            read.status >= 500 or read.body == version.body,
+            READ_BACK,
+            f"damaged {version} reads as {read}",
+        )
+        for result in (self.store.command("check", *self.store.directories), back_up(self.store)):
+            require(
+                result.code == 1,
+                READ_BACK,
+                f"{version} is damaged, but a command ends with {result}",
+            )
+        self._require_scrub(unrecoverable=[version.name])
+
+        can_overwrite = version.id == NULL and self.bucket.versioning != ENABLED
+        if not (
+            overwrites
+            and can_overwrite
+            and self.upload(ROOT, put_object, self.new_object(version.key, 100))
+        ):
+            self.delete_version(ROOT, delete_object, version)
+        self._require_scrub(unrecoverable=[])
+        if self.window_ms:  # The model does not track damage inside the window.
+            self.set_window(0)
+            self.measure_window()
+
+    def _rows_of(self, version):
+        """Return each directory that has the catalog row of a version, with that row."""
+        listed = next(
+            one for one in list_versions(self.root, self.bucket.name) if one[:2] == version.name
+        )
+        identity = [version.key.encode(), version.id, listed.etag.replace("&quot;", "").strip('"')]
+        return [
+            (directory, row)
+            for directory in self.store.directories
+            if (directory / "catalog.sqlite").exists()
+            for row in catalog_rows(directory)
+            if [row.values.get(name) for name in ("key", "version_id", "etag")] == identity
+        ]
+
+    def _damages(self, rows, fault):
+        directory, row = rows[0]
+
+        def in_catalog():
+            with self.store.stopped():
+                damage_row(directory, row, Random(0), "record")
+
+        if fault == "record" or not row.data_id:
+            return [in_catalog]
+        files = shard_files(self.store.directories, row.data_id)
+        return [lambda path=path: damage_shard(path, fault, Random(0)) for path in files]
+
+    def _require_scrub(self, unrecoverable):
+        scrub = self.store.admin_command("scrub", "start", self.bucket.name, "--wait")
+        listing = self.store.admin_command("scrub", "list", "--json")
+        listed = [(one["key"], one["version_id"]) for one in json.loads(listing.stdout)["objects"]]
+        is_right = listed == unrecoverable and scrub.code == listing.code == bool(unrecoverable)
+        require(
+            is_right,
+            READ_BACK,
+            f"the scrub should list {unrecoverable}, but lists {listed}: {scrub}",
+        )

@@ -1,0 +1,216 @@
+"""The restore window and point-in-time restore. Every restore follows its own dry run."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from hypothesis import strategies as st
+from hypothesis.stateful import initialize, precondition
+
+from tests.model.clock import DAY, HOUR, SECOND, iso_time, now_ms
+from tests.model.invariants import DRY_RUN, NO_LOSS, READ_BACK, SAME_RULES, require, require_equal
+from tests.model.machine import Machine, actors, pick, picks, step
+from tests.model.reference import ENABLED, NULL, UNSET, Change, Version, upload_actions
+
+windows = st.sampled_from([30 * DAY, 0, 36 * HOUR])
+
+
+def content(version):
+    """Return what a restore promises to bring back."""
+    return version and (version.body, version.tag, version.storage_class)
+
+
+def summary(run):
+    """Return the part of a result that a dry run must predict."""
+    if "state" not in run:
+        return run["code"]
+    changes = sorted((one["key"], one["action"]) for one in run["changes"])
+    return run["state"], changes, sorted((one["key"], one["code"]) for one in run["failures"])
+
+
+class Restore(Machine):
+    def __init__(self, campaign):
+        super().__init__(campaign)
+        self.window_ms = 0
+        self._covered_from = 0
+        self._moments = []
+        """A time after each step, and the current versions then."""
+
+    def compare(self):
+        super().compare()
+        self.clock.advance(SECOND)
+        self._moments.append((now_ms() - SECOND // 2, list(self.bucket.visible())))
+
+    def covered_from(self):
+        return max(self._covered_from, now_ms() - self.window_ms)
+
+    def retired(self):
+        """Return the versions that the window holds."""
+        start = self.covered_from()
+        return [version for at, version in self.bucket.removed if self.window_ms and at > start]
+
+    @initialize(length_ms=windows)
+    def start_with_window(self, length_ms):
+        if length_ms:
+            self.set_window(length_ms)
+
+    @step(at_most=3, length_ms=windows)
+    def set_window(self, length_ms):
+        """The server may refuse a new window until it has deleted the contents of the last one."""
+        self._covered_from = self.covered_from()
+        request = {"bucket": self.bucket.name, "seconds": length_ms // SECOND}
+        response = self.root.admin("PUT", "restore-window", **request)
+        if response.status == 409:
+            self.store.run_lifecycle()
+            response = self.root.admin("PUT", "restore-window", **request)
+        require(response.ok, SAME_RULES, f"setting the window returns {response}")
+        self.window_ms = length_ms
+
+    @precondition(lambda self: self.steps["set_window"] and self.bucket.removed)
+    @step(at_most=2)
+    def measure_window(self):
+        self.store.run_lifecycle()
+        held = self.root.admin("GET", "restore-window", bucket=self.bucket.name).json()["bytes"]
+        expected = sum(version.size for version in self.retired())
+        require(
+            held == expected,
+            NO_LOSS if held < expected else READ_BACK,
+            f"the window holds {held} bytes, not {expected}",
+        )
+
+    @precondition(
+        lambda self: self._moments and (self.window_ms or self.bucket.versioning != UNSET)
+    )
+    @step(
+        at_most=4,
+        actor=actors,
+        position=picks,
+        prefix=st.sampled_from(["", "", "docs/"]),
+        allow_incomplete=st.booleans(),
+    )
+    def restore(self, actor, position, prefix, allow_incomplete):
+        at, then = pick(self._moments[::-1], position)
+        target = {one.key: self._last_state(one) for one in then if one.key.startswith(prefix)}
+        before = {one.key: one for one in self.bucket.visible() if one.key.startswith(prefix)}
+        is_covered = self.window_ms and at >= self.covered_from()
+        must_succeed = is_covered and self._is_permitted(actor, before, target)
+        request = {"at": iso_time(at), "prefix": prefix, "allow_incomplete": allow_incomplete}
+
+        dry_run = self._run_restore(actor, dry_run=True, **request)
+        require_equal(self.bucket.versions(), self.observe())
+        run = self._run_restore(actor, **request)
+        require(
+            summary(dry_run) == summary(run),
+            DRY_RUN,
+            f"the dry run reports {dry_run}, the restore {run}",
+        )
+        self._follow_restore(actor, run.get("changes", ()))
+
+        after = {one.key: one for one in self.bucket.visible() if one.key.startswith(prefix)}
+        is_success = run.get("state") == "done" and not run["failures"]
+        self.campaign.outcomes["restore", is_success] += 1
+        require(
+            is_success or not must_succeed,
+            SAME_RULES,
+            f"ordinary requests could do this, but the restore reports {run}",
+        )
+        if is_success and run["exact"]:
+            differing = [
+                key
+                for key in {*target, *after}
+                if content(after.get(key)) != content(target.get(key))
+            ]
+            require(
+                not differing,
+                READ_BACK,
+                f"{differing} are not as they were after {run}: {after}, not {target}",
+            )
+        if is_covered:
+            wanted, had, has = (
+                {one.body for one in state.values()} for state in (target, before, after)
+            )
+            require(
+                wanted & had <= has,
+                NO_LOSS,
+                f"content that existed before and at the target time is gone after {run}",
+            )
+
+    def _run_restore(self, actor, **request):
+        """Return the ended restore, or the error that rejected it."""
+        run = (
+            self.clients[actor].admin("POST", "restores", bucket=self.bucket.name, **request).json()
+        )
+
+        def result():
+            found = self.root.admin("GET", f"restores/{run['id']}", bucket=self.bucket.name).json()
+            return found["state"] != "running" and found
+
+        return self.store.wait_until(result, "the restore ends") if "id" in run else run
+
+    def _last_state(self, version):
+        """A restore does not undo changes to the attributes of a version."""
+        known = [*self.bucket.versions(), *(one for _, one in self.bucket.removed)]
+        return next(
+            one for one in known if (one.name, one.modified) == (version.name, version.modified)
+        )
+
+    def _restoring(self, actor, key, source):
+        """Return the ordinary request that brings back a version, or deletes the key if there is none."""
+        old = self.bucket.replaced_by_write(key)
+        if source is None:
+            return Change(actor, key, frozenset({"DeleteObject"}), old=old)
+        copy = replace(source, retention=None, has_hold=False)
+        return Change(actor, key, upload_actions(copy), self.with_defaults(copy), old, source)
+
+    def _is_permitted(self, actor, before, target):
+        """Return whether no subject objects to any part of a restore, or to all its bytes at once."""
+        changes = [
+            self._restoring(actor, key, target.get(key))
+            for key in {*before, *target}
+            if before.get(key) != target.get(key)
+        ]
+        total = Version("", b"".join(one.body for one in target.values()))
+        changes.append(Change("", "", frozenset({"PutObject"}), total))
+        return not any(any(self.objections(change)) for change in changes)
+
+    def _follow_restore(self, actor, reported):
+        """Apply the reported changes to the model, deletes first, after checking that each was allowed."""
+        self.store.run_lifecycle()
+        newest = {version.key: version for version in reversed(self.observe())}
+        sources, start = self.bucket.objects() + self.retired(), len(self.bucket.removed)
+        for entry in sorted(reported, key=lambda one: one["action"]):
+            key, source = entry["key"], None
+            found = newest.get(key, Version(key))
+            if entry["action"] == "restore":
+                matches = [
+                    one for one in sources if one.key == key and content(one) == content(found)
+                ]
+                require(
+                    matches,
+                    READ_BACK,
+                    f"the restore produced {found}, which the bucket and its window did not hold",
+                )
+                source = min(
+                    matches,
+                    key=lambda one: (one.encryption != found.encryption, bool(one.encryption)),
+                )
+            change = self._restoring(actor, key, source)
+            change = replace(change, is_conditional=self.bucket.current(key) is None)
+            denials = [
+                one.reason
+                for one in self.objections(change)
+                if one.is_binding and "quota" not in one.reason
+            ]
+            require(not denials, SAME_RULES, f"the restore made {change} although {denials}")
+            version_id = found.id if self.bucket.versioning == ENABLED else NULL
+            if source:
+                self.bucket.add(replace(change.new, id=version_id, modified=now_ms()))
+            else:
+                self.bucket.delete_key(key, version_id)
+        kept = {version.body for version in self.bucket.objects() + self.retired()}
+        for _, version in self.bucket.removed[start:]:
+            require(
+                version.is_marker or version.body in kept,
+                NO_LOSS,
+                f"the restore destroyed the last copy of {version}",
+            )

@@ -1,0 +1,59 @@
+"""The assembled server against a reference model, with all data protection features mixed. See DESIGN.md."""
+
+from __future__ import annotations
+
+import os
+
+import pytest
+
+from tests.model.campaign import open_campaign
+from tests.model.rules.backups import Backups
+from tests.model.rules.damage import Damage
+from tests.model.rules.encryption import Encryption
+from tests.model.rules.lifecycle import Lifecycle
+from tests.model.rules.limits import Limits
+from tests.model.rules.locks import Locks
+from tests.model.rules.merge import Merge
+from tests.model.rules.objects import Objects
+from tests.model.rules.policies import Policies
+from tests.model.rules.restarts import Restarts
+from tests.model.rules.restore import Restore
+from tests.model.store import SHAPES
+
+pytestmark = [pytest.mark.system, pytest.mark.timeout(0)]
+
+REQUESTS = [Restore, Lifecycle, Merge, Limits, Policies, Encryption, Locks, Objects]
+"""Subjects whose rules take milliseconds."""
+OPERATIONS = [Damage, Backups, Restarts]
+"""Subjects whose rules stop the store or read all of it."""
+CI_SEQUENCES = {"one": (100, 20), "four": (20, 4), "cluster": (6, 2)}
+
+
+@pytest.fixture(params=SHAPES)
+def shape(request):
+    return request.param
+
+
+@pytest.fixture
+def campaign(shape, request):
+    etcd_url = request.getfixturevalue("etcd").url if shape == "cluster" else ""
+    with open_campaign(shape, etcd_url) as campaign:
+        yield campaign
+    print(f"\n{request.node.name}: {campaign.report()}")  # noqa: T201 - the evidence of a long run
+
+
+def chosen(subjects):
+    omitted = os.environ.get("OBJSTORE_MODEL_OMIT", "").lower().split(",")
+    return [subject for subject in subjects if subject.__name__.lower() not in omitted]
+
+
+def test_requests(campaign, shape):
+    sequences = int(os.environ.get("OBJSTORE_MODEL_SEQUENCES", CI_SEQUENCES[shape][0]))
+    campaign.run(chosen(REQUESTS), sequences, int(os.environ.get("OBJSTORE_SEED", "0")))
+
+
+def test_requests_and_operations(campaign, shape):
+    sequences = int(os.environ.get("OBJSTORE_MODEL_SEQUENCES", CI_SEQUENCES[shape][1]))
+    campaign.run(
+        chosen(OPERATIONS + REQUESTS), sequences, int(os.environ.get("OBJSTORE_SEED", "0"))
+    )
