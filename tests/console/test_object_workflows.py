@@ -111,7 +111,7 @@ def test_move_and_rename_keep_objects_visible(go, s3, bucket):
     now = datetime.now(UTC)  # noqa: TID251 - the server uses the real time
     dialog = go(f"browse/{bucket}/?at={now:%Y-%m-%dT%H:%M:%S.%f}Z").get_by_role("dialog")
     page.get_by_role("button", name=text("past.restore")).click()
-    dialog.get_by_text(text("restore.suspended")).wait_for()
+    dialog.get_by_text(text("pitr.inexact")).wait_for()
     control(dialog, "cancel").click()
     control(go(f"object/{bucket}/doc").locator(".versions"), "actions-for").click()
     control(page, "version.restore").click()

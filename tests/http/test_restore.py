@@ -415,6 +415,25 @@ def test_command_line(server, s3, bucket):
     assert command("window", "off").startswith("The restore window is off.")
 
 
+def test_command_line_names_the_option_that_destroys_data(server, s3, bucket):
+    keys = {
+        "OBJSTORE_ROOT_ACCESS_KEY": server.access_key,
+        "OBJSTORE_ROOT_SECRET_KEY": server.secret_key,
+    }
+    line = ["pitr", "restore", bucket, "--at", "2020-01-01T00:00Z", "--allow-incomplete"]
+    line += ["--url", server.endpoint_url]
+    s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Suspended"})
+    s3.put_object(Bucket=bucket, Key="k", Body=b"only copy")
+    for options, code, text in (
+        (["--dry-run"], 1, "add --allow-data-loss"),
+        ([], 1, "add --allow-data-loss"),
+        (["--allow-data-loss"], 0, "cannot bring back"),
+    ):
+        result = CliRunner().invoke(cli, line + options, env=keys, standalone_mode=False)
+        assert (result.return_value, text in result.stdout) == (code, True)
+        assert s3.list_objects_v2(Bucket=bucket)["KeyCount"] == code
+
+
 def test_a_quota_limits_restores_and_reserves_longer_windows_for_root(play):
     async def story(client):
         ann = RestoreClient(client.web.as_user("ann-key", "ann-secret-0123"))

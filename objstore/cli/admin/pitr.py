@@ -220,6 +220,8 @@ def _notes(run: Mapping[str, Any]) -> Iterator[str]:
         scope = " the same prefix" if run["prefix"] else ""
         option = "" if run["exact"] else " with --allow-incomplete"
         yield f"To undo it, restore{scope} to {run['started']}{option}"
+        if run.get("allow_data_loss") and not run["exact"]:
+            yield "That cannot bring back content which --allow-data-loss has destroyed."
 
 
 def _window_lines(found: Mapping[str, Any]) -> Iterator[str]:

@@ -90,6 +90,7 @@ class Restore(msgspec.Struct, frozen=True, kw_only=True):
     prefix: str
     at: str
     dry_run: bool
+    allow_data_loss: bool
     exact: bool
     """False if the restore uses only the versions that have not been deleted, or has met a damaged record."""
     requester: str
@@ -385,6 +386,7 @@ def _shown(run: RestoreRun) -> Restore:
         prefix=run.prefix.decode(),
         at=_time_text(run.at),
         dry_run=run.is_dry_run,
+        allow_data_loss=run.allows_data_loss,
         exact=run.is_exact and not done.has_unknown_history,
         requester=run.requester.arn,
         state=run.state,
