@@ -49,12 +49,8 @@ def node_jobs(
     trusted_now: Callable[[], Instant],
 ) -> list[Job]:
     """Return the jobs in the order in which the admin API lists them."""
-    control, catalog, rings, local = (
-        backend.control,
-        backend.job_catalog,
-        backend.rings,
-        backend.directories,
-    )
+    control, catalog = backend.control, backend.job_catalog
+    rings, local = backend.rings, backend.directories
     data, registry, ids, clock = path.data, path.gateway.registry, path.parts.ids, path.parts.clock
     storage = backend.settings.storage
     # In a cluster, writes and repairs of other nodes can be in flight at any time, also from before this start.

@@ -94,7 +94,6 @@ async def open_node(
     async with AsyncExitStack() as stack:
         process = Process(stack, clock, metrics, readiness, mode)
         backend = await _open_store(process, settings)
-        register_catalog_metrics(metrics, backend.catalog_writers, backend.replica_statistics)
         ids = await new_ids(in_service(backend.directories), clock)
         repairer = Repairer(backend.job_catalog, ids, clock)
         guard = await _open_clock_guard(process, backend)
@@ -112,7 +111,6 @@ async def open_node(
         console = LazyConsole()
         endpoints, workers = await _open_endpoints(process, backend, path, repairer, console)
         backend.serve_peers(path)
-        metrics.add(*_process_gauges(workers))
         gather = None if workers is None else workers.gather
         history = History(
             metrics, clock, backend.control, backend.directories.node_id, gather=gather
@@ -121,13 +119,11 @@ async def open_node(
         jobs = node_jobs(
             backend, path, repairer, pauses, started_at=started_at, trusted_now=guard.earliest
         )
-        jobs.append(_key_monitor(process, path))
+        monitor = _key_monitor(process, path)
         scrub = open_scrub(backend, path, repairer, readiness, gather)
-        runner = JobRunner(
-            [*jobs, *scrub.jobs, guard, history, *([folders] if folders else [])],
-            None if backend.peers is None else backend.is_coordinator,
-        )
-        metrics.add(*runner.gauges())
+        jobs += [monitor, *scrub.jobs, guard, history, *([folders] if folders else [])]
+        runner = JobRunner(jobs, None if backend.peers is None else backend.is_coordinator)
+        metrics.add(*_process_gauges(workers), *runner.gauges())
         activity = _job_activity(runner, backend)
         await _start_jobs(process, runner, scrub)
 
@@ -157,6 +153,7 @@ async def _open_store(process: Process, settings: Settings) -> Backend:
         backend = await _open_backend(process, settings)
     except PlacementError as error:
         raise StartupError(error.message, next_step=error.next_step) from error
+    register_catalog_metrics(process.metrics, backend.catalog_writers, backend.replica_statistics)
     return backend if process.mode is Mode.SERVER else await offline_backend(backend, process.mode)
 
 

@@ -56,6 +56,7 @@ class Scene:
         """Restore a backup and return a client of it."""
         assert restore_backup(made.folder, [self.restored]).unreadable == []
         server = self._stack.enter_context(S3Server([self.restored]))
+        assert b'objstore_jobs_paused{kind="lifecycle"} 1' in server.get("/_/metrics")[1]
         return boto3.client("s3", **server.client_arguments())
 
 
