@@ -22,7 +22,6 @@ from objstore.metadata.state_machine.object_lock import check_lockable, with_def
 from objstore.metadata.state_machine.objects import (
     _finish,
     _forget,
-    _released_body,
     check_fence,
     has_lost_shards,
     is_same_write,
@@ -37,6 +36,7 @@ from objstore.metadata.state_machine.records import (
     version_of,
     version_row,
 )
+from objstore.metadata.state_machine.removal import removable_version
 from objstore.metadata.state_machine.state import BucketPartition, CatalogState
 from objstore.model.changes import Actor, Cause
 from objstore.model.errors import BadRequestError, NoSuchVersion, ObjectLocked
@@ -176,7 +176,7 @@ def _insert(
     if not (version.origin or NO_ORIGIN).is_replica:
         version = with_destinations(shard, version)
     key, body = version.key, version.body
-    lost = None if replaced is None else _released_body(shard, replaced, command.trusted_at)
+    lost = None if replaced is None else removable_version(shard, replaced, command.trusted_at)
     newer, older = _neighbors(state, shard, version)
     # A damaged record fails the command here, before its first write.
     moves = _respaced(state, shard, key) if _is_tight(newer, older) else []
