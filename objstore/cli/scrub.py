@@ -113,8 +113,7 @@ async def list_unrecoverable(client: AdminClient, *, is_json: bool) -> int:
         after = page["next"]
     objects.sort(key=lambda one: (one["bucket"], one["key"], one["version_id"]))
     lines = [f"{_name(one)}: {one['cause']}" for one in objects]
-    if objects:
-        lines.append("Upload these objects again, restore them from a backup, or delete them.")
+    lines += dict.fromkeys(map(_remedy, objects))
     _print({"objects": objects}, lines or ["No unrecoverable objects."], is_json=is_json)
     return int(bool(objects))
 
@@ -145,6 +144,20 @@ def _name(entry: Mapping[str, str]) -> str:
     if not entry["version_id"]:
         return f"{name} (upload {entry['upload_id']})"
     return name if entry["version_id"] == "null" else f"{name} (version {entry['version_id']})"
+
+
+def _remedy(entry: Mapping[str, str]) -> str:
+    if entry["version_id"]:
+        return (
+            "Upload each object again, from its source or from a backup restored with --as-new, or delete it. "
+            "Delete a noncurrent version by its version ID."
+        )
+    if entry["key"]:
+        return "Abort each upload by its ID, and start it again."
+    return (
+        "For damage without a key, restore a backup into empty directories, or copy the readable objects into a new store. "
+        "If a drive or node was offline, scrub again first."
+    )
 
 
 def _progress(one: Mapping[str, Any]) -> str:

@@ -8,12 +8,13 @@ from typing import Final
 from objstore.config.text import printable
 from objstore.model.restore_window import RETIRED, parse_retired_id
 
-__all__ = ["REPAIR_STEP", "SUPERSEDED_NOTE", "version_name"]
+__all__ = ["CONTROL_STEP", "REPAIR_STEP", "SUPERSEDED_NOTE", "version_name"]
 
 REPAIR_STEP: Final = (
     "run `objstore-node scrub start --wait`, which repairs what the redundancy allows, and then `objstore-node scrub list`, "
     "which shows the rest and what to do about it."
 )
+CONTROL_STEP: Final = "A restart repairs a damaged control.sqlite from its replicas. If it has no intact one, restore a backup."
 SUPERSEDED_NOTE: Final = (
     "note: damaged versions that have since been overwritten or deleted, and need no action"
 )

@@ -15,11 +15,12 @@ from itertools import chain
 from pathlib import Path
 from typing import Final
 
+from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME
 from objstore.cluster.drive_records import DriveRecord, slot_of
 from objstore.drives.store_key import inspect_store_key
 from objstore.integrity.database_check import check_databases
 from objstore.integrity.extent_check import DriveFindings, ExtentCheck
-from objstore.integrity.remedies import REPAIR_STEP, SUPERSEDED_NOTE
+from objstore.integrity.remedies import CONTROL_STEP, REPAIR_STEP, SUPERSEDED_NOTE
 from objstore.integrity.store_reader import (
     Losses,
     StoreLayout,
@@ -103,12 +104,17 @@ class StoreCheck:
         if self.superseded:
             yield f"{SUPERSEDED_NOTE}: {len(self.superseded)}"
             yield from (f"  {name}" for name in self.superseded[:_FINDINGS_SHOWN])
+        yield from self._next_steps()
+
+    def _next_steps(self) -> Iterator[str]:
         if (
             self.unreadable
             or self.database_problems
             or any(d.missing or d.damaged for d in self.directories)
         ):
             yield f"Next step: {REPAIR_STEP}"
+        if any(f"{CONTROL_FILE_NAME} is damaged" in text for text in self.database_problems):
+            yield CONTROL_STEP
 
 
 def check_store(directories: Sequence[Path]) -> StoreCheck:

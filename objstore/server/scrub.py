@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, cast
 
 from objstore.integrity.scrub.parts import ScrubParts
 from objstore.integrity.scrub.service import Scrub
@@ -10,6 +11,9 @@ from objstore.jobs.repair import Repairer
 from objstore.observability.health import Readiness
 from objstore.server.backends.interface import Backend
 from objstore.server.request_path import RequestPath
+
+if TYPE_CHECKING:
+    from objstore.server.backends.single import SingleBackend
 
 __all__ = ["open_scrub"]
 
@@ -22,7 +26,7 @@ def open_scrub(
     gather: Callable[[], Awaitable[None]] | None,
 ) -> Scrub:
     """Build the scrub, serve its RPC methods, and add its findings to the node's status. The caller runs its jobs."""
-    peers = backend.peers
+    peers, host = backend.peers, backend.replica_host()
     scrub = Scrub(
         ScrubParts(
             settings=backend.settings.storage,
@@ -34,7 +38,8 @@ def open_scrub(
             locations=backend.rings,
             repairer=repairer,
             sites=backend.directories.sites,
-            host=backend.replica_host(),
+            host=host,
+            writer=cast("SingleBackend", backend).store.writer if host is None else None,
             peers=None if peers is None else peers.others,
             is_coordinator=backend.is_coordinator,
             metrics=path.parts.metrics,

@@ -25,6 +25,7 @@ from objstore.integrity.store_check import check_store
 from objstore.integrity.store_reader import read_layout
 from objstore.metadata.sqlite.row_scan import DamagedRow, scan_partition
 from objstore.testing import S3Server
+from tests.kit.machines import corruptions
 
 pytestmark = pytest.mark.system
 
@@ -113,6 +114,44 @@ def test_damage_in_the_only_catalog_is_named_and_the_good_backup_stays(store, ma
     (new,) = set(folders(to)) - {good}
     code, errors = run(restore, new, "--to", store.parent / "restored")
     assert (code, f"  {name}\n" in errors) == (1, True), errors
+
+
+def rot_shards(directory):
+    """Flip the last bit of every shard in place, which also reaches its hard links."""
+    for path in directory.glob("shards/*/*"):
+        corruptions.flip(path, path.stat().st_size - 1)
+
+
+def test_a_backup_verifies_its_links_and_takes_an_intact_copy_from_any_source(store, tmp_path):
+    to = tmp_path / "backups"
+    oldest = create_backup([store], to).folder
+    (shard,) = oldest.glob("1/shards/*/*")
+    content = shard.read_bytes()
+    create_backup([store], to)
+    shard.unlink()  # The oldest backup gets a file of its own.
+    shard.write_bytes(content)
+    rot_shards(store)
+    assert run(backup, store, "--to", to, "--keep", 1) == (0, "")
+    (newest,) = folders(to)
+    assert run(restore, newest, "--to", tmp_path / "restored") == (0, "")
+    rot_shards(newest / "1")
+    code, errors = run(backup, store, "--to", to, "--keep", 1)
+    assert (code, "  data/large\n" in errors, newest in folders(to)) == (1, True, True), errors
+
+
+def test_a_damaged_shard_with_redundancy_is_a_warning(tmp_path):
+    directories, to = make_store([tmp_path / name for name in "ab"]), tmp_path / "backups"
+    rot_shards(directories[0])
+    code, errors = run(backup, *directories, "--to", to)
+    assert (code, "a damaged shard was left out" in errors) == (0, True), errors
+    code, errors = run(restore, folders(to)[0], *into(tmp_path / name for name in "xy"))
+    assert (code, "a damaged shard was left out" in errors) == (0, True), errors
+
+
+def test_a_lost_row_makes_the_backup_incomplete(store, tmp_path):
+    execute(store / "catalog.sqlite", "DELETE FROM objects WHERE key=?", b"large")
+    code, errors = run(backup, store, "--to", tmp_path / "backups")
+    assert (code, "but its counters say" in errors) == (1, True), errors
 
 
 def test_restore_finds_damage_that_happened_to_the_backup(store, tmp_path):

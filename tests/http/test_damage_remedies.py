@@ -10,12 +10,14 @@ from random import Random
 import anyio
 import apsw
 import pytest
+from msgspec.structs import replace
 
 from objstore.integrity.backup.create import create_backup
 from objstore.integrity.backup.restore import restore_backup
 from objstore.integrity.scrub import service, throttle
 from objstore.integrity.store_check import check_store
 from objstore.metadata.sqlite.reader import CatalogReader
+from objstore.metadata.state_machine.records import VERSION_CODEC
 from objstore.storage.format import PREFIX_BYTES
 from tests.kit.clients.scrub import ScrubClient
 from tests.kit.machines import corruptions as damage
@@ -272,3 +274,33 @@ def test_a_damaged_column_is_found_by_every_command_and_does_not_skew_the_usage(
 
     store.play(overwrite)
     assert store.sql("SELECT total(size_bytes) FROM shards") == [(3,)]
+
+
+def test_deleting_a_row_that_points_at_other_inline_data_spares_that_object(make_store):
+    store = make_store()
+
+    async def write(_web, client):
+        await client.put("damaged", b"first")
+        await client.put("innocent", b"other")
+
+    store.play(write)
+    store.sql("UPDATE objects SET inline_id=(SELECT max(id) FROM inline)")
+    assert check_store(store.directories).unreadable == ["box/damaged"]
+
+    async def delete(web, client):
+        assert (await client.run())["unrecoverable"] == 1
+        assert (await web.ask("GET", "/box/damaged")).status == 500
+        assert (await web.ask("DELETE", "/box/damaged")).status == 204
+        assert (await web.ask("GET", "/box/innocent")).body == b"other"
+        await assert_quiet(client)
+
+    store.play(delete)
+
+
+def test_an_etag_from_another_store_is_not_damage(make_store):
+    store = make_store()
+    store.play(lambda _web, client: client.put("key", b"small"))
+    ((record,),) = store.sql("SELECT record FROM objects")
+    version = replace(VERSION_CODEC.decode(record), etag="0" * 32 + "-1")
+    store.sql("UPDATE objects SET etag=?, record=?", version.etag, VERSION_CODEC.encode(version))
+    assert check_store(store.directories).is_whole

@@ -18,7 +18,8 @@ from objstore.integrity.scrub import calls, files, rows
 from objstore.metadata.replicas.host import ReplicaHost
 from objstore.metadata.replicas.store import ReplicaStore
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_reader
-from objstore.metadata.sqlite.row_verifier import READ_ERRORS
+from objstore.metadata.sqlite.row_verifier import READ_ERRORS, WRONG_INLINE_ID
+from objstore.metadata.unreplicated.writer import CatalogWriter
 from objstore.model.errors import CorruptRecord, DriveUnavailable
 from objstore.model.names import DriveId
 from objstore.observability.metrics import Totals
@@ -61,13 +62,18 @@ class ClientLoad:
 
 
 class LocalScrub:
-    """The handlers of `calls`. `host` is None if the catalog has no replicas."""
+    """The handlers of `calls`. A catalog has a `host` if it is replicated, and otherwise a `writer`."""
 
     def __init__(
-        self, sites: Sequence[DataDirectory], host: ReplicaHost | None, load: ClientLoad
+        self,
+        sites: Sequence[DataDirectory],
+        host: ReplicaHost | None,
+        writer: CatalogWriter | None,
+        load: ClientLoad,
     ) -> None:
         self._sites = sites
         self._host = host
+        self._writer = writer
         self.handlers: dict[str, Callable[[Any], Awaitable[Any]]] = {
             calls.IS_BUSY.name: load.is_busy,
             calls.SURVEY.name: self._survey,
@@ -104,11 +110,26 @@ class LocalScrub:
 
     async def _read_slice(self, request: calls.SliceRequest) -> calls.RowSlice:
         try:
-            return await self._read(request.drive, partial(rows.read_slice, request=request))
+            found = await self._read(request.drive, partial(rows.read_slice, request=request))
         except CorruptRecord as error:
             cause = f"partition {request.partition} cannot be read: {error.message}"
             fault = calls.RowFault(cause=cause, subject=calls.Subject(), hides_rows=True)
             return calls.RowSlice(faults=[fault])
+        for fault in found.faults:
+            if (
+                self._writer is not None
+                and fault.position
+                and fault.cause.startswith(WRONG_INLINE_ID)
+            ):
+                address = calls.RowAddress(request.drive, request.partition, fault.position)
+                try:
+                    async with asyncio.timeout(_WRITE_TIMEOUT_S):
+                        await self._writer.between_batches(
+                            partial(rows.detach_inline, address=address)
+                        )
+                except TimeoutError as error:
+                    raise DriveUnavailable("the catalog does not respond") from error
+        return found
 
     async def _read_row(self, address: calls.RowAddress) -> calls.RowCopy:
         try:

@@ -13,6 +13,7 @@ from objstore.jobs.rebalance import MovableCatalog
 from objstore.jobs.repair import Repairer
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.replicas.host import ReplicaHost
+from objstore.metadata.unreplicated.writer import CatalogWriter
 from objstore.model.instant import Clock
 from objstore.observability.metrics import Metrics
 from objstore.replication.locations import Drives, ShardLocations
@@ -43,6 +44,8 @@ class ScrubParts:
     """The directories of this node."""
     host: ReplicaHost | None
     """None if the catalog has no replicas."""
+    writer: CatalogWriter | None
+    """None if the catalog has replicas."""
     peers: Sequence[RemoteNode] | None
     """None on a standalone node."""
     is_coordinator: Callable[[], bool]

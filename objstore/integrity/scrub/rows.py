@@ -13,6 +13,7 @@ move behind the position, and is then verified by the next pass.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from typing import Any, Final
 
 import apsw
@@ -36,6 +37,7 @@ from objstore.metadata.sqlite.row_verifier import (
     OBJECT_TABLES,
     READ_ERRORS,
     TABLES,
+    WRONG_INLINE_ID,
     RowVerifier,
     Scope,
     Verified,
@@ -49,7 +51,7 @@ from objstore.model.names import BucketId
 from objstore.model.objects import ExtentBody, ObjectVersion, Part, PartsBody
 from objstore.model.versioned import ENVELOPE_BYTES, is_sealed, verified_payload
 
-__all__ = ["is_superseded", "read_row", "read_slice", "write_row"]
+__all__ = ["detach_inline", "is_superseded", "read_row", "read_slice", "write_row"]
 
 _ROWS_MAX: Final = 200
 _INLINE_BYTES_MAX: Final = 4 * MIB
@@ -267,6 +269,29 @@ def write_row(connection: apsw.Connection, patch: RowPatch) -> bool:
                 (*(changed[name] for name in table.columns if name in changed), scope.owner, *key),
             )
     return True
+
+
+def detach_inline(connection: apsw.Connection, address: RowAddress) -> None:
+    """Point a damaged `inline_id` at no row. Runs on the writer connection of a catalog without replicas.
+
+    A read would otherwise return the data of another object, and a delete would remove that data.
+    """
+    with (
+        suppress(CorruptRecord, ValueError, TypeError, apsw.CorruptError, apsw.FullError),
+        connection,
+    ):
+        replica = _Replica(connection, address.partition)
+        scope = replica.scope_of(address.position)
+        row = None if scope is None else replica.find(scope, address.position.key)
+        if scope is None or row is None:
+            return
+        try:
+            replica.verify(scope, row)
+        except CorruptRecord as error:
+            if error.message in WRONG_INLINE_ID:
+                condition, key = scope.table.at(address.position.key)
+                statement = f"UPDATE {scope.table.name} SET inline_id=0 WHERE shard=?{condition}"  # noqa: S608 - constants
+                connection.execute(statement, (scope.owner, *key))
 
 
 def _write_inline(replica: _Replica, inline_id: int | None, data: bytes) -> bool:

@@ -32,6 +32,7 @@ __all__ = [
     "OBJECT_TABLES",
     "READ_ERRORS",
     "TABLES",
+    "WRONG_INLINE_ID",
     "RowVerifier",
     "ScannedRow",
     "Scope",
@@ -44,6 +45,8 @@ __all__ = [
 
 READ_ERRORS: Final = (Corrupt, apsw.Error, ValueError, TypeError)
 """The exceptions that reading a damaged database can raise."""
+WRONG_INLINE_ID: Final = ("the inline data is missing", "the inline data belongs to another object")
+"""The causes for a row whose `inline_id` does not lead to its own data."""
 OBJECT_TABLES: Final = ("parts", "uploads", "objects", "versions")
 """The first of `TABLES`. Parts come before the rows that own them, so that a damaged part can be named."""
 
@@ -247,13 +250,13 @@ class RowVerifier:
             return None
         found: Any = self.execute(_INLINE, (inline_id,)).fetchone()
         if found is None or found[1] is None:
-            raise CorruptRecord("the inline data is missing")
+            raise CorruptRecord(WRONG_INLINE_ID[0])
         digest, data = found
         if xxhash.xxh3_64_digest(data) != digest:
             raise CorruptRecord("the inline data does not match its checksum")
         # The checksum is stored beside the data, so it also matches if `inline_id` leads to the data of another object.
         if len(data) != size or not (is_encrypted or _is_content_of(record, data)):
-            raise CorruptRecord("the inline data belongs to another object")
+            raise CorruptRecord(WRONG_INLINE_ID[1])
         return bytes(data)
 
 

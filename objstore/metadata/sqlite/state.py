@@ -519,6 +519,14 @@ class SqlState:
             ),
         )
 
+    def remove_repairs_of(
+        self, shard: BucketPartition, key: ObjectKey, version_id: VersionId
+    ) -> None:
+        self.change_count += 1
+        self._execute(
+            sql.REMOVE_REPAIR_OF_VERSION, (self.partition, shard.bucket_id, key, version_id)
+        )
+
     def remove_repair(self, data_id: DataId, part: int) -> None:
         """See `CatalogState`."""
         self.change_count += 1

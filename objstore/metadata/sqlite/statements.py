@@ -205,6 +205,10 @@ ADD_GARBAGE: Final = "INSERT INTO gc VALUES (?,?,?,0,?)"
 REMOVE_GARBAGE: Final = "DELETE FROM gc WHERE partition=? AND sequence=?"
 PUT_REPAIR: Final = "INSERT OR REPLACE INTO repair VALUES (?,?,?,?,?,?,?,?,?)"
 REMOVE_REPAIR: Final = "DELETE FROM repair WHERE partition=? AND data_id=? AND part=?"
+REMOVE_REPAIR_OF_VERSION: Final = (
+    "DELETE FROM repair WHERE partition=? AND bucket_id=? AND key=? "
+    "AND version_id=? AND upload_id IS NULL"
+)
 REMOVE_REPAIR_OF_PARTS: Final = (
     "DELETE FROM repair WHERE partition=? AND upload_id=? AND part BETWEEN ? AND ?"
 )

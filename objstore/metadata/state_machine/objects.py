@@ -437,6 +437,8 @@ def _forget(
         return
     usage.versions -= 1
     usage.size_bytes -= counted.size
+    if version is None and row.inline_id is None:
+        state.remove_repairs_of(shard, ObjectKey(row.key), VersionId(row.version_id))
     if not is_retired:
         release_data(state, shard, row, version, at)
 

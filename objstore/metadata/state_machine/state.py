@@ -330,6 +330,12 @@ class CatalogState(Protocol):
         """Queue, or update, the repair of an extent."""
         ...
 
+    def remove_repairs_of(
+        self, shard: BucketPartition, key: ObjectKey, version_id: VersionId
+    ) -> None:
+        """End the repair of a version whose extent is unknown."""
+        ...
+
     def remove_repair(self, data_id: DataId, part: int) -> None:
         """End the repair of an extent."""
         ...

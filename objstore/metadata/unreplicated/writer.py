@@ -132,6 +132,7 @@ class CatalogWriter:
         self._connection = open_with(self._ballast, lambda: open_catalog_writer(path, vfs=vfs))
         self._transactor = Transactor(self._connection, self.stats)
         self._waiting: deque[_Waiting] = deque()
+        self._repairs: deque[Callable[[], None]] = deque()
         self._queued_bytes = 0
         self._batching = CommitBatching(self._on_batch_due)
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -197,6 +198,20 @@ class CatalogWriter:
             self._batching.schedule(len(self._waiting))
         return future
 
+    async def between_batches(self, change: Callable[[apsw.Connection], None]) -> None:
+        """Call `change` with the connection, on the writer's thread and outside any transaction. The caller sets a timeout."""
+        done = asyncio.Event()
+
+        def work() -> None:
+            try:
+                change(self._connection)
+            finally:
+                self._call(done.set)
+
+        self._repairs.append(work)
+        self._on_batch_due()
+        await done.wait()
+
     def _on_batch_due(self) -> None:
         if self._is_free:
             self._is_free = False
@@ -208,6 +223,9 @@ class CatalogWriter:
         """Apply and commit what waits, or hand it over to be committed, or let the file rest."""
         if self._failure is not None:
             self._give_up(self._failure)
+            return
+        if self._repairs:
+            self._jobs.put(partial(self._checkpoint, self._repairs.popleft()))
             return
         batch = self._take()
         if not batch:

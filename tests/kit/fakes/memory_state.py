@@ -354,6 +354,13 @@ class MemoryState:
         self.change_count += 1
         self.repairs[item.extent.data_id, item.extent.part] = item
 
+    def remove_repairs_of(
+        self, shard: BucketPartition, key: ObjectKey, version_id: VersionId
+    ) -> None:
+        self.change_count += 1
+        gone = shard.bucket_id, key, version_id, None
+        self.repairs = {name: item for name, item in self.repairs.items() if item[1:5] != gone}
+
     def remove_repair(self, data_id: DataId, part: int) -> None:
         """See `CatalogState`."""
         self.change_count += 1

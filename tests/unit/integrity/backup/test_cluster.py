@@ -115,6 +115,14 @@ def test_the_next_backup_links_unchanged_data(scene):
     assert (len(inodes), inode in inodes) == (2, True)
 
 
+def test_a_damaged_block_of_the_previous_backup_is_read_again(scene):
+    scene.put("key")
+    (old,) = scene.back_up().folder.glob("1/shards/*/*")
+    old.write_bytes(old.read_bytes()[:-1])
+    made = scene.back_up(keep=1)
+    assert scene.serve(made).get_object(Bucket=BUCKET, Key="key")["Body"].read() == LARGE
+
+
 def test_data_that_is_overwritten_and_purged_after_the_snapshot_is_replaced(scene):
     """The first block of the old data survives and is saved, but must not stay in the backup."""
     scene.put("key", bytes(5 * 2**20))
