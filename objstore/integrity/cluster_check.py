@@ -65,11 +65,11 @@ class SeenSlice(msgspec.Struct, kw_only=True):
     """By their places, as people know them."""
     unreadable: list[str] = msgspec.field(default_factory=list)
     """Objects of which too little is left."""
-    superseded: list[str] = msgspec.field(default_factory=list)
-    """Unreadable versions that the operator has dealt with."""
     agreement: str = ""
     """What the replicas are to each other; only at the beginning of a partition."""
     finding: str = ""
+    superseded: list[str] = msgspec.field(default_factory=list)
+    """Unreadable versions that the operator has dealt with."""
 
 
 SLICE: Final = Method[CheckRequest, SeenSlice]("cluster.check", 3_600.0)

@@ -103,7 +103,7 @@ def test_the_trash_is_not_purged_during_a_backup(server, tmp_path, monkeypatch):
     assert asyncio.run(purge()) == 1
 
 
-def test_keep_spares_the_last_backup_that_holds_a_lost_object(server, tmp_path):
+def test_a_lost_object_is_taken_from_the_last_backup_that_holds_it(server, tmp_path):
     """A nightly job must not replace the only copy of an object with backups that lack it."""
     to = tmp_path / "backups"
     whole = create_backup(server.directories, to).folder
@@ -113,11 +113,12 @@ def test_keep_spares_the_last_backup_that_holds_a_lost_object(server, tmp_path):
     whole.rename(tmp_path / "aside")
     lacking = create_backup(server.directories, to).folder
     lacking.rename(to / "2001-01-01T00-00-00Z")
-    whole = (tmp_path / "aside").rename(to / "2000-01-01T00-00-00Z")
+    (tmp_path / "aside").rename(to / "2000-01-01T00-00-00Z")
     for _ in range(2):
         newest = create_backup(server.directories, to, keep=1)
-        assert newest.manifest.unreadable == ("data/key",)
-        assert [path for path, _ in backups_in(to)] == [whole, newest.folder]
+        assert newest.manifest.is_complete
+        assert len(list(newest.folder.glob("1/shards/*/*"))) == 1
+        assert [path for path, _ in backups_in(to)] == [newest.folder]
 
 
 def test_keep_never_removes_the_new_backup(server, tmp_path):

@@ -98,7 +98,7 @@ def test_restore_names_the_objects_that_an_earlier_version_left_out(server, tmp_
     heading, *listed, next_step = done.stderr.splitlines()
     assert (done.return_value, heading) == (1, "objects whose data is missing from the backup: 4")
     assert {line.strip() for line in listed} == names
-    assert "Upload them again" in next_step
+    assert "scrub list" in next_step
     with S3Server(places, syncs=False) as restored:
         client = restored.client()
         client.put_object(Bucket="plain", Key="overwritten", Body=OLD)
