@@ -124,6 +124,7 @@ async def open_request_path(
         process.metrics.sample_loop_lag, gateway.directory.follow, stores.rings.follow
     )
     await gateway.directory.loaded()
+    gateway.feed.is_read_only = process.mode is not Mode.SERVER
     if process.mode is Mode.SERVER:
         await process.stack.enter_async_context(attach_access_log(gateway).delivering())
     return RequestPath(data, parts, gateway)

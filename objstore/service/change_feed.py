@@ -19,7 +19,7 @@ import msgspec
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.partitioning import partitions_of
 from objstore.model.changes import Change, FeedSettings
-from objstore.model.errors import InvalidArgument
+from objstore.model.errors import InvalidArgument, InvalidBucketState
 from objstore.model.instant import MS_PER_SECOND, Clock, Instant
 from objstore.model.objects import BucketRecord
 from objstore.s3.configurations.change_feed import CHANGE_FEED
@@ -90,6 +90,8 @@ class ChangeFeed:
         self._clock = clock
         self._changing = asyncio.Lock()
         self.is_draining = False
+        self.is_read_only = False
+        """Set on a stopped store, where a reader neither enables nor renews a temporary feed."""
 
     def begin_drain(self) -> None:
         """End all waits, which would delay the shutdown."""
@@ -103,7 +105,12 @@ class ChangeFeed:
         Without a token it returns at once, with a token for the present. A disabled feed is enabled temporarily.
         """
         parsed = decode_token(token) if token else None
-        await self._keep_enabled(bucket)
+        if not self.is_read_only:
+            await self._keep_enabled(bucket)
+        elif await self.settings(bucket) is None:
+            raise InvalidBucketState(
+                "The bucket has no change feed, and reading a stopped store does not enable one. Start the server first."
+            )
         if parsed is None:
             return FeedPage((), await self._present(bucket))
         if parsed.bucket_id != bucket.bucket_id or len(parsed.positions) != bucket.spread:

@@ -33,7 +33,7 @@ READING = [
     *("key list eve", "lifecycle preview box", "master-keys list", "master-keys status"),
     *("pitr status box", "pitr window box", f"pitr restore kept --at {AT} --dry-run"),
     *("policy list", "reports status box", "scrub list", "scrub status", "search box"),
-    *("share list", "target list", "target test hook", "user list", "watch kept"),
+    *("share list", "target list", "target test hook", "user list", "watch kept", "watch box"),
 ]
 """Every form of a command that must leave a store as it is."""
 CHANGING = {
@@ -181,9 +181,9 @@ def test_reading_commands_change_nothing(
     before = content(directories)
     for line in READING:
         result = offline(line, directories)
-        assert result.return_value == line.startswith(("access explain", "target test")), (
-            result.output
-        )
+        assert result.return_value == line.startswith(
+            ("access explain", "target test", "watch box")
+        ), result.output
         assert not sorted(map(str, content(directories) ^ before)), line
     assert "due" in offline("lifecycle preview box", directories).stdout.split()
     assert "initial" not in offline("bucket list", directories).stdout
