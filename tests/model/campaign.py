@@ -24,9 +24,10 @@ STEPS = 24
 """Including those that set a bucket up."""
 STEPS_MIN = 10
 """Hypothesis also tries shorter sequences. They are checked, but not counted."""
-_ROUND = 25
-"""Sequences with one seed. A longer search would mostly vary its earlier sequences."""
-_BUCKETS_PER_DIRECTORY = 150
+_ROUND = 9
+"""Sequences with one seed. From the tenth on, Hypothesis would mostly vary earlier ones and cut them short."""
+_BUCKETS_PER_DIRECTORY = 50
+"""Each change of a bucket's settings costs more in a store with more buckets."""
 
 
 class Campaign:

@@ -178,7 +178,8 @@ class Store:
         ]
 
         async def work() -> None:
-            while JobState.BUSY in [await job.work() for job in jobs]:
+            active = [job for job in jobs if not (job.is_suspended and await job.is_suspended())]
+            while JobState.BUSY in [await job.work() for job in active]:
                 continue
 
         self.run(work())

@@ -22,7 +22,7 @@ from tests.model.store import SHAPES
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(0)]
 
-REQUESTS = [Restore, Lifecycle, Merge, Limits, Policies, Encryption, Locks, Objects]
+REQUESTS = [Restore, Merge, Lifecycle, Limits, Policies, Encryption, Locks, Objects]
 """Subjects whose rules take milliseconds."""
 OPERATIONS = [Damage, Backups, Restarts]
 """Subjects whose rules stop the store or read all of it."""

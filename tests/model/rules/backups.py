@@ -14,28 +14,31 @@ from tests.model.store import Shape, Store
 from tests.model.wire import read_bucket
 
 
-def back_up(store):
-    """Add a backup to the store's series, which is on the same filesystem and therefore shares hard links."""
-    source = store.directories
-    if store.is_cluster:
-        source = [
-            f"--peer-address={store.peer_addresses[0]}",
-            f"--cluster-secret-file={store.secret_file}",
-        ]
-    return store.command("backup", *source, f"--to={store.home / 'backups'}", "--keep=2")
-
-
 class Backups(Machine):
     @step(at_most=2, days=st.sampled_from([0, 3]))
     def back_up_and_restore(self, days):
-        saved = back_up(self.store)
+        saved, expected = self.back_up(), self.bucket.versions()
         require(saved.code == 0, READ_BACK, f"the backup of a healthy store ends with {saved}")
-        expected = self.bucket.versions()
         self.clock.advance(days * DAY)
+        self.store.run_lifecycle()
+        self.require_in_backup(expected)
+
+    def back_up(self):
+        """Add a backup to the store's series, which is on the same filesystem and therefore shares hard links."""
+        store, source = self.store, self.store.directories
+        if store.is_cluster:
+            source = [
+                f"--peer-address={store.peer_addresses[0]}",
+                f"--cluster-secret-file={store.secret_file}",
+            ]
+        return store.command("backup", *source, f"--to={store.home / 'backups'}", "--keep=2")
+
+    def require_in_backup(self, expected):
+        """Restore the last backup, start it, and read the bucket."""
+        folder = max((self.store.home / "backups").glob("*Z"))
         with closing(
             Store(Shape(1, self.store.shape.directories), self.store.home / "restored")
         ) as copy:
-            folder = max((self.store.home / "backups").glob("*Z"))
             restored = self.store.command(
                 "restore", folder, "--as-new", *(f"--to={one}" for one in copy.directories)
             )

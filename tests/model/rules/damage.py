@@ -14,7 +14,7 @@ from tests.model.entry_points import delete_object, put_object
 from tests.model.invariants import READ_BACK, require
 from tests.model.machine import pick, picks, step
 from tests.model.reference import ENABLED, NULL
-from tests.model.rules.backups import back_up
+from tests.model.rules.backups import Backups
 from tests.model.rules.locks import Locks
 from tests.model.rules.restore import Restore
 from tests.model.wire import get_version, list_versions
@@ -31,7 +31,7 @@ def with_full_redundancy(machine):
     return [version for version in machine.bucket.objects() if version.storage_class == "STANDARD"]
 
 
-class Damage(Restore, Locks):
+class Damage(Backups, Restore, Locks):
     @precondition(lambda self: is_redundant(self) and with_full_redundancy(self))
     @step(at_most=2, position=picks, fault=faults)
     def damage_and_repair(self, position, fault):
@@ -55,12 +55,12 @@ class Damage(Restore, Locks):
             READ_BACK,
             f"damaged {version} reads as {read}",
         )
-        for result in (self.store.command("check", *self.store.directories), back_up(self.store)):
-            require(
-                result.code == 1,
-                READ_BACK,
-                f"{version} is damaged, but a command ends with {result}",
-            )
+        check = self.store.command("check", *self.store.directories)
+        require(
+            check.code == 1, READ_BACK, f"{version} is damaged, but the check ends with {check}"
+        )
+        if self.back_up().code == 0:  # An earlier backup can have an intact copy.
+            self.require_in_backup(self.bucket.versions())
         self._require_scrub(unrecoverable=[version.name])
 
         can_overwrite = version.id == NULL and self.bucket.versioning != ENABLED

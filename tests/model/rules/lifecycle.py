@@ -106,6 +106,7 @@ class Lifecycle(Machine):
     def pass_days(self, days):
         if not self.lifecycle:
             self.clock.advance(days * DAY)
+            self.store.run_lifecycle()
             return
         at = iso_time(now_ms() + days * DAY)
         preview = self.root.admin(

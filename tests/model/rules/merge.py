@@ -23,6 +23,7 @@ from tests.model.reference import (
     Version,
     upload_actions,
 )
+from tests.model.rules.lifecycle import EXPIRE_NONCURRENT, Lifecycle
 from tests.model.rules.locks import (
     BYPASS,
     Locks,
@@ -96,7 +97,7 @@ def updatable(machine):
 MERGED_UPLOADS = [merge_put, merge_multipart, batch_object, conditional_batch]
 
 
-class Merge(Locks):
+class Merge(Lifecycle, Locks):
     @step(
         actor=actors,
         entry=st.sampled_from(MERGED_UPLOADS),
@@ -111,9 +112,8 @@ class Merge(Locks):
         headers = headers_of(version) | merge_headers(version)
         response = entry(self.clients[actor], self.bucket.name, key, headers, version.body)
         stored = self.with_defaults(version)
-        if self._may_choose_retention(actor, stored):
-            dated = replace(stored, retention=retention_for(self.default_period, version.modified))
-            stored = dated if age and response.ok and self._is_stored_with(dated) else stored
+        if self.default_period and self._may_choose_retention(actor, stored):
+            stored = replace(stored, retention=retention_for(self.default_period, version.modified))
         self._judge_insert(actor, upload_actions(version), stored, entry.__name__, response)
 
     @precondition(lambda self: self.bucket.versioning != UNSET)
@@ -167,26 +167,36 @@ class Merge(Locks):
         return replace(version, id=version_id, modified=modified)
 
     def _may_choose_retention(self, actor, version):
-        """Such a caller may also count the default retention from the date of the version."""
+        """For such a caller, the default retention counts from the date of the version."""
         change = Change(actor, version.key, frozenset({"PutObjectRetention"}), version)
-        return self.default_period and not any(self.objections(change))
+        return not any(self.objections(change))
 
-    def _is_stored_with(self, version):
-        self.store.run_lifecycle()
-        found = [
-            one for one in self.observe() if (one.name, one.body) == (version.name, version.body)
-        ]
-        return not found or found[0].retention == version.retention
+    def _hastens_expiry(self, version):
+        """Lifecycle counts the noncurrent days of a version from the date of its successor."""
+        history = self.bucket.histories.get(version.key, ())
+        older = next((one for one in history if one.modified < version.modified), None)
+        rules = [rule for rule in self.lifecycle if rule.action == EXPIRE_NONCURRENT]
+        return (
+            version.modified < now_ms() - DAY
+            and any(version.key.startswith(rule.prefix) for rule in rules)
+            and older
+            and not older.is_marker
+            and older.id != version.id
+        )
 
     def _judge_insert(self, actor, actions, version, entry, response):
         """Of two null versions, the later one replaces the other. With versioning enabled, that is a version delete."""
-        old = self.bucket.find(*version.name)
+        old, doubts = self.bucket.find(*version.name), []
         if old and old.modified > version.modified:
             return
-        if old and self.bucket.versioning == ENABLED:
+        if (old and self.bucket.versioning == ENABLED) or self._hastens_expiry(version):
             actions = {*actions, "DeleteObjectVersion"}
+        if old and old.retention and entry == "merge_multipart":  # See docs/formats/merge.md.
+            doubts.append(
+                Objection("a completion treats an ended retention as active", is_binding=False)
+            )
         change = Change(actor, version.key, frozenset(actions), version, old)
-        if self.judge(change, entry, response):
+        if self.judge(change, entry, response, *doubts):
             self.bucket.add(version)
 
     def _merge_update(self, actor, actions, old, new, headers):

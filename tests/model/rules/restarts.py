@@ -7,7 +7,6 @@ import json
 from hypothesis import strategies as st
 from hypothesis.stateful import precondition
 
-from tests.model.client import USER
 from tests.model.clock import DAY
 from tests.model.invariants import DRY_RUN, require
 from tests.model.machine import step
@@ -21,7 +20,7 @@ READING_COMMANDS = [
     "search {bucket}",
     "master-keys list",
     "scrub status",
-    f"access explain --user={USER} --action=s3:GetObject {{bucket}}/docs/a",
+    "user list",
 ]
 
 
@@ -42,6 +41,7 @@ class Restarts(Lifecycle):
             preview = self.lifecycle and self._offline(
                 "lifecycle", "preview", name, "--samples=1000", "--json"
             )
+        self.store.run_lifecycle()
         self.read_again()
         self.settle()
         if preview:
