@@ -87,7 +87,6 @@ __all__ = [
 
 NOTHING_DELETED: Final = Deleted(found=False, is_delete_marker=False, version_id=None)
 replace = msgspec.structs.replace
-_released_body = removable_version
 
 
 def put_version(state: CatalogState, shard: BucketPartition, command: PutVersion) -> Written:
