@@ -31,7 +31,9 @@ _BUCKETS_PER_DIRECTORY = 50
 
 
 class Campaign:
-    def __init__(self, shape: Shape, home: Path, clock: MovedClock, etcd_url: str) -> None:
+    def __init__(
+        self, shape: Shape, home: Path, clock: MovedClock, etcd_url: str, log: list[dict]
+    ) -> None:
         self.shape, self.home, self.clock, self._etcd_url = shape, home, clock, etcd_url
         self.started = self.sequences = 0
         self.rules: Counter[str] = Counter()
@@ -40,6 +42,7 @@ class Campaign:
         self.first_failure = 0
         self._store: Store | None = None
         self._buckets = 0
+        self._log = log
 
     def run(self, subjects: Sequence[type[Machine]], sequences: int, first_seed: int) -> None:
         """Run rounds with consecutive seeds until this many more sequences have passed."""
@@ -94,13 +97,17 @@ class Campaign:
     def new_bucket_name(self) -> str:
         self.started += 1
         self._buckets += 1
+        self._log.clear()
         return f"bucket-{self.started}"
 
     def count_sequence(self, steps: int) -> None:
         self.sequences += steps >= STEPS_MIN
 
-    def discard_store(self) -> None:
-        """A failed sequence may have left the store stopped or damaged."""
+    def record_failure(self, error: BaseException) -> None:
+        """Attach the warnings of the nodes, and discard the store, which may be stopped or damaged."""
+        for event in self._log:
+            if event["log_level"] in {"warning", "error"}:
+                error.add_note(f"Logged: {event}")
         self.first_failure = self.first_failure or self.started
         self.close()
 
@@ -132,7 +139,7 @@ class Campaign:
 def open_campaign(shape: str, etcd_url: str) -> Iterator[Campaign]:
     """Prepare this process for the nodes and commands. The patches remove waits and change no decision."""
     with (
-        structlog.testing.capture_logs(),
+        structlog.testing.capture_logs() as log,
         pytest.MonkeyPatch.context() as patch,
         quick_directory() as home,
     ):
@@ -144,5 +151,5 @@ def open_campaign(shape: str, etcd_url: str) -> Iterator[Campaign]:
         )  # A backup would wait for every disk of the machine.
         patch.setattr("objstore.integrity.scrub.throttle.pause_after", lambda *_, **__: 0.0)
         patch.setattr("objstore.cli.scrub._POLL_S", 0.01)
-        with closing(Campaign(SHAPES[shape], home, MovedClock(patch), etcd_url)) as campaign:
+        with closing(Campaign(SHAPES[shape], home, MovedClock(patch), etcd_url, log)) as campaign:
             yield campaign

@@ -203,7 +203,7 @@ class Machine(RuleBasedStateMachine):
     def teardown(self) -> None:
         """Read everything once more, in a cluster through another node."""
         if isinstance(sys.exception(), Exception):
-            self.campaign.discard_store()
+            self.campaign.record_failure(sys.exception())
             return
         if (
             sys.exception() is None

@@ -36,10 +36,16 @@ class Damage(Backups, Restore, Locks):
     @step(at_most=2, position=picks, fault=faults)
     def damage_and_repair(self, position, fault):
         """Damage one shard after the other, or one replica of the row, with a scrub after each."""
-        rows = self._rows_of(pick(with_full_redundancy(self), position))
-        for damage in self._damages(rows, fault):
-            damage()
+        directory, row = self._row_of(pick(with_full_redundancy(self), position))
+        if fault == "record" or not row.data_id:
+            self._damage_record(directory, row)
+            # A replica that meets the row first has its file replaced, which leaves a pass incomplete.
+            self.store.admin_command("scrub", "start", self.bucket.name, "--wait")
             self._require_scrub(unrecoverable=[])
+        else:
+            for path in shard_files(self.store.directories, row.data_id):
+                damage_shard(path, fault, Random(0))
+                self._require_scrub(unrecoverable=[])
         self.read_again()
 
     @precondition(
@@ -48,7 +54,11 @@ class Damage(Backups, Restore, Locks):
     @step(at_most=2, position=picks, fault=faults, overwrites=st.booleans())
     def damage_and_replace(self, position, fault, overwrites):
         version = pick(self.bucket.objects(), position)
-        self._damages(self._rows_of(version), fault)[0]()
+        directory, row = self._row_of(version)
+        if fault == "record" or not row.data_id:
+            self._damage_record(directory, row)
+        else:
+            damage_shard(shard_files([directory], row.data_id)[0], fault, Random(0))
         read = get_version(self.root, self.bucket.name, *version.name)
         require(
             read.status >= 500 or read.body == version.body,
@@ -75,31 +85,23 @@ class Damage(Backups, Restore, Locks):
             self.set_window(0)
             self.measure_window()
 
-    def _rows_of(self, version):
-        """Return each directory that has the catalog row of a version, with that row."""
+    def _row_of(self, version):
+        """Return a directory that has the catalog row of a version, with that row."""
         listed = next(
             one for one in list_versions(self.root, self.bucket.name) if one[:2] == version.name
         )
         identity = [version.key.encode(), version.id, listed.etag.replace("&quot;", "").strip('"')]
-        return [
+        return next(
             (directory, row)
             for directory in self.store.directories
             if (directory / "catalog.sqlite").exists()
             for row in catalog_rows(directory)
             if [row.values.get(name) for name in ("key", "version_id", "etag")] == identity
-        ]
+        )
 
-    def _damages(self, rows, fault):
-        directory, row = rows[0]
-
-        def in_catalog():
-            with self.store.stopped():
-                damage_row(directory, row, Random(0), "record")
-
-        if fault == "record" or not row.data_id:
-            return [in_catalog]
-        files = shard_files(self.store.directories, row.data_id)
-        return [lambda path=path: damage_shard(path, fault, Random(0)) for path in files]
+    def _damage_record(self, directory, row):
+        with self.store.stopped():
+            damage_row(directory, row, Random(0), "record")
 
     def _require_scrub(self, unrecoverable):
         scrub = self.store.admin_command("scrub", "start", self.bucket.name, "--wait")

@@ -126,13 +126,12 @@ class Restore(Machine):
                 f"{differing} are not as they were after {run}: {after}, not {target}",
             )
         if is_covered:
-            wanted, had, has = (
-                {one.body for one in state.values()} for state in (target, before, after)
-            )
+            missing = {one.body for one in target.values()} - {one.body for one in after.values()}
+            early = [key for key in before.keys() - after.keys() if before[key].body in missing]
             require(
-                wanted & had <= has,
+                not early,
                 NO_LOSS,
-                f"content that existed before and at the target time is gone after {run}",
+                f"{early} had content that was not copied back, but were deleted by {run}",
             )
 
     def _run_restore(self, actor, **request):
