@@ -108,7 +108,7 @@ async def open_multidrive(
     await process.start(replicas.coordinator.run)
     rings = await open_rings(control, directories.drives, keeps_ring=is_offline)
     directories.end_founding()
-    root_keys = await load_root_keys(settings, control, directories)
+    root_keys = await load_root_keys(settings, control, directories, process.mode)
 
     def on_return(site: DataDirectory) -> None:
         copy_root_keys(root_keys, [site.directory])

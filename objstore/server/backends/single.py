@@ -90,7 +90,7 @@ async def open_single(
         control, directories.drives, keeps_ring=process.mode is not Mode.SERVER
     )
     directories.end_founding()
-    root_keys = await load_root_keys(settings, control, directories)
+    root_keys = await load_root_keys(settings, control, directories, process.mode)
     notices = await startup_notices(control, rings, directories)
     if len(rings.current.members) > 1:
         notices.append(

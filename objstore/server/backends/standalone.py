@@ -18,8 +18,9 @@ from objstore.drives.degraded import Availability, degraded_state, why_none
 from objstore.drives.directories import DataDirectories
 from objstore.drives.file_limit import drive_settings
 from objstore.drives.file_owners import foreign_files, refuse_foreign
-from objstore.drives.store_key import open_store_key
+from objstore.drives.store_key import RESET_FILE, find_store_key, is_reset_requested, open_store_key
 from objstore.model.plural import counted
+from objstore.model.startup import StartupError
 from objstore.observability.health import Readiness
 from objstore.replication import durability
 from objstore.replication.data_rings import DataRings
@@ -66,11 +67,17 @@ def _require_own_files(paths: Sequence[Path], *, is_replicated: bool) -> None:
 
 
 async def load_root_keys(
-    settings: Settings, control: ControlStore, directories: DataDirectories
+    settings: Settings, control: ControlStore, directories: DataDirectories, mode: Mode
 ) -> RootKeys:
     """Read or create the root keys. They are kept in every directory that holds the catalog."""
     paths = in_service(directories)
-    store_key = await open_store_key(control, paths)
+    if mode is not Mode.SERVER and is_reset_requested(paths):
+        raise StartupError(
+            f"{RESET_FILE} requests a reset of the store key, which only the server carries out",
+            next_step="start the server, or remove that file and restore the key",
+        )
+    load = find_store_key if mode is Mode.OFFLINE_READ else open_store_key
+    store_key = await load(control, paths)
     holders = paths if directories.is_replicated else paths[:1]
     keys = find_root_keys_on(settings.access, holders, is_dev=settings.dev)
     return replace(keys, store_key=store_key)

@@ -203,6 +203,18 @@ def test_a_command_runs_only_the_task_that_it_names(offline, tmp_path, closed_ad
     assert "due" in offline("search box", data).stdout
 
 
+def test_a_command_does_not_reset_the_store_key(offline, tmp_path, closed_address) -> None:
+    data = [tmp_path / "d"]
+    anyio.run(fill, data, closed_address)
+    assert offline("key add eve", data).return_value == 0
+    (data[0] / "store-key").rename(data[0] / "store-key.reset")
+    before = content(data)
+    for line in ("bucket list", "bucket add new"):
+        assert "only the server carries out" in offline(line, data).stderr
+    assert content(data) == before
+    assert [path.name for path in data[0].glob("store-key*")] == ["store-key.reset"]
+
+
 def test_a_command_does_not_add_a_directory(offline, tmp_path, closed_address) -> None:
     anyio.run(fill, [tmp_path / "d"], closed_address)
     result = offline("status", [tmp_path / "d", tmp_path / "typo"])
