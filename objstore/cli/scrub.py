@@ -150,7 +150,8 @@ def _remedy(entry: Mapping[str, str]) -> str:
     if entry["version_id"]:
         return (
             "Upload each object again, from its source or from a backup restored with --as-new, or delete it. "
-            "Delete a noncurrent version by its version ID."
+            "Delete a noncurrent version by its version ID. If object lock denies that, upload or delete the key without a "
+            "version ID: the damaged version then stays, but the alarm ends."
         )
     if entry["key"]:
         return "Abort each upload by its ID, and start it again."

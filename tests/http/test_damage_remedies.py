@@ -257,6 +257,8 @@ def test_damage_does_not_lift_an_object_lock(make_store, column):
         await assert_quiet(client)
 
     store.play(attempt)
+    assert check_store(store.directories).is_whole
+    assert create_backup(store.directories, store.folder / "to").manifest.is_complete
 
 
 @pytest.mark.parametrize("change", ["size=size+4096", "etag=CAST(x'ff' AS TEXT)", "owner='x'"])

@@ -24,7 +24,10 @@ from objstore.model.versioned import is_sealed
 
 __all__ = ["release_data", "removable_version", "version_unless_lost"]
 
-_UNKNOWN_LOCK: Final = "Access Denied because the record of this version is damaged, so its object lock cannot be read."
+_UNKNOWN_LOCK: Final = (
+    "Access Denied because the record of this version is damaged, so its object lock cannot be read. "
+    "Upload or delete the key without a version ID instead."
+)
 
 
 def version_unless_lost(shard: BucketPartition, row: VersionRow) -> ObjectVersion | None:
