@@ -116,6 +116,10 @@ class Campaign:
         if store is not None:
             store.close()
 
+    def unused_rules(self, subjects: Sequence[type[Machine]]) -> set[str]:
+        members = (member for subject in subjects for member in vars(subject).items())
+        return {name for name, value in members if hasattr(value, "is_step")} - self.rules.keys()
+
     def report(self) -> str:
         entries = sorted({entry for entry, _ in self.outcomes})
         return "\n".join(

@@ -60,6 +60,7 @@ def step(*, at_most: int = 0, **strategies: Any) -> Callable[[Callable[..., None
             self.steps[function.__name__] += 1
             self.campaign.rules[function.__name__] += 1
 
+        run.is_step = True
         if at_most:
             run = precondition(lambda self: self.steps[function.__name__] < at_most)(run)
         return rule(**strategies)(run)

@@ -134,7 +134,7 @@ class Change:
 
     @property
     def is_update(self) -> bool:
-        return self.new is not None and "PutObject" not in self.actions
+        return self.new is not None and not self.actions & {"PutObject", "DeleteObject"}
 
 
 class Objection(NamedTuple):

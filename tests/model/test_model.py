@@ -26,7 +26,6 @@ REQUESTS = [Restore, Merge, Lifecycle, Limits, Policies, Encryption, Locks, Obje
 """Subjects whose rules take milliseconds."""
 OPERATIONS = [Damage, Backups, Restarts]
 """Subjects whose rules stop the store or read all of it."""
-CI_SEQUENCES = {"one": (100, 20), "four": (20, 4), "cluster": (6, 2)}
 
 
 @pytest.fixture(params=SHAPES)
@@ -47,13 +46,16 @@ def chosen(subjects):
     return [subject for subject in subjects if subject.__name__.lower() not in omitted]
 
 
+def run(campaign, subjects, sequences):
+    sequences = int(os.environ.get("OBJSTORE_MODEL_SEQUENCES", sequences))
+    campaign.run(chosen(subjects), sequences, int(os.environ.get("OBJSTORE_SEED", "0")))
+
+
 def test_requests(campaign, shape):
-    sequences = int(os.environ.get("OBJSTORE_MODEL_SEQUENCES", CI_SEQUENCES[shape][0]))
-    campaign.run(chosen(REQUESTS), sequences, int(os.environ.get("OBJSTORE_SEED", "0")))
+    run(campaign, REQUESTS, {"one": 100, "four": 16, "cluster": 4}[shape])
+    if campaign.sequences >= 100:  # A rule that is never chosen would find nothing.
+        assert campaign.unused_rules(chosen(REQUESTS)) == set()
 
 
 def test_requests_and_operations(campaign, shape):
-    sequences = int(os.environ.get("OBJSTORE_MODEL_SEQUENCES", CI_SEQUENCES[shape][1]))
-    campaign.run(
-        chosen(OPERATIONS + REQUESTS), sequences, int(os.environ.get("OBJSTORE_SEED", "0"))
-    )
+    run(campaign, OPERATIONS + REQUESTS, {"one": 24, "four": 4, "cluster": 2}[shape])

@@ -28,6 +28,20 @@ def summary(run):
     return run["state"], changes, sorted((one["key"], one["code"]) for one in run["failures"])
 
 
+def require_restored(target, after):
+    """All states are dictionaries of current versions by key."""
+    for key in {*target, *after}:
+        found, wanted = after.get(key), target.get(key)
+        require(content(found) == content(wanted), READ_BACK, f"{key} is {found}, not {wanted}")
+
+
+def require_copies_before_deletes(before, target, after):
+    missing = {one.body for one in target.values()} - {one.body for one in after.values()}
+    for key in before.keys() - after.keys():
+        finding = f"the restore deleted {before[key]} without copying its content back"
+        require(before[key].body not in missing, NO_LOSS, finding)
+
+
 class Restore(Machine):
     def __init__(self, campaign):
         super().__init__(campaign)
@@ -99,40 +113,19 @@ class Restore(Machine):
         dry_run = self._run_restore(actor, dry_run=True, **request)
         require_equal(self.bucket.versions(), self.observe())
         run = self._run_restore(actor, **request)
-        require(
-            summary(dry_run) == summary(run),
-            DRY_RUN,
-            f"the dry run reports {dry_run}, the restore {run}",
-        )
+        finding = f"the dry run reports {dry_run}, the restore {run}"
+        require(summary(dry_run) == summary(run), DRY_RUN, finding)
         self._follow_restore(actor, run.get("changes", ()))
 
         after = {one.key: one for one in self.bucket.visible() if one.key.startswith(prefix)}
         is_success = run.get("state") == "done" and not run["failures"]
         self.campaign.outcomes["restore", is_success] += 1
-        require(
-            is_success or not must_succeed,
-            SAME_RULES,
-            f"ordinary requests could do this, but the restore reports {run}",
-        )
+        finding = f"ordinary requests could do this, but the restore reports {run}"
+        require(is_success or not must_succeed, SAME_RULES, finding)
         if is_success and run["exact"]:
-            differing = [
-                key
-                for key in {*target, *after}
-                if content(after.get(key)) != content(target.get(key))
-            ]
-            require(
-                not differing,
-                READ_BACK,
-                f"{differing} are not as they were after {run}: {after}, not {target}",
-            )
+            require_restored(target, after)
         if is_covered:
-            missing = {one.body for one in target.values()} - {one.body for one in after.values()}
-            early = [key for key in before.keys() - after.keys() if before[key].body in missing]
-            require(
-                not early,
-                NO_LOSS,
-                f"{early} had content that was not copied back, but were deleted by {run}",
-            )
+            require_copies_before_deletes(before, target, after)
 
     def _run_restore(self, actor, **request):
         """Return the ended restore, or the error that rejected it."""
