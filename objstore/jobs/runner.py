@@ -61,6 +61,8 @@ class JobRunner:
         found = {}
         for job in self.jobs:
             status = await job.status()
+            if status is not None and job.is_suspended and await job.is_suspended():
+                status = msgspec.structs.replace(status, is_running=False)
             if error := self._errors.get(job.name):
                 status = msgspec.structs.replace(status or JobStatus(), error=error)
             if status is not None:

@@ -67,6 +67,9 @@ def test_each_kind_waits_until_it_is_resumed(tmp_path, monkeypatch, count) -> No
             )
             await anyio.sleep(0.3)
             assert receiver.records == []
+            activity = await api(web, "GET", "activity")
+            (job,) = (one for one in activity["other_jobs"] if one["name"] == "lifecycle")
+            assert (job["is_running"], job["left"] > 0) == (False, True)
             left = await api(web, "POST", "resume", {"kinds": ["notifications"]})
             assert left == {"paused": ["lifecycle", "replication"]}
             (record,) = await anyio.to_thread.run_sync(receiver.wait)

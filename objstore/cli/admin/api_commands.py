@@ -92,8 +92,9 @@ async def status(client: AdminClient, *, is_json: bool) -> int:
     cluster = await client.api("GET", "cluster")
     activity = await client.api("GET", "activity")
     warnings = await _policy_warnings(client)
+    jobs = activity["jobs"] + activity.get("other_jobs", [])
     lines = chain(
-        _status_lines(cluster, activity["jobs"] + activity.get("other_jobs", [])),
+        _status_lines(cluster, jobs, is_stopped=client.has_store_open),
         _warning_lines(warnings),
     )
     _print(cluster | activity | {"policy_warnings": warnings}, lines, is_json=is_json)
@@ -118,7 +119,9 @@ def _warning_lines(warnings: list[dict[str, Any]]) -> Iterator[str]:
         yield from PolicyWarning(**warning).lines()
 
 
-def _status_lines(cluster: Mapping[str, Any], jobs: list[dict[str, Any]]) -> Iterator[str]:
+def _status_lines(
+    cluster: Mapping[str, Any], jobs: list[dict[str, Any]], *, is_stopped: bool = False
+) -> Iterator[str]:
     online = sum(drive["is_up"] for drive in cluster["drives"])
     drives = f"{online} of {counted(len(cluster['drives']), 'drive')} online"
     yield f"{cluster['state']}, {drives}, objects stored as {_redundancy(cluster['scheme'])}"
@@ -130,7 +133,7 @@ def _status_lines(cluster: Mapping[str, Any], jobs: list[dict[str, Any]]) -> Ite
     for job in jobs:
         if job["is_running"]:
             left = "" if job["left"] is None else f", {job['left']} remaining"
-            yield f"Job {job['name']} is running{left}"
+            yield f"Job {job['name']} {'waits for the server' if is_stopped else 'is running'}{left}"
         if job.get("error"):
             yield f"Job {job['name']} failed and is being retried: {job['error']}"
 

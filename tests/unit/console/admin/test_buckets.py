@@ -80,7 +80,7 @@ def test_growth_is_told_for_each_moment_that_is_known(tmp_path, monkeypatch) -> 
             kept = RecordCodec(Sample, version=1).encode(sample)
             await control.put(day.key(day.number(moment)), kept)
             service = SimpleNamespace(list_buckets=AsyncMock(return_value=found))
-            views = BucketViews(service, None, catalog, control, None)
+            views = BucketViews(service, None, catalog, control, None, None)
             old, new = (await views.list(principal, BucketsAsked())).buckets
             since = "2023-11-14T00:00:00.000Z"
             assert (old.growth, new.growth) == ([Growth(since, -6, -2)], [Growth(since, 4, 1)])
