@@ -118,6 +118,29 @@ async def list_unrecoverable(client: AdminClient, *, is_json: bool) -> int:
     return int(bool(objects))
 
 
+@admin_command(
+    scrub,
+    "dismiss",
+    "Accept the loss of damaged versions that are no longer current.\n\nThey stay stored and unreadable, but raise no alarm. "
+    "Use it for versions that object lock or a restore window keeps.",
+    "  objstore-node scrub dismiss photos cat.jpg",
+)
+@click.argument("bucket")
+@click.argument("key")
+@click.option(
+    "--version-id", default="", help="Dismiss only this version, as `scrub list` shows it."
+)
+@_as_json
+async def dismiss(
+    client: AdminClient, bucket: str, key: str, version_id: str, *, is_json: bool
+) -> None:
+    found = await client.api(
+        "POST", "scrub/dismiss", {"bucket": bucket, "key": key, "version_id": version_id}
+    )
+    left = counted(found["unrecoverable"], "unrecoverable object")
+    _print(found, [f"Dismissed; {left} left."], is_json=is_json)
+
+
 async def _wait(client: AdminClient, found: Any) -> Any:
     """Print the progress to stderr until the pass has ended or is paused, and return the final status."""
     number, shown = (found["current"] or {}).get("number"), ""
@@ -147,11 +170,13 @@ def _name(entry: Mapping[str, str]) -> str:
 
 
 def _remedy(entry: Mapping[str, str]) -> str:
+    dismiss = "`objstore-node scrub dismiss BUCKET KEY` accepts the loss and ends the alarm."
+    if ":" in entry["version_id"]:
+        return f"A version whose ID has colons is kept only by the restore window, and cannot be deleted. {dismiss}"
     if entry["version_id"]:
         return (
             "Upload each object again, from its source or from a backup restored with --as-new, or delete it. "
-            "Delete a noncurrent version by its version ID. If object lock denies that, upload or delete the key without a "
-            "version ID: the damaged version then stays, but the alarm ends."
+            f"Delete a noncurrent version by its version ID. If object lock denies that, {dismiss}"
         )
     if entry["key"]:
         return "Abort each upload by its ID, and start it again."

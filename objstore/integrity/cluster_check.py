@@ -31,7 +31,6 @@ from objstore.metadata.sqlite.superseded import DamageHistory
 from objstore.model.errors import DriveUnavailable, ObjstoreError, ShardMissing
 from objstore.model.names import BucketId, DriveId, PartitionId
 from objstore.model.objects import Extent
-from objstore.model.restore_window import RETIRED
 from objstore.replication.data_rings import DataRings
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router
@@ -218,7 +217,7 @@ def _read(
 
 def _is_superseded(reference: Reference, settled: Iterable[Finding]) -> bool:
     """The node that runs the check may have no replica to decide from, so it relies on the scrub's list."""
-    return reference.key.startswith(RETIRED) or any(
+    return any(
         one.data_id == reference.extent.data_id or one.subject.upload_id == reference.upload_id
         for one in settled
     )

@@ -13,6 +13,8 @@ from botocore.config import Config
 from objstore.integrity.store_check import check_store
 from objstore.testing import S3Server, ServerFailed
 from tests.kit.catalogues.replica_directories import roles_of
+from tests.kit.machines.corruptions import catalog_rows
+from tests.kit.machines.mixed_cluster import wait_until
 from tests.pauses import Stopwatch
 
 pytestmark = pytest.mark.system
@@ -177,6 +179,24 @@ def test_deleting_a_record_that_one_replica_has_damaged_leaves_identical_replica
     check_everything(server)
     server.stop()
     assert check_store(server.directories).is_whole
+
+
+def test_replicas_that_all_stop_at_one_record_resume_without_an_operator(stopped):
+    """A client deletes the object before the scrub has sealed its record."""
+    server, directories = stopped
+    server.start()
+    client_of(server).put_object(Bucket=BUCKET, Key="large", Body=bytes(200_000))
+    wait_until(lambda: all(len(catalog_rows(one)) > len(KEYS) for one in directories), "followers")
+    server.stop()
+    for directory in directories:
+        damage_row(catalogue(directory), "objects", "record", "large")
+    server.start()
+    retrying = boto3.client(
+        "s3", **server.client_arguments(), config=Config(retries={"max_attempts": 4})
+    )
+    retrying.delete_object(Bucket=BUCKET, Key="large")
+    check_everything(server)
+    assert "replica_resumed" in server.log_path.read_text()
 
 
 def empty_files(directory):

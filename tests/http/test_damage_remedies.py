@@ -195,6 +195,34 @@ def test_damage_that_the_bucket_keeps_stops_alarming_when_it_is_dealt_with(
     assert sum(map(len, swept)) >= 4
 
 
+@pytest.mark.parametrize("prepare", [enable_versioning, enable_window])
+def test_damage_that_is_found_after_an_overwrite_alarms_until_it_is_dismissed(make_store, prepare):
+    store = make_store()
+    write_and_damage(store, prepare)
+
+    async def alarm(web, client):
+        for _ in range(2):
+            for key in KEYS:
+                await client.put(key, b"other content")
+            web.clock.at += 1000
+            assert (await client.run())["unrecoverable"] == len(KEYS)
+            web.clock.at += 1000
+        assert sorted(one["key"] for one in await client.unrecoverable()) == sorted(KEYS)
+
+    async def dismiss(_web, client):
+        for key in (*KEYS, "twin"):
+            response = await client.call("POST", "scrub/dismiss", {"bucket": "box", "key": key})
+            assert ("code" in response) == (key == "twin")
+        await assert_quiet(client)
+
+    store.play(alarm)
+    assert len(create_backup(store.directories, store.folder / "to").manifest.unreadable) == len(
+        KEYS
+    )
+    store.play(dismiss)
+    assert check_store(store.directories).is_whole
+
+
 def test_the_window_releases_damaged_versions(make_store):
     store = make_store()
     write_and_damage(store, enable_window)

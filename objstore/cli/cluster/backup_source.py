@@ -32,7 +32,7 @@ from objstore.membership.recovery import fetch_saved
 from objstore.membership.root_keys import unseal_root_keys
 from objstore.metadata.nodes.export import EXPORT_PARTITION, ExportRequest
 from objstore.metadata.sqlite.partition_rows import Slice
-from objstore.model.errors import ObjstoreError
+from objstore.model.errors import CorruptRecord, ObjstoreError
 from objstore.model.names import PartitionId
 from objstore.model.startup import StartupError
 from objstore.rpc.router import is_unknown_method
@@ -108,6 +108,12 @@ class RemoteCluster:
                 else:
                     return
             await self._pause()
+        if damage := [error for error in errors.values() if isinstance(error, CorruptRecord)]:
+            raise StartupError(
+                f"partition {partition} of the catalog has a damaged row that no replica could replace: {damage[0]}",
+                next_step="run `objstore-node scrub start --wait`, and back up again. If that fails too, delete the versions "
+                "with damaged inline data that `objstore-node scrub list` shows",
+            )
         raise self._unavailable(f"no node serves partition {partition} of the catalog", errors)
 
     @asynccontextmanager

@@ -13,6 +13,7 @@ from objstore.console.principal import AdminPrincipal
 from objstore.integrity.scrub.service import Scrub
 from objstore.integrity.scrub.state import PassRecord, Result, ScrubState
 from objstore.model.instant import Instant
+from objstore.model.restore_window import RETIRED
 from objstore.s3.dates import iso_date
 
 __all__ = ["ScrubView"]
@@ -69,6 +70,15 @@ class ScrubCommand(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """With `start`: the bucket to scrub. The default is the whole store."""
 
 
+class ScrubDismissal(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Damaged versions whose loss the operator accepts."""
+
+    bucket: str
+    key: str
+    version_id: str = ""
+    """As in the list. The default is every listed version of the key that is not current."""
+
+
 class UnrecoverableQuery(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A page of the list."""
 
@@ -84,7 +94,7 @@ class UnrecoverableObject(msgspec.Struct, frozen=True, kw_only=True):
     key: str
     """Empty if the damage is in the catalog and belongs to no known object."""
     version_id: str
-    """Empty for an open upload."""
+    """Empty for an open upload. It contains colons if only a restore window keeps the version."""
     upload_id: str
     """Set if the damage is in a multipart upload or in one of its parts."""
     cause: str
@@ -131,6 +141,24 @@ class ScrubView:
             gives=UnrecoverablePage,
             action="objstore:ExplainObject",
         )
+        yield Operation(
+            method="POST",
+            path="scrub/dismiss",
+            meaning="End the alarm for damaged versions that are no longer current.",
+            serve=self._dismiss,
+            takes=ScrubDismissal,
+            gives=ScrubStatus,
+            action="objstore:ChangeCluster",
+        )
+
+    async def _dismiss(self, _: AdminPrincipal, named: ScrubDismissal) -> ScrubStatus:
+        if not await self._scrub.dismiss(named.bucket, named.key.encode(), named.version_id):
+            raise ConsoleError(
+                404,
+                "NoSuchVersion",
+                "The scrub lists no such version, or it is current. Upload or delete a current version instead.",
+            )
+        return self._describe()
 
     async def _status(self, _: AdminPrincipal, __: Nothing) -> ScrubStatus:
         await self._scrub.refresh()
@@ -163,7 +191,7 @@ class ScrubView:
         objects = [
             UnrecoverableObject(
                 bucket=finding.bucket,
-                key=finding.subject.key.decode(errors="backslashreplace"),
+                key=finding.subject.key.removeprefix(RETIRED).decode(errors="backslashreplace"),
                 version_id=finding.subject.version_id,
                 upload_id=finding.subject.upload_id,
                 cause=finding.cause,

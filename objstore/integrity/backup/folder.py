@@ -16,6 +16,7 @@ from objstore.config.root_keys import STORE_KEY_FILE
 from objstore.config.text import printable
 from objstore.integrity.backup.manifest import BackupManifest, backups_in, write_manifest
 from objstore.integrity.backup.shards import is_full
+from objstore.integrity.remedies import IN_WINDOW
 from objstore.metadata.sqlite.row_verifier import READ_ERRORS
 from objstore.model.errors import ObjstoreError
 from objstore.model.instant import Instant
@@ -119,18 +120,16 @@ def _forget_old(to: Path, new: Backup, keep: int) -> None:
     if not keep or KEY_LOST in new.warnings or UNKNOWN_LOSS in new.warnings:
         return
     has_complete = new.manifest.is_complete
-    lacking = set(map(printable, new.manifest.unreadable))
-    superseded = set(new.manifest.superseded)
+    lacking = _names(new.manifest.unreadable)
+    superseded = _names(new.manifest.superseded)
     others = [
         (path, manifest)
         for path, manifest in backups_in(to)
         if manifest.store == new.manifest.store and path != new.folder
     ]
     for position, (path, manifest) in enumerate(reversed(others), 2):
-        only_here = lacking.difference(map(printable, manifest.unreadable))
-        superseded_here = superseded.difference(
-            map(printable, manifest.unreadable), manifest.superseded
-        )
+        only_here = lacking - _names(manifest.unreadable)
+        superseded_here = superseded - _names(manifest.unreadable + manifest.superseded)
         if not manifest.problems:  # otherwise it may lack objects that it does not list
             lacking -= only_here
             superseded -= superseded_here
@@ -142,3 +141,8 @@ def _forget_old(to: Path, new: Backup, keep: int) -> None:
             doomed = to / f"{new.folder.name}{_UNFINISHED}"
             path.rename(doomed)
             shutil.rmtree(doomed)
+
+
+def _names(listed: tuple[str, ...]) -> set[str]:
+    """Return names that stay the same when a version is retired."""
+    return {printable(name).removesuffix(IN_WINDOW) for name in listed}

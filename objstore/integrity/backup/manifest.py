@@ -91,6 +91,14 @@ def read_manifest(folder: Path) -> BackupManifest:
     try:
         data = (folder / MANIFEST_NAME).read_bytes()
     except OSError as error:
+        if folder.suffix == ".part":
+            newest = max((path for path, _ in backups_in(folder.parent)), default=None)
+            raise StartupError(
+                f"{folder} is an unfinished backup",
+                next_step=f"restore a finished one; the newest is {newest}"
+                if newest
+                else "back up again",
+            ) from error
         newest = max((path for path, _ in backups_in(folder)), default=None)
         raise StartupError(
             f"{folder} is not a backup: {error.strerror}",

@@ -15,6 +15,7 @@ import apsw
 from objstore.consensus import ReplicaId
 from objstore.drives.directories import DataDirectory
 from objstore.integrity.scrub import calls, files, rows
+from objstore.metadata.replicas.events import Resume
 from objstore.metadata.replicas.host import ReplicaHost
 from objstore.metadata.replicas.store import ReplicaStore
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_reader
@@ -151,9 +152,13 @@ class LocalScrub:
 
         try:
             async with asyncio.timeout(_WRITE_TIMEOUT_S):
-                return await self._store(patch.address.drive).between_rounds(write)
+                store = self._store(patch.address.drive)
+                is_written = await store.between_rounds(write)
         except TimeoutError as error:
             raise DriveUnavailable("the catalog replica does not respond") from error
+        if is_written:
+            store.post(Resume(patch.address.partition))
+        return is_written
 
     def _store(self, drive: DriveId) -> ReplicaStore:
         for store in () if self._host is None else self._host.stores:

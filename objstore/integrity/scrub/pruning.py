@@ -7,17 +7,20 @@ from contextlib import suppress
 from typing import Final
 
 import apsw
+from msgspec.structs import replace
 
 from objstore.integrity.scrub import calls
 from objstore.integrity.scrub.findings import SUPERSEDED, Finding, Findings
 from objstore.integrity.scrub.nodes import Nodes, Survey
 from objstore.integrity.scrub.parts import ScrubParts
 from objstore.metadata.sqlite.reference_walk import ReferencePosition
+from objstore.metadata.sqlite.superseded import DISMISSED
 from objstore.model.errors import CorruptRecord, NotFound, ObjstoreError
 from objstore.model.names import ObjectKey, PartitionId, VersionId
 from objstore.model.objects import BucketRecord, Extent, ExtentBody
+from objstore.model.restore_window import RETIRED
 
-__all__ = ["current_extent", "is_superseded", "prune"]
+__all__ = ["current_extent", "dismiss", "is_superseded", "prune"]
 
 _PARTS_TABLE: Final = 1
 """`ReferencePosition.table` of the parts."""
@@ -33,8 +36,10 @@ async def prune(
         is_settled = False
         with suppress(ObjstoreError):
             is_settled = await _is_obsolete(parts, nodes, survey, finding)
-        # Second, because a damaged row that becomes noncurrent also leaves its position.
-        if await is_superseded(parts, nodes, survey, finding):
+        # A version that seems gone may have become noncurrent or retired. The next pass then needs the time of this entry.
+        if (is_settled and finding.subject.version_id) or await is_superseded(
+            parts, nodes, survey, finding
+        ):
             await Findings(parts.control, SUPERSEDED).put(name, finding)
             is_settled = True
         if is_settled:
@@ -42,6 +47,24 @@ async def prune(
         else:
             kept.append((name, finding))
     return kept
+
+
+async def dismiss(parts: ScrubParts, nodes: Nodes, bucket: str, key: bytes, version_id: str) -> int:
+    """Make the listed damage of a key's noncurrent and retired versions superseded, or that of one version. Return how many."""
+    survey, count = await nodes.survey(), 0
+    for name, finding in await Findings(parts.control).page():
+        subject = finding.subject
+        if (finding.bucket, subject.key.removeprefix(RETIRED)) != (
+            bucket,
+            key,
+        ) or version_id not in {"", subject.version_id}:
+            continue
+        dismissed = replace(finding, found=DISMISSED)
+        if await is_superseded(parts, nodes, survey, dismissed):
+            await Findings(parts.control, SUPERSEDED).put(name, dismissed)
+            await Findings(parts.control).remove(name, finding)
+            count += 1
+    return count
 
 
 async def is_superseded(parts: ScrubParts, nodes: Nodes, survey: Survey, finding: Finding) -> bool:

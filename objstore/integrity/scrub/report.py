@@ -20,6 +20,7 @@ from objstore.integrity.scrub.nodes import Nodes, Survey
 from objstore.integrity.scrub.parts import ScrubParts
 from objstore.integrity.scrub.pruning import is_superseded
 from objstore.integrity.scrub.state import PassRecord
+from objstore.metadata.sqlite.superseded import former_name
 from objstore.model.names import PartitionId
 from objstore.model.objects import BucketRecord, Extent
 
@@ -71,23 +72,31 @@ class Report:
         listed = self._known.get(name)
         if listed is not None and listed.pass_number == record.number:
             return True
-        known = listed or self._superseded.get(name)
-        if known is not None and subject.upload_id and not subject.key:
-            subject = msgspec.structs.replace(known.subject, part=subject.part)
+        earlier = self._earlier(name, subject)
+        if earlier and subject.upload_id and not subject.key:
+            subject = msgspec.structs.replace(earlier[0].subject, part=subject.part)
         bucket = await self.bucket(subject.bucket_id)
-        found = self._parts.clock.now() if known is None else known.found
+        found = self._parts.clock.now() if listed is None else listed.found
         bucket_name = "" if bucket is None else bucket.name
         finding = Finding(
             subject, bucket_name, cause, found, record.number, partition, data_id, row
         )
-        if await self._move_if_superseded(name, finding):
-            return False
+        for time in dict.fromkeys([*(one.found for one in earlier), found]):
+            if await self._move_if_superseded(name, msgspec.structs.replace(finding, found=time)):
+                return False
         record.unrecoverable += 1
         _log_finding(finding)
         if listed is not None or len(self._known) < FINDINGS_MAX:
             await self._findings.put(name, finding)
             self._known[name] = finding
         return True
+
+    def _earlier(self, name: str, subject: Subject) -> list[Finding]:
+        """Return the entries that may describe the same damage, also from before its version was retired."""
+        key, version_id = former_name(subject.key, subject.version_id)
+        former = finding_id(msgspec.structs.replace(subject, key=key, version_id=version_id))
+        lists = self._known, self._superseded
+        return [entries[one] for one in (name, former) for entries in lists if one in entries]
 
     async def _move_if_superseded(self, name: str, finding: Finding) -> bool:
         if not finding.subject.version_id:

@@ -49,6 +49,7 @@ from objstore.model.errors import CorruptRecord
 from objstore.model.limits import MIB
 from objstore.model.names import BucketId
 from objstore.model.objects import ExtentBody, ObjectVersion, Part, PartsBody
+from objstore.model.restore_window import RESERVED
 from objstore.model.versioned import ENVELOPE_BYTES, is_sealed, verified_payload
 
 __all__ = ["detach_inline", "is_superseded", "read_row", "read_slice", "write_row"]
@@ -155,7 +156,7 @@ class _SliceScan:
             row["inline_id"] = xxhash.xxh3_64_digest(inline)
             result.inline_bytes += len(inline)
         self._digest.update(self._encode((scope.bucket_id, scope.table.name, *row.values())))
-        result.objects += isinstance(record, ObjectVersion)
+        result.objects += isinstance(record, ObjectVersion) and not record.key.startswith(RESERVED)
         body = None if record is None else record.body
         if isinstance(body, ExtentBody):
             result.extents.append((_subject(scope, row), body.extent))

@@ -18,6 +18,7 @@ from objstore.integrity.scrub.parts import ScrubParts
 from objstore.integrity.scrub.state import PassRecord, ScrubState, change_state, read_state
 from objstore.jobs.job import Job, JobState, JobStatus, Scope
 from objstore.model.instant import MS_PER_SECOND, Instant
+from objstore.model.names import PartitionId
 from objstore.model.plural import counted
 from objstore.observability.metrics import Gauge, Totals
 from objstore.rpc.router import Router
@@ -73,6 +74,14 @@ class Scrub:
         kept = await prune(self.parts, self.connect(), entries)
         self.unrecoverable_count = await self._findings.count()
         return kept, entries[-1][0] if len(entries) == limit else None
+
+    async def dismiss(self, bucket: str, key: bytes, version_id: str) -> int:
+        """End the alarm for damaged versions that are no longer current, and return their number."""
+        from objstore.integrity.scrub.pruning import dismiss  # noqa: PLC0415 - see the module docstring
+
+        count = await dismiss(self.parts, self.connect(), bucket, key, version_id)
+        await self.refresh()
+        return count
 
     def next_pass(self, state: ScrubState, now: Instant) -> Instant | None:
         due = state.due(now, self.parts.settings.scrub_interval_s)
@@ -162,10 +171,28 @@ class _ScrubStatus(Job):
         super().__init__()
         self._scrub = scrub
         self._after = ""
+        self._stopped: set[PartitionId] = set()
+        self._scrubbed: set[PartitionId] = set()
+
+    async def _scrub_stopped_replicas(self) -> None:
+        """Start one pass for replicas that stay stopped, because their files cannot be replaced."""
+        scrub = self._scrub
+        stopped = set() if scrub.parts.host is None else scrub.parts.host.stopped_partitions()
+        lasting, self._stopped = stopped & self._stopped, stopped
+        self._scrubbed &= stopped
+
+        def start(state: ScrubState) -> None:
+            if state.current is None and not state.is_paused:
+                state.start(scrub.parts.clock.now())
+
+        if lasting - self._scrubbed and scrub.state.current is None and not scrub.state.is_paused:
+            await scrub.command(start)
+            self._scrubbed = lasting
 
     async def work(self) -> JobState:
         scrub = self._scrub
         await scrub.refresh()
+        await self._scrub_stopped_replicas()
         if scrub.unrecoverable_count and scrub.parts.is_coordinator():
             self._after = (await scrub.unrecoverable(self._after))[1] or ""
         return JobState.IDLE

@@ -30,6 +30,8 @@ __all__ = [
     "Reconfigured",
     "Rejoined",
     "Report",
+    "Resume",
+    "Resumed",
     "Serving",
     "SnapshotRead",
     "Stage",
@@ -102,6 +104,12 @@ class Force(msgspec.Struct, frozen=True):
     epoch: Epoch
 
 
+class Resume(msgspec.Struct, frozen=True):
+    """A row of a partition was repaired or sealed. If its replica has stopped, open it again, as a restart would."""
+
+    partition: PartitionId
+
+
 class Found(msgspec.Struct, frozen=True):
     """These partitions are created, with these founding members; call back when that is durable."""
 
@@ -144,6 +152,7 @@ Event: TypeAlias = (
     | HandOver
     | Rejoined
     | Force
+    | Resume
     | Found
     | Stage
     | SnapshotRead
@@ -203,6 +212,12 @@ class Damaged(msgspec.Struct, frozen=True):
     cause: str
 
 
+class Resumed(msgspec.Struct, frozen=True):
+    """A damaged replica takes part again."""
+
+    partition: PartitionId
+
+
 class Unreadable(msgspec.Struct, frozen=True):
     """A copy met a damaged row, or one that cannot be read: another replica should lead, and be copied from."""
 
@@ -211,7 +226,15 @@ class Unreadable(msgspec.Struct, frozen=True):
 
 
 Report: TypeAlias = (
-    Serving | SteppedDown | HandOverReady | NotLed | Aligned | Reconfigured | Damaged | Unreadable
+    Serving
+    | SteppedDown
+    | HandOverReady
+    | NotLed
+    | Aligned
+    | Reconfigured
+    | Damaged
+    | Resumed
+    | Unreadable
 )
 
 

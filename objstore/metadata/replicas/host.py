@@ -26,6 +26,7 @@ from objstore.metadata.replicas.events import (
     Reconfigured,
     Rejoined,
     Report,
+    Resumed,
     Serving,
     SteppedDown,
     Unreadable,
@@ -232,6 +233,12 @@ class ReplicaHost:
                 return fault
         return None
 
+    def stopped_partitions(self) -> set[PartitionId]:
+        """Return the partitions in which a local replica has stopped at damage."""
+        return {
+            partition for replica in self._stores for partition in self._trust.damaged_of(replica)
+        }
+
     def voted_by(self, replica: ReplicaId) -> list[PartitionId]:
         """Return the partitions in which a store votes."""
         return [p for p, members in self._voters.items() if replica in members.voters]
@@ -374,6 +381,15 @@ class ReplicaHost:
         self._named_at.pop(report.partition, None)
         self._wake.set()
 
+    def _on_resumed(self, store: ReplicaStore, report: Resumed) -> None:
+        _log.info("replica_resumed", drive=store.replica, partition=report.partition)
+        self._trust.note_resumed(store.replica, report.partition)
+        name = self._names[report.partition]
+        if name.leader == store.replica:  # It cannot lead the same epoch again.
+            self._spend(report.partition, name.epoch)
+        self._announce(store)
+        self._wake.set()
+
     def _on_unreadable(self, store: ReplicaStore, report: Unreadable) -> None:
         if is_unreadable(report.cause) and self._serving.get(report.partition) is store:
             self._doubt(store, report.partition, report.cause)
@@ -397,6 +413,7 @@ class ReplicaHost:
         Aligned: "_on_aligned",
         Reconfigured: "_on_reconfigured",
         Damaged: "_on_damaged",
+        Resumed: "_on_resumed",
         Unreadable: "_on_unreadable",
     }
     """By name, so that a host of another kind can do more."""

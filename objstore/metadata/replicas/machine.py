@@ -55,6 +55,8 @@ from objstore.metadata.replicas.events import (
     Proposal,
     Reconfigured,
     Rejoined,
+    Resume,
+    Resumed,
     Serving,
     SnapshotRead,
     Stage,
@@ -141,6 +143,7 @@ class ReplicaMachine:
             HandOver: self._on_hand_over,
             Rejoined: self._on_rejoined,
             Force: self._on_force,
+            Resume: self._on_resume,
             Found: lambda event, _now: self._founding.append(event),
             Stage: lambda event, _now: self._staging.append(event),
             SnapshotRead: self._on_snapshot_read,
@@ -525,6 +528,10 @@ class ReplicaMachine:
         if replica is not None:
             replica.log.force_membership(event.epoch)
             self._touch(replica)
+
+    def _on_resume(self, event: Resume, _now: Instant) -> None:
+        if self._damaged.pop(event.partition, None) is not None:
+            self._outlet.report(Resumed(event.partition))
 
     def _on_told(self, event: Told, _now: Instant) -> None:
         replica = self._replicas.get(event.partition)

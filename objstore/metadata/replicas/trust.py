@@ -68,6 +68,9 @@ class ReplicaTrust:
         """Take note that a replica takes part no longer."""
         self._damaged.add((replica, partition))
 
+    def note_resumed(self, replica: ReplicaId, partition: PartitionId) -> None:
+        self._damaged.discard((replica, partition))
+
     def note_unreadable(
         self,
         replica: ReplicaId,

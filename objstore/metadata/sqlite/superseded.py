@@ -1,10 +1,10 @@
 """Superseded damage: a damaged version that the operator has dealt with, but that the bucket still keeps.
 
-It is reported as a note, and raises no alarm. A damaged version is superseded if
+It is reported as a note, and raises no alarm. A noncurrent or retired version is superseded if
 
-* it was overwritten or deleted, and only a restore window keeps it;
-* it is noncurrent, and the current version has the same ETag and size; or
-* it is noncurrent, and its key was written or deleted after the scrub found the damage.
+* the current version has the same ETag and size;
+* the scrub found the damage first, and the version was then replaced or deleted; or
+* the operator has dismissed it.
 
 A current version and an open upload are never superseded.
 """
@@ -21,17 +21,20 @@ import apsw
 from objstore.metadata.sqlite.extent_owners import Owner
 from objstore.metadata.sqlite.row_verifier import READ_ERRORS
 from objstore.model.instant import Instant
-from objstore.model.restore_window import RETIRED
+from objstore.model.restore_window import RETIRED, parse_retired_id
 
-__all__ = ["DamageHistory", "has_released_upload"]
+__all__ = ["DISMISSED", "DamageHistory", "former_name", "has_released_upload"]
+
+DISMISSED: Final = Instant(0)
+"""Replaces the time at which damage was found when the operator dismisses it."""
 
 _OF_KEY: Final = (
     "shard IN (SELECT number FROM shards WHERE bucket_id=?1 AND partition>=0) AND key=?2"
 )
 _STATE: Final = "SELECT sequence, last_modified, size, CAST(etag AS BLOB) FROM {} WHERE " + _OF_KEY  # noqa: S608 - constants
 _CURRENT: Final = _STATE.format("objects")
-_NEWEST: Final = _STATE.format("versions") + " ORDER BY sequence DESC LIMIT 1"
 _NONCURRENT: Final = _STATE.format("versions") + " AND version_id=?3"
+_SUCCESSOR: Final = _STATE.format("versions") + " AND sequence>?3 ORDER BY sequence LIMIT 1"
 _REFERS: Final = " UNION ALL ".join(
     f"SELECT 1 FROM {table} WHERE {_OF_KEY} AND version_id=?3 AND instr(record, ?4)"  # noqa: S608 - constants
     for table in ("objects", "versions")
@@ -46,21 +49,33 @@ class DamageHistory(NamedTuple):
 
     def is_superseded(self, connection: apsw.Connection, owner: Owner) -> bool:
         """Decide from the columns of a catalog file, because the records may be damaged."""
-        if owner.key.startswith(RETIRED):
-            return True
         with suppress(*READ_ERRORS):
             damaged: Any = connection.execute(_NONCURRENT, owner).get
-            latest: Any = (
-                connection.execute(_CURRENT, owner[:2]).get
-                or connection.execute(_NEWEST, owner[:2]).get
-            )
-            if damaged is not None and latest[0] != damaged[0]:
-                # A merged version can be dated in the future, although it arrived before the damage was found.
-                return bool(
-                    latest[2:] == damaged[2:]
-                    or self.found.get(owner, self.now) < latest[1] <= self.now
-                )
+            if damaged is None:
+                return False
+            former = Owner(owner.bucket_id, *former_name(owner.key, owner.version_id))
+            current: Any = connection.execute(_CURRENT, former[:2]).get
+            if (current and current[2:] == damaged[2:]) or self.found.get(owner) == DISMISSED:
+                return True
+            if former != owner:
+                replaced = parse_retired_id(owner.version_id)[0]
+            else:
+                replaced = (
+                    connection.execute(_SUCCESSOR, (*owner[:2], damaged[0])).get or current
+                )[1]
+            # Null versions share a name, so the damage must have been found during this one's lifetime.
+            earliest = damaged[1] if former != owner and former.version_id == "null" else DISMISSED
+            times = (self.found[name] for name in (owner, former) if name in self.found)
+            return any(earliest <= found < replaced <= self.now for found in times)
         return False
+
+
+def former_name(key: bytes, version_id: str) -> tuple[bytes, str]:
+    """Return the key and the version ID that a retired version had. Other names are returned unchanged."""
+    if key.startswith(RETIRED):
+        with suppress(ValueError):
+            return key.removeprefix(RETIRED), parse_retired_id(version_id)[1]
+    return key, version_id
 
 
 def has_released_upload(connection: apsw.Connection, owner: Owner, upload_id: str) -> bool:

@@ -42,7 +42,7 @@ CHANGING = {
     *("master-keys rewrap", "master-keys rotate", "pitr cancel", "policy add", "policy attach"),
     *("policy detach", "reports run", "scrub cancel", "scrub pause", "scrub resume"),
     *("scrub start", "share add", "share remove", "target add", "target remove", "target skip"),
-    *("user add", "user remove", "resume"),
+    *("user add", "user remove", "resume", "scrub dismiss"),
 }
 """Commands that have no reading form."""
 LIFECYCLE = (
