@@ -185,9 +185,10 @@ def test_nothing_removes_a_compliance_version_before_its_date(run):
         writer = Box(await root.user("writer", allow("s3:*")))
         version = await writer.put("dir/k", lock("COMPLIANCE", 1))
         force = [("x-minio-force-delete", "true")]
-        for headers in ([], [BYPASS], force):
-            denied = await box.delete("dir/k", version, headers)
-            assert denied.status == 501 if headers is force else outcome(denied) == LOCKED
+        assert (await box.delete("dir/k", version, force)).status == 501
+        assert await box.delete_batch("dir/k", version, force) == "NotImplemented"
+        for headers in ([], [BYPASS]):
+            assert outcome(await box.delete("dir/k", version, headers)) == LOCKED
             assert await box.delete_batch("dir/k", version, headers) == "AccessDenied"
         for mode, days in (("COMPLIANCE", 0.5), ("GOVERNANCE", 9), (None, 0)):
             assert outcome(await box.retain("dir/k", mode, after(days), [BYPASS])) == LOCKED
