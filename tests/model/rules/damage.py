@@ -31,6 +31,13 @@ def with_full_redundancy(machine):
     return [version for version in machine.bucket.objects() if version.storage_class == "STANDARD"]
 
 
+def irreplaceable(machine):
+    """Damage to an older version raises no alarm if the current version has the same content."""
+    bucket = machine.bucket
+    current = {(one.key, one.body): one for one in bucket.visible()}
+    return [one for one in bucket.objects() if current.get((one.key, one.body), one) is one]
+
+
 class Damage(Backups, Restore, Locks):
     @precondition(lambda self: is_redundant(self) and with_full_redundancy(self))
     @step(at_most=2, position=picks, fault=faults)
@@ -48,12 +55,10 @@ class Damage(Backups, Restore, Locks):
                 self._require_scrub(unrecoverable=[])
         self.read_again()
 
-    @precondition(
-        lambda self: not is_redundant(self) and not self.has_lock and self.bucket.objects()
-    )
+    @precondition(lambda self: not is_redundant(self) and not self.has_lock and irreplaceable(self))
     @step(at_most=2, position=picks, fault=faults, overwrites=st.booleans())
     def damage_and_replace(self, position, fault, overwrites):
-        version = pick(self.bucket.objects(), position)
+        version = pick(irreplaceable(self), position)
         directory, row = self._row_of(version)
         if fault == "record" or not row.data_id:
             self._damage_record(directory, row)

@@ -134,7 +134,7 @@ class Lifecycle(Machine):
         current = bucket.current(key)
         if current and self._is_due(TRANSITION, current, current.modified):
             moved = replace(current, storage_class="REDUCED_REDUNDANCY")
-            if stored.get((current.id, current.body), moved) == moved:
+            if stored.get((current.id, current.body)) == moved:
                 bucket.update(moved)
         for successor, version in list(pairwise(history)):
             is_allowed = (

@@ -159,7 +159,7 @@ class Restore(Machine):
         changes = [
             self._restoring(actor, key, target.get(key))
             for key in {*before, *target}
-            if before.get(key) != target.get(key)
+            if before.get(key) is not target.get(key)
         ]
         total = Version("", b"".join(one.body for one in target.values()))
         changes.append(Change("", "", frozenset({"PutObject"}), total))
