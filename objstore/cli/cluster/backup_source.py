@@ -92,6 +92,7 @@ class RemoteCluster:
     async def snapshot(self, partition: PartitionId) -> AsyncIterator[Sequence[Slice] | None]:
         """Try each node in turn: all but the leader reject the first request at once."""
         errors: dict[str, ObjstoreError] = {}
+        damage: CorruptRecord | None = None
         for _ in range(ATTEMPTS):
             errors.clear()
             for peer in self._reachable():
@@ -103,14 +104,16 @@ class RemoteCluster:
                         yield [_SLICE.decode(data) for data in page.slices]
                         request = ExportRequest(partition, page.token)
                         page = await EXPORT_PARTITION.call(peer, request, framed_bytes_max=0)
+                except CorruptRecord as error:
+                    damage = error  # The leader steps down, so later attempts may only find that there is none.
                 except ObjstoreError as error:
                     errors[peer.address] = error
                 else:
                     return
             await self._pause()
-        if damage := [error for error in errors.values() if isinstance(error, CorruptRecord)]:
+        if damage is not None:
             raise StartupError(
-                f"partition {partition} of the catalog has a damaged row that no replica could replace: {damage[0]}",
+                f"partition {partition} of the catalog has a damaged row that no replica could replace: {damage}",
                 next_step="run `objstore-node scrub start --wait`, and back up again. If that fails too, delete the versions "
                 "with damaged inline data that `objstore-node scrub list` shows",
             )

@@ -44,6 +44,7 @@ from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.stores import Store
 from objstore.model.errors import Corrupt, CorruptRecord, DriveUnavailable, StorageFull
 from objstore.model.names import PartitionId
+from objstore.model.versioned import is_seal_error
 
 __all__ = ["RETRY_TIMEOUT_S", "Names", "ReplicaHost"]
 
@@ -145,6 +146,8 @@ class ReplicaHost:
         own = next((own for own in self.stores if own is store), None)
         if own is None or isinstance(error, apsw.ConnectionClosedError | apsw.BusyError):
             return True
+        if is_seal_error(error):  # Every replica has the same sealed record.
+            return False
         if not isinstance(error, Corrupt):
             self._look_at(own)
         if own.failure is not None or not is_unreadable(error):
