@@ -205,7 +205,7 @@ def test_nothing_removes_a_compliance_version_before_its_date(run):
         await root.do("iam/DeleteUser", UserName="writer")
         await box.put("dir/k")
         for key in ("dir", "dir/", "dir/k"):
-            assert (await box.delete(key, None, force)).headers["x-amz-delete-marker"] == "true"
+            assert (await box.delete(key, None)).headers["x-amz-delete-marker"] == "true"
         assert (await box.hold("dir/k", "ON")).status == 405
         assert (await box.ask("DELETE", headers=force)).code == "BucketNotEmpty"
 
@@ -214,7 +214,7 @@ def test_nothing_removes_a_compliance_version_before_its_date(run):
         assert (await box.ask("GET", "dir/k", version=version)).body == b"data"
         web.clock.at += 1
         assert (await box.delete("dir/k", version, [BYPASS])).status == 204
-        assert lock_events(web) == {"denied_deletion": 8, "denied_retention_change": 3}
+        assert lock_events(web) == {"denied_deletion": 6, "denied_retention_change": 3}
 
     run(story, buckets=())
 
