@@ -16,6 +16,12 @@ from objstore.api.edge import Edge
 from objstore.api.pipeline import Pipeline
 from objstore.api.query_documents import refusal, result
 from objstore.api.respond import Send, send_reply
+from objstore.iam.actions import UNSIGNED, UnknownAction
+from objstore.iam.call import Handler, IamCall, Origin
+from objstore.iam.directory import Directory
+from objstore.iam.errors import QueryRefusal
+from objstore.iam.parameters import Parameters
+from objstore.iam.permission import require
 from objstore.model.errors import (
     ClientDisconnected,
     Draining,
@@ -34,12 +40,6 @@ from objstore.s3.signature import (
     SignedParts,
     SigningKeyCache,
 )
-from objstore.service.iam.actions import UNSIGNED, UnknownAction
-from objstore.service.iam.call import Handler, IamCall, Origin
-from objstore.service.iam.directory import Directory
-from objstore.service.iam.errors import QueryRefusal
-from objstore.service.iam.parameters import Parameters
-from objstore.service.iam.permission import require
 from objstore.service.identities import NOBODY
 
 __all__ = ["QueryApi", "is_query_request", "read_body"]

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
+from objstore.iam.errors import QueryRefusal
 from objstore.model.errors import ObjstoreError
 from objstore.s3.errors import error_code
 from objstore.s3.reply import Reply
 from objstore.s3.xml import escape_text
-from objstore.service.iam.errors import QueryRefusal
 
 __all__ = ["NAMESPACES", "refusal", "result"]
 

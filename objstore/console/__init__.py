@@ -1,4 +1,4 @@
-"""The web console and the admin API, built on Starlette. DESIGN.md documents their routes."""
+"""The web console, built on Starlette. DESIGN.md documents its routes and those of the admin API."""
 
 from __future__ import annotations
 

@@ -10,15 +10,15 @@ from starlette.responses import Response
 from starlette.routing import Mount, Router, request_response
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from objstore.console.admin.api import AdminApi
+from objstore.admin.api import AdminApi
+from objstore.admin.connection import host_name, last_header
+from objstore.admin.principal import AdminPrincipal
+from objstore.admin.routing import MethodRoute, strict_router
 from objstore.console.assets import Assets
 from objstore.console.compression import compressed
-from objstore.console.connection import host_name, last_header
 from objstore.console.middleware import ConsoleMiddleware
 from objstore.console.origin_checks import require_known_host, require_own_origin, require_page
 from objstore.console.preview import ViewRoute
-from objstore.console.principal import AdminPrincipal
-from objstore.console.routing import MethodRoute, strict_router
 from objstore.console.s3_route import AsCaller, S3Route
 from objstore.console.session import Sessions
 from objstore.console.zip_route import ZipRoute

@@ -13,8 +13,8 @@ from typing import Final
 import msgspec
 from starlette.requests import Request
 
-from objstore.console.connection import cookie_values, is_tls
-from objstore.console.errors import ConsoleError
+from objstore.admin.connection import cookie_values, is_tls
+from objstore.admin.errors import ConsoleError
 from objstore.console.middleware import response_cookies
 from objstore.model.instant import Instant
 

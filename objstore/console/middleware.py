@@ -9,7 +9,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from objstore.console.errors import EXCEPTION_HANDLERS
+from objstore.admin.errors import EXCEPTION_HANDLERS
 
 __all__ = ["ConsoleMiddleware", "response_cookies"]
 

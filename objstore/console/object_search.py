@@ -16,8 +16,8 @@ import anyio
 import anyio.lowlevel
 import msgspec
 
-from objstore.console.errors import ConsoleError
-from objstore.console.principal import AdminPrincipal
+from objstore.admin.errors import ConsoleError
+from objstore.admin.principal import AdminPrincipal
 from objstore.metadata.catalog import Catalog
 from objstore.model.instant import Instant
 from objstore.model.names import ObjectKey

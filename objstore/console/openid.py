@@ -23,18 +23,18 @@ import structlog
 from starlette.requests import Request
 from starlette.responses import Response
 
-from objstore.console.connection import cookie_values, is_tls, peer_address
-from objstore.console.errors import ConsoleError
+from objstore.admin.connection import cookie_values, is_tls, peer_address
+from objstore.admin.errors import ConsoleError
+from objstore.admin.principal import AdminPrincipal
 from objstore.console.origin_checks import own_hosts, require_own_origin
-from objstore.console.principal import AdminPrincipal
+from objstore.iam.call import Handler
+from objstore.iam.directory import Directory
+from objstore.iam.errors import Denied
+from objstore.iam.issuer_keys import DISCOVERY, may_ask
+from objstore.iam.records import Entity, Kind, Provider, account_id_of
 from objstore.model.errors import CorruptRecord, ObjstoreError
 from objstore.model.instant import MS_PER_SECOND, Clock, Instant
 from objstore.model.names import CanonicalId
-from objstore.service.iam.call import Handler
-from objstore.service.iam.directory import Directory
-from objstore.service.iam.errors import Denied
-from objstore.service.iam.issuer_keys import DISCOVERY, may_ask
-from objstore.service.iam.records import Entity, Kind, Provider, account_id_of
 from objstore.service.identities import NOBODY
 
 __all__ = ["Exchange", "OpenId", "SecretFor"]

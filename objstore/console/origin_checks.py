@@ -11,8 +11,8 @@ from typing import Final
 
 from starlette.requests import Request
 
-from objstore.console.connection import host_name, is_tls, last_header
-from objstore.console.errors import ConsoleError
+from objstore.admin.connection import host_name, is_tls, last_header
+from objstore.admin.errors import ConsoleError
 
 __all__ = ["HEADER", "own_hosts", "require_known_host", "require_own_origin", "require_page"]
 

@@ -13,7 +13,7 @@ from urllib.parse import quote
 from starlette.requests import Request
 from starlette.types import Message, Receive, Scope, Send
 
-from objstore.console.errors import ConsoleError
+from objstore.admin.errors import ConsoleError
 from objstore.console.origin_checks import require_own_origin
 from objstore.console.s3_route import SANDBOX, AsCaller, attachment, s3_scope, with_headers
 from objstore.console.session import Sessions

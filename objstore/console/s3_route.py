@@ -16,7 +16,7 @@ from urllib.parse import quote, unquote_to_bytes
 from starlette.requests import Request
 from starlette.types import Message, Receive, Scope, Send
 
-from objstore.console.errors import ConsoleError
+from objstore.admin.errors import ConsoleError
 from objstore.console.origin_checks import require_own_origin, require_page
 from objstore.console.session import Sessions
 from objstore.policy.caller import Caller

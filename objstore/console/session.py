@@ -13,16 +13,16 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.types import Scope
 
-from objstore.console.body import read_json
-from objstore.console.connection import peer_address
+from objstore.admin.body import read_json
+from objstore.admin.connection import peer_address
+from objstore.admin.errors import ConsoleError
+from objstore.admin.permissions import menu_of
+from objstore.admin.principal import AdminPrincipal
+from objstore.admin.responses import JsonResponse
 from objstore.console.cookies import Cookies, Session
-from objstore.console.errors import ConsoleError
 from objstore.console.login_throttle import LoginThrottle
 from objstore.console.openid import OpenId
 from objstore.console.origin_checks import require_own_origin, require_page
-from objstore.console.permissions import menu_of
-from objstore.console.principal import AdminPrincipal
-from objstore.console.responses import JsonResponse
 from objstore.console.revoked_sessions import RevokedSessions
 from objstore.model.errors import ExpiredToken, InvalidAccessKeyId, InvalidToken
 from objstore.model.instant import Clock, Instant

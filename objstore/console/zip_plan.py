@@ -9,9 +9,9 @@ from typing import Final, NamedTuple
 import anyio.lowlevel
 import msgspec
 
-from objstore.console.errors import ConsoleError
+from objstore.admin.errors import ConsoleError
+from objstore.admin.principal import AdminPrincipal, denial
 from objstore.console.object_search import key_contains
-from objstore.console.principal import AdminPrincipal, denial
 from objstore.console.zip_stream import Entry, SafeNames
 from objstore.metadata.catalog import Catalog
 from objstore.model.encryption import EncryptionMode

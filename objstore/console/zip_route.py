@@ -11,11 +11,11 @@ import msgspec
 from starlette.requests import Request
 from starlette.types import Message, Receive, Scope, Send
 
-from objstore.console.body import read_body
-from objstore.console.errors import ConsoleError
+from objstore.admin.body import read_body
+from objstore.admin.errors import ConsoleError
+from objstore.admin.principal import client_headers
+from objstore.admin.responses import JsonResponse
 from objstore.console.origin_checks import require_own_origin
-from objstore.console.principal import client_headers
-from objstore.console.responses import JsonResponse
 from objstore.console.s3_route import AsCaller, attachment
 from objstore.console.session import Sessions, SignedIn
 from objstore.console.zip_plan import Member, Selection, ZipPlan, ZipPlanner

@@ -28,10 +28,7 @@ from objstore.cluster.control.store import ControlStore, Item
 from objstore.config.root_keys import STORE_KEY_FILE
 from objstore.config.settings import Secret
 from objstore.config.text import decode, plain
-from objstore.model.errors import Corrupt, CorruptRecord, DriveUnavailable, StorageFull, Unavailable
-from objstore.model.startup import StartupError
-from objstore.model.versioned import RecordCodec
-from objstore.service.iam.records import (
+from objstore.iam.records import (
     ACCOUNTS,
     ENTITIES,
     PREFIX,
@@ -41,7 +38,10 @@ from objstore.service.iam.records import (
     Kind,
     kind_of,
 )
-from objstore.service.iam.sealing import KEY_BYTES, Sealer
+from objstore.iam.sealing import KEY_BYTES, Sealer
+from objstore.model.errors import Corrupt, CorruptRecord, DriveUnavailable, StorageFull, Unavailable
+from objstore.model.startup import StartupError
+from objstore.model.versioned import RecordCodec
 from objstore.storage.layout import set_aside
 from objstore.storage.publish import create_file
 

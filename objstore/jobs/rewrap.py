@@ -36,9 +36,9 @@ from objstore.model.objects import BucketRecord
 from objstore.model.restore_window import RETIRED
 from objstore.model.versioned import RecordCodec
 from objstore.observability.metrics import Gauge
+from objstore.service.pitr.window import has_window
 from objstore.service.ports import Ids
 from objstore.service.registry import BucketRegistry
-from objstore.service.restore.window import has_window
 
 __all__ = ["RewrapJob", "RewrapRun", "last_rewrap", "start_rewrap"]
 

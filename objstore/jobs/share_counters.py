@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from objstore.jobs.job import Job, JobState, Scope
-from objstore.service.iam.share_counters import ShareCounters
+from objstore.service.share_counters import ShareCounters
 
 __all__ = ["ShareCounterJob"]
 

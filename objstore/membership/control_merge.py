@@ -20,13 +20,13 @@ import msgspec
 from objstore.cluster.control.lineage import STAMPS, Fork, Snapshot
 from objstore.cluster.feature_level import LEVEL_KEY
 from objstore.consensus import Epoch
+from objstore.iam.records import PREFIX as IAM
 from objstore.metadata.coordinator.election import COORDINATOR_KEY
 from objstore.metadata.replicas.leader_assignments import KEY as LEADERS_KEY
 from objstore.metadata.replicas.leader_assignments import LeaderAssignment, decode_assignments
 from objstore.model.names import BucketName
 from objstore.model.objects import BucketRecord
 from objstore.model.versioned import RecordCodec
-from objstore.service.iam.records import PREFIX as IAM
 from objstore.service.registry import BUCKETS
 
 __all__ = ["Merge", "Side", "merge"]

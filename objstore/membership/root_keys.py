@@ -38,10 +38,10 @@ from objstore.drives.store_key import (
     is_reset_requested,
     open_store_key,
 )
+from objstore.iam.sealing import Sealer
 from objstore.model.errors import CorruptRecord
 from objstore.model.names import NodeId
 from objstore.model.startup import StartupError
-from objstore.service.iam.sealing import Sealer
 
 __all__ = ["KEY", "record_root_key", "seal_keys_of", "shared_root_keys", "unseal_root_keys"]
 

@@ -33,7 +33,7 @@ class Temporary:
     issued: Instant
     expires: Instant
     anchors: tuple[str, ...] = ()
-    """The access key, roles and policies that they depend on (`objstore.service.iam.anchors`)."""
+    """The access key, roles and policies that they depend on (`objstore.iam.anchors`)."""
     transitive_tags: Tags = ()
     is_service_account: bool = False
     """The key is stored and has no session token. It has the same restrictions as a session."""

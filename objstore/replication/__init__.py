@@ -1,4 +1,7 @@
-"""Data redundancy across drives: replication and erasure coding, quorum writes, verified reads and repair."""
+"""Data redundancy across drives. For replication to other stores, see `objstore.bucket_replication`.
+
+This package has copies and erasure coding, quorum writes, verified reads and repair.
+"""
 
 from objstore.replication.block_writer import WriteTimes
 from objstore.replication.locations import DamageReport, Drives, ShardLocations

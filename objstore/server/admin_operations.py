@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from objstore.console.admin.activity import activity_operation
-from objstore.console.admin.capacity import capacity_operation
-from objstore.console.admin.clock import clock_operations
-from objstore.console.admin.explain import ExplainAsked, Explainer, Explanation
-from objstore.console.admin.history import history_operation
-from objstore.console.admin.imports import import_operations
-from objstore.console.admin.master_keys import MasterKeysApi
-from objstore.console.admin.operation import Operation
-from objstore.console.admin.restores import RestoreViews
-from objstore.console.admin.store import StoreView
-from objstore.console.admin.targets import TargetsApi
+from objstore.admin.activity import activity_operation
+from objstore.admin.capacity import capacity_operation
+from objstore.admin.clock import clock_operations
+from objstore.admin.explain import ExplainAsked, Explainer, Explanation
+from objstore.admin.history import history_operation
+from objstore.admin.imports import import_operations
+from objstore.admin.master_keys import MasterKeysApi
+from objstore.admin.operation import Operation
+from objstore.admin.restores import RestoreViews
+from objstore.admin.store import StoreView
+from objstore.admin.targets import TargetsApi
 from objstore.jobs.activity import JobActivity
 from objstore.jobs.clock_guard import ClockGuard
 from objstore.jobs.metrics_history import History

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import structlog
 
+from objstore.iam.principals import PrincipalIds
 from objstore.jobs.job import Job, JobState, Scope
 from objstore.model.errors import ObjstoreError
 from objstore.model.names import BucketName, is_bucket_name
@@ -17,7 +18,6 @@ from objstore.s3.inputs import CreateBucketInput, PutBucketPolicyInput
 from objstore.s3.public_policies import public_policy
 from objstore.server.request_path import RequestPath
 from objstore.service.bucket_access import BucketAccessService
-from objstore.service.iam.principals import PrincipalIds
 from objstore.service.ports import Call
 from objstore.storage.layout import foreign_directories
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
+from objstore.bucket_replication.consumer import BucketReplicationConsumer, ReplicationParts
 from objstore.drives.capacity import CapacityJob
 from objstore.jobs.bucket_recovery import BucketRecovery
-from objstore.jobs.bucket_replication.consumer import BucketReplicationConsumer, ReplicationParts
 from objstore.jobs.change_consumer import ChangeConsumer
 from objstore.jobs.change_log import ChangeLogJob, ChangeLogParts
 from objstore.jobs.data_ring import DataRingJob

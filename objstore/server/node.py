@@ -302,8 +302,8 @@ def _make_console(  # noqa: PLR0913, PLR0917 - the sources of the admin API
     scrub: Scrub,
     pauses: Pauses,
 ) -> ConsoleApps:
-    from objstore.console.admin.pauses import resume_operation
-    from objstore.console.admin.scrub import ScrubView
+    from objstore.admin.pauses import resume_operation
+    from objstore.admin.scrub import ScrubView
     from objstore.server.admin_operations import store_operations
     from objstore.server.console.mount import mount_console
 

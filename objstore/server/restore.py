@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from objstore.jobs.job import Job
-from objstore.jobs.restore import RestoreJob, RestoreParts, RestoreWindowGauges
+from objstore.jobs.pitr import RestoreJob, RestoreParts, RestoreWindowGauges
 from objstore.server.request_path import RequestPath
-from objstore.service.restore.capacity import RestoreCapacity
-from objstore.service.restore.master_keys import MasterKeyCheck
-from objstore.service.restore.window import RestoreWindows
+from objstore.service.pitr.capacity import RestoreCapacity
+from objstore.service.pitr.master_keys import MasterKeyCheck
+from objstore.service.pitr.window import RestoreWindows
 
 __all__ = ["restore_jobs", "restore_windows"]
 

@@ -6,11 +6,11 @@ from typing import Any
 
 import msgspec
 
+from objstore.iam.principals import PrincipalIds
 from objstore.model.errors import AccessDenied, NoSuchBucketPolicy
 from objstore.s3.access import policy_of
 from objstore.s3.inputs import BucketInput, PutBucketPolicyInput
 from objstore.s3.outputs import EmptyOutput, PolicyOutput, PolicyStatusOutput
-from objstore.service.iam.principals import PrincipalIds
 from objstore.service.ports import Call
 from objstore.service.registry import BucketRegistry
 

@@ -15,6 +15,7 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from objstore.iam.directory import Directory
 from objstore.model.encryption import EncryptionRequest
 from objstore.model.errors import AccessDenied, NoSuchBucket, ObjstoreError
 from objstore.model.instant import Clock, Instant
@@ -31,7 +32,6 @@ from objstore.s3.operations import OPERATIONS_BY_NAME
 from objstore.s3.request import Query, RawRequest, S3Request
 from objstore.service.copying import StoredSource
 from objstore.service.encryption import DataKeys
-from objstore.service.iam.directory import Directory
 from objstore.service.ports import Call
 from objstore.service.reading import one_piece
 from objstore.service.registry import BucketRegistry

@@ -9,12 +9,12 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Protocol
 
+from objstore.iam.records import account_id_of, account_named
 from objstore.model.errors import InvalidAccessKeyId, InvalidToken
 from objstore.model.instant import Instant
 from objstore.model.names import AccountId, CanonicalId
 from objstore.model.objects import Identity
 from objstore.policy.caller import Caller, account_caller
-from objstore.service.iam.records import account_id_of, account_named
 
 __all__ = ["ANONYMOUS", "NOBODY", "ROOT", "Identities", "KeyHolders", "SessionHolders", "UserEntry"]
 
@@ -39,7 +39,7 @@ class UserEntry:
 
 
 class KeyHolders(Protocol):
-    """A lookup of secrets and callers for IAM access keys, which can change at run time (`objstore.service.iam.directory`)."""
+    """A lookup of secrets and callers for IAM access keys, which can change at run time (`objstore.iam.directory`)."""
 
     def secret_of(self, access_key: str) -> str | None:
         """Return the secret of a key that may be used now, or None."""
@@ -55,7 +55,7 @@ class KeyHolders(Protocol):
 
 
 class SessionHolders(Protocol):
-    """A lookup of secrets and callers for temporary credentials (`objstore.service.iam.sessions`)."""
+    """A lookup of secrets and callers for temporary credentials (`objstore.iam.sessions`)."""
 
     def secret_of(self, access_key: str) -> str | None:
         """Return the secret of a temporary key, or None for any other."""

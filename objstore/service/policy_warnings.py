@@ -9,13 +9,13 @@ import anyio.lowlevel
 import msgspec
 
 from objstore.cluster.control.store import ControlStore, Item
+from objstore.iam.directory import compiled_policy
+from objstore.iam.records import ENTITIES, POLICIES, PREFIX, Kind, account_id_of, kind_of
 from objstore.model.names import CanonicalId
 from objstore.policy.document import BUCKET_ARN, compile_trust_policy
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router
 from objstore.s3.access import policy_of
-from objstore.service.iam.directory import compiled_policy
-from objstore.service.iam.records import ENTITIES, POLICIES, PREFIX, Kind, account_id_of, kind_of
 from objstore.service.registry import BUCKETS_AT_ONCE, BucketRegistry
 
 __all__ = [

@@ -10,11 +10,11 @@ import msgspec
 from objstore.cluster.control.cache import ControlCache
 from objstore.cluster.control.store import ControlStore, Item
 from objstore.cluster.feature_level import FeatureGate
+from objstore.iam.sealing import Sealer
 from objstore.model.errors import Corrupt
 from objstore.model.features import OUTBOUND_TARGETS
 from objstore.model.targets import Target, check_target, target_name
 from objstore.model.versioned import RecordCodec
-from objstore.service.iam.sealing import Sealer
 
 __all__ = ["TARGETS", "TargetRegistry"]
 

@@ -8,13 +8,13 @@ from typing import get_args
 
 import msgspec
 
+from objstore.iam.directory import Record as IamRecord
 from objstore.metadata.state_machine.commands import AnyCommand, Command, LifecycleApplied
 from objstore.metadata.state_machine.records import Outcome
 from objstore.model.bucket_settings import BucketSettings
 from objstore.model.features import FEATURES, feature_of, gated_fields
 from objstore.model.objects import BucketRecord, Conditions, ObjectVersion, Part, Upload
 from objstore.s3.configurations import ADMIN_KINDS, KINDS
-from objstore.service.iam.directory import Record as IamRecord
 from tests.compatibility import discovery
 from tests.compatibility.test_formats import FORMATS, RECORDS, short, successors
 

@@ -81,7 +81,7 @@ from objstore.jobs.clock_guard import ClockGuard
 from objstore.model.trusted_time import ClockState
 from objstore.jobs import bucket_recovery, gc
 from objstore.model.errors import DriveUnavailable
-from objstore.service.iam import directory
+from objstore.iam import directory
 from objstore.service.buckets import BucketService
 from objstore.service.registry import BucketRegistry
 from objstore.service.spread_deletion import SpreadDeletion

@@ -20,8 +20,8 @@ pytestmark = pytest.mark.system
 
 SLOW_RESTORE = """
 import asyncio
-from objstore.jobs import restore
-from objstore.service.restore.writer import RestoreWriter
+from objstore.jobs import pitr as restore
+from objstore.service.pitr.writer import RestoreWriter
 
 restore.STEP_S, restore._CONCURRENCY, copy = 0.3, 2, RestoreWriter.copy
 

@@ -26,6 +26,7 @@ from objstore.config.kms import parse_secret_keys
 from objstore.config.text import decode
 from objstore.encryption.cipher import DataKey
 from objstore.encryption.streams import RangeDecryptor
+from objstore.iam.errors import ValidationError
 from objstore.importer.iam_export import read_export
 from objstore.importer.listing import parse_page
 from objstore.model.checksum import ChecksumAlgorithm
@@ -101,7 +102,6 @@ from objstore.s3.signature.timestamps import parse_http_date as parse_signing_da
 from objstore.s3.target import parse_headers, parse_query, parse_target
 from objstore.server.http.proxies import TrustedProxies
 from objstore.service.change_feed import decode_token
-from objstore.service.iam.errors import ValidationError
 
 __all__ = ["PARSERS"]
 

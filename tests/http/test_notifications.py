@@ -14,7 +14,7 @@ from contextlib import asynccontextmanager
 import pytest
 from structlog.testing import capture_logs
 
-from objstore.console.admin import targets
+from objstore.admin import targets
 from objstore.jobs import change_consumer, change_log
 from objstore.model.targets import Target
 from objstore.outbound.errors import OutboundError

@@ -9,7 +9,7 @@ import pytest
 
 from objstore.integrity.backup.create import create_backup
 from objstore.integrity.backup.restore import restore_backup
-from objstore.jobs.restore import RestoreJob
+from objstore.jobs.pitr import RestoreJob
 from objstore.model.instant import MS_PER_DAY
 from objstore.testing.events import EventReceiver
 from tests.http.conftest import Clock, open_web

@@ -6,8 +6,8 @@ import json
 
 import msgspec
 
-from objstore.console.admin.policies import BucketAccess
-from objstore.console.admin.public_access import PublicGrant
+from objstore.admin.policies import BucketAccess
+from objstore.admin.public_access import PublicGrant
 from objstore.service.policy_warnings import PolicyWarnings
 from objstore.testing.raw_client import RawCall
 from tests.http.conftest import HOST

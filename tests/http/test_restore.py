@@ -15,10 +15,10 @@ import pytest
 from click.testing import CliRunner
 
 from objstore.cli.main import cli
-from objstore.jobs import restore as restore_job
+from objstore.jobs import pitr as restore_job
 from objstore.model.errors import DriveUnavailable
-from objstore.service.restore import history
-from objstore.service.restore.writer import RestoreWriter
+from objstore.service.pitr import history
+from objstore.service.pitr.writer import RestoreWriter
 from tests.http.conftest import scope_of
 from tests.kit.clients.restore import HOUR_S, RestoreClient, counts, time_text
 from tests.kit.s3_twin.arena import quick_directory

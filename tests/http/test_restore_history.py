@@ -11,11 +11,11 @@ import anyio
 import apsw
 import pytest
 
-from objstore.jobs import restore as restore_job
+from objstore.jobs import pitr as restore_job
 from objstore.model.restore_window import RestoreWindow
-from objstore.service.restore import history
-from objstore.service.restore.keys import KeyRestorer
-from objstore.service.restore.window import RestoreWindows
+from objstore.service.pitr import history
+from objstore.service.pitr.keys import KeyRestorer
+from objstore.service.pitr.window import RestoreWindows
 from tests.http.conftest import Clock
 from tests.kit.clients.iam import Iam, Session
 from tests.kit.clients.restore import HOUR_S, RestoreClient, counts

@@ -12,10 +12,10 @@ import pytest
 from msgspec.structs import replace
 
 from objstore.encryption.key_service import KeyService
-from objstore.jobs import restore as restore_job
+from objstore.jobs import pitr as restore_job
 from objstore.model.errors import MasterKeyUnavailable
-from objstore.service.restore import history
-from objstore.service.restore.writer import RestoreWriter
+from objstore.service.pitr import history
+from objstore.service.pitr.writer import RestoreWriter
 from objstore.storage.posix_drive import PosixDrive
 from tests.http.conftest import Clock
 from tests.kit.clients.iam import Iam

@@ -20,7 +20,7 @@ from objstore.jobs.rebalance import Rebalancer
 from objstore.metadata.state_machine import lifecycle_walk, retired
 from objstore.model.restore_window import TOTALS_KEY
 from objstore.service.buckets import BucketService
-from objstore.service.restore import window
+from objstore.service.pitr import window
 from objstore.testing.own_client import OwnClient
 from objstore.testing.raw_client import RawCall
 from tests.http.conftest import Clock

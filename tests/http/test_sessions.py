@@ -11,8 +11,8 @@ import anyio
 import pytest
 
 from objstore.config.settings import Secret
+from objstore.iam.sealing import Sealer
 from objstore.server.node import open_node
-from objstore.service.iam.sealing import Sealer
 from tests.kit.clients.actor import S3, Actor, allow, deny, open_link, policy
 
 READ_A = policy(allow("s3:GetObject", f"{S3}box/a/*"))

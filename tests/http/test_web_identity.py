@@ -13,9 +13,9 @@ from botocore import UNSIGNED
 from botocore.config import Config
 from cryptography.hazmat.primitives.asymmetric import ec
 
+from objstore.iam.errors import InvalidInput
+from objstore.iam.issuer_keys import issuer_name
 from objstore.server.gateway.issuer_documents import fetch_document
-from objstore.service.iam.errors import InvalidInput
-from objstore.service.iam.issuer_keys import issuer_name
 from tests.kit.clients.iam import Iam, Session
 from tests.kit.clients.issuer import running_issuer
 

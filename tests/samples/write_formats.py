@@ -30,8 +30,8 @@ from tests.kit.machines.mixed_cluster import MixedCluster
 NOT_OUR_FORMATS = (
     "objstore.cluster.etcd.",
     "objstore.console.openid",
-    "objstore.service.iam.issuer_keys",
-    "objstore.service.iam.web_identity",
+    "objstore.iam.issuer_keys",
+    "objstore.iam.web_identity",
 )
 """Modules that decode the formats of etcd and of OIDC providers."""
 WORKER_ASSIGNMENT = "Assignment"

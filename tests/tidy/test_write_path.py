@@ -43,7 +43,7 @@ SERVER_USES = {
     ("objstore/jobs/rebalance.py", "Command"),
     ("objstore/service/spread_deletion.py", "Command"),
 }
-SERVER_WRITERS = {"objstore/service/delivery.py", "objstore/service/restore/writer.py"}
+SERVER_WRITERS = {"objstore/service/delivery.py", "objstore/service/pitr/writer.py"}
 """Deliveries are authorized as a service principal. A restore aborts its own uploads after its requester has lost access."""
 
 

@@ -18,6 +18,16 @@ from objstore.api.minio.request import AdminError, AdminRequest, Backend, Route
 from objstore.api.pipeline import Pipeline
 from objstore.api.query_api import read_body
 from objstore.api.respond import Send, send_reply
+from objstore.iam.call import IamCall, Origin
+from objstore.iam.errors import (
+    ConcurrentModification,
+    Denied,
+    InvalidSecretKey,
+    MalformedPolicyDocument,
+    QueryRefusal,
+    ValidationError,
+)
+from objstore.iam.parameters import Parameters
 from objstore.machine import ThreadPool
 from objstore.model.errors import AccessDenied, Draining, InvariantError, ObjstoreError
 from objstore.observability import audit
@@ -26,16 +36,6 @@ from objstore.policy.document import BUCKET_ARN
 from objstore.s3.errors import error_code
 from objstore.s3.reply import Reply
 from objstore.s3.signature import Authenticator, RegionPolicy, SignedParts, SigningKeyCache
-from objstore.service.iam.call import IamCall, Origin
-from objstore.service.iam.errors import (
-    ConcurrentModification,
-    Denied,
-    InvalidSecretKey,
-    MalformedPolicyDocument,
-    QueryRefusal,
-    ValidationError,
-)
-from objstore.service.iam.parameters import Parameters
 
 __all__ = ["ROUTES", "MinioAdminApi"]
 

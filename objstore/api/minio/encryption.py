@@ -12,8 +12,8 @@ import os
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
+from objstore.iam.errors import ValidationError
 from objstore.lazy_imports import importing
-from objstore.service.iam.errors import ValidationError
 
 with importing("cryptography"):
     from cryptography.exceptions import InvalidTag

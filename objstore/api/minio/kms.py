@@ -6,13 +6,13 @@ from typing import Any, Final
 
 from objstore.api.minio.request import AdminRequest, Route
 from objstore.encryption.key_service import KeyService
+from objstore.iam.errors import Denied
+from objstore.iam.permission import question_of
+from objstore.iam.records import account_named
+from objstore.iam.resources import ANY_RESOURCE
 from objstore.model.errors import KmsUnavailable, MasterKeyUnavailable
 from objstore.policy.decision import decide
 from objstore.s3.dates import iso_date
-from objstore.service.iam.errors import Denied
-from objstore.service.iam.permission import question_of
-from objstore.service.iam.records import account_named
-from objstore.service.iam.resources import ANY_RESOURCE
 from objstore.service.identities import ROOT
 
 __all__ = ["ROUTES"]

@@ -10,20 +10,20 @@ import msgspec
 import structlog
 
 from objstore.api.minio.request import AdminError, AdminRequest, Route, not_found
-from objstore.policy.minio import buckets_without_allow, from_minio
-from objstore.s3.dates import iso_date
-from objstore.service.iam.attachments import ATTACHED_MAX
-from objstore.service.iam.builtin_policies import READY_MADE, READY_MADE_ARN
-from objstore.service.iam.directory import LoadedEntity
-from objstore.service.iam.errors import (
+from objstore.iam.attachments import ATTACHED_MAX
+from objstore.iam.builtin_policies import READY_MADE, READY_MADE_ARN
+from objstore.iam.directory import LoadedEntity
+from objstore.iam.errors import (
     ConcurrentModification,
     EntityAlreadyExists,
     LimitExceeded,
     MalformedPolicyDocument,
     ValidationError,
 )
-from objstore.service.iam.managed import VERSIONS_MAX, managed_policy_text
-from objstore.service.iam.records import Entity, Kind, ManagedPolicy
+from objstore.iam.managed import VERSIONS_MAX, managed_policy_text
+from objstore.iam.records import Entity, Kind, ManagedPolicy
+from objstore.policy.minio import buckets_without_allow, from_minio
+from objstore.s3.dates import iso_date
 
 __all__ = ["ROUTES", "policy_names"]
 

@@ -9,15 +9,15 @@ from typing import Any, Final, NamedTuple, TypeVar
 import msgspec
 
 from objstore.encryption.key_service import KeyService
+from objstore.iam.call import Answer, Handler, IamCall
+from objstore.iam.directory import Directory, LoadedEntity
+from objstore.iam.errors import Denied, ValidationError
+from objstore.iam.lookup import own_user_name, resolve_entity
+from objstore.iam.parameters import Parameters
+from objstore.iam.permission import require
+from objstore.iam.records import Entity, Kind
 from objstore.metadata.catalog import Catalog
 from objstore.model.errors import ObjstoreError
-from objstore.service.iam.call import Answer, Handler, IamCall
-from objstore.service.iam.directory import Directory, LoadedEntity
-from objstore.service.iam.errors import Denied, ValidationError
-from objstore.service.iam.lookup import own_user_name, resolve_entity
-from objstore.service.iam.parameters import Parameters
-from objstore.service.iam.permission import require
-from objstore.service.iam.records import Entity, Kind
 from objstore.service.registry import BucketRegistry
 from objstore.service.targets import TargetRegistry
 

@@ -10,19 +10,19 @@ import msgspec
 from msgspec.structs import replace
 
 from objstore.api.minio.request import AdminError, AdminRequest, Route, is_enabled
+from objstore.iam.directory import LoadedEntity
+from objstore.iam.errors import Denied, EntityAlreadyExists, LimitExceeded, ValidationError
+from objstore.iam.lookup import own_user_name
+from objstore.iam.managed import managed_policy_text
+from objstore.iam.owner_guard import protect_owner
+from objstore.iam.permission import require_on
+from objstore.iam.records import Kind, ServiceAccount
+from objstore.iam.resources import Resource
+from objstore.iam.users import chosen_key, new_id, new_secret, with_secret, with_status
 from objstore.model.instant import MS_PER_SECOND, Instant
 from objstore.observability import audit
 from objstore.policy.minio import from_minio
 from objstore.s3.dates import iso_date
-from objstore.service.iam.directory import LoadedEntity
-from objstore.service.iam.errors import Denied, EntityAlreadyExists, LimitExceeded, ValidationError
-from objstore.service.iam.lookup import own_user_name
-from objstore.service.iam.managed import managed_policy_text
-from objstore.service.iam.owner_guard import protect_owner
-from objstore.service.iam.permission import require_on
-from objstore.service.iam.records import Kind, ServiceAccount
-from objstore.service.iam.resources import Resource
-from objstore.service.iam.users import chosen_key, new_id, new_secret, with_secret, with_status
 
 __all__ = ["ROUTES"]
 

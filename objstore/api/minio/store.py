@@ -9,6 +9,10 @@ import msgspec
 
 from objstore import __version__
 from objstore.api.minio.request import AdminError, AdminRequest, Route
+from objstore.iam.errors import Denied
+from objstore.iam.permission import question_of
+from objstore.iam.records import account_named
+from objstore.iam.resources import ANY_RESOURCE, Resource
 from objstore.model.errors import NoSuchBucket, Unavailable
 from objstore.model.limits import BUCKETS_PER_PAGE_MAX
 from objstore.model.objects import BucketRecord, Quota, Usage
@@ -16,10 +20,6 @@ from objstore.policy.decision import Rights, decide
 from objstore.policy.document import BUCKET_ARN
 from objstore.s3.access import rights_of
 from objstore.s3.dates import iso_date
-from objstore.service.iam.errors import Denied
-from objstore.service.iam.permission import question_of
-from objstore.service.iam.records import account_named
-from objstore.service.iam.resources import ANY_RESOURCE, Resource
 from objstore.service.identities import ROOT
 
 __all__ = ["ROUTES", "describe_servers"]

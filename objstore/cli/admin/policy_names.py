@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from objstore.cli.admin.client import AdminClient, RequestError
-from objstore.service.iam.builtin_policies import READY_MADE
+from objstore.iam.builtin_policies import READY_MADE
 
 __all__ = ["all_policies", "attached_policies", "built_in_named", "label", "resolve"]
 

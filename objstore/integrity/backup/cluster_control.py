@@ -16,13 +16,13 @@ from objstore.cluster.feature_level import LEVEL_KEY
 from objstore.cluster.rings import DATA_RINGS, ring_key
 from objstore.config.root_keys import RootKeys
 from objstore.encryption.key_ring import PREFIX as MASTER_KEYS
+from objstore.iam.records import PREFIX as IAM
 from objstore.integrity.scrub.findings import SUPERSEDED
 from objstore.model.names import BucketId, DriveId, NodeId
 from objstore.model.objects import BucketRecord
 from objstore.model.versioned import RecordCodec
 from objstore.placement import DATA_PARTITIONS, ONE_ZONE, Member, Ring, assign
 from objstore.replication.data_rings import DataRings
-from objstore.service.iam.records import PREFIX as IAM
 from objstore.service.registry import BUCKETS, configuration_prefix
 from objstore.service.targets import TARGETS
 

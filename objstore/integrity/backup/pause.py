@@ -16,7 +16,7 @@ from objstore.cluster.control.sqlite_store import CONTROL_FILE_NAME, SqliteContr
 from objstore.jobs.pauses import pause_all
 from objstore.model.errors import Corrupt, ObjstoreError
 from objstore.model.startup import StartupError
-from objstore.service.restore.records import RestoreRecords
+from objstore.service.pitr.records import RestoreRecords
 
 __all__ = ["pause_restored_store"]
 

@@ -66,7 +66,7 @@ from objstore.service.quota_writes import register_quota_writes
 from objstore.storage.timed_system import TimedSystem
 
 if TYPE_CHECKING:
-    from objstore.console.admin.operation import Operation
+    from objstore.admin.operation import Operation
 
 __all__ = ["open_cluster"]
 
@@ -159,7 +159,7 @@ class ClusterBackend(Backend):
         register_quota_writes(peers.router, gateway.quotas, peers.address, peers.others)
 
     def admin_operations(self) -> Iterable[Operation]:
-        from objstore.console.admin.nodes import NodesView  # noqa: PLC0415 - loaded with the admin API
+        from objstore.admin.nodes import NodesView  # noqa: PLC0415 - loaded with the admin API
 
         return NodesView(
             self.peers.views, self.changes, self.rings, self.redundancy.look

@@ -24,8 +24,8 @@ from objstore.server.request_path import RequestPath, Stores
 from objstore.service.gated_catalog import gated_catalog
 
 if TYPE_CHECKING:
+    from objstore.admin.operation import Operation
     from objstore.cluster.peers.peers import Peers
-    from objstore.console.admin.operation import Operation
     from objstore.drives.published import PublishedDirectory
     from objstore.metadata.replicas.host import ReplicaHost
     from objstore.rpc.shared_page import SharedPage

@@ -11,42 +11,43 @@ from starlette.requests import HTTPConnection
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from objstore import __version__
-from objstore.api.app import NodeApp
-from objstore.api.pipeline import CALLER
-from objstore.config.addresses import Address, parse_address
-from objstore.config.settings import Settings
-from objstore.console.admin.api import AdminApi
-from objstore.console.admin.bucket_replication import BucketReplicationApi
-from objstore.console.admin.buckets import (
+from objstore.admin.api import AdminApi
+from objstore.admin.bucket_replication import BucketReplicationApi
+from objstore.admin.buckets import (
     Buckets,
     BucketsAsked,
     BucketViews,
     MayAnswers,
     MayAsked,
 )
-from objstore.console.admin.changes import ChangeFeedApi
-from objstore.console.admin.iam import iam_operations
-from objstore.console.admin.lifecycle import LifecyclePreviews
-from objstore.console.admin.operation import Operation
-from objstore.console.admin.policies import PolicyViews
-from objstore.console.admin.reports import ReportsApi
-from objstore.console.admin.shares import (
+from objstore.admin.changes import ChangeFeedApi
+from objstore.admin.connection import host_name
+from objstore.admin.iam import iam_operations
+from objstore.admin.lifecycle import LifecyclePreviews
+from objstore.admin.operation import Operation
+from objstore.admin.policies import PolicyViews
+from objstore.admin.reports import ReportsApi
+from objstore.admin.responses import JsonResponse
+from objstore.admin.shares import (
     NewShare,
     ShareNamed,
     Shares,
     ShareViews,
     ShownShare,
 )
+from objstore.api.app import NodeApp
+from objstore.api.pipeline import CALLER
+from objstore.config.addresses import Address, parse_address
+from objstore.config.settings import Settings
 from objstore.console.app import console_app
-from objstore.console.connection import host_name
 from objstore.console.cookies import Cookies
 from objstore.console.middleware import ConsoleMiddleware
 from objstore.console.object_search import Found, ObjectSearch, SearchAsked
 from objstore.console.openid import OpenId
-from objstore.console.responses import JsonResponse
 from objstore.console.revoked_sessions import RevokedSessions
 from objstore.console.session import Sessions
 from objstore.console.zip_route import ZipRoute
+from objstore.iam.records import account_named
 from objstore.model.errors import Unavailable
 from objstore.policy.caller import Caller
 from objstore.s3.operations import OPERATIONS
@@ -55,7 +56,6 @@ from objstore.server.console.signed_api import signed_api
 from objstore.server.gateway.build import Gateway, GatewayParts
 from objstore.server.gateway.issuer_documents import fetch_document
 from objstore.server.gateway.issuer_secrets import secret_for
-from objstore.service.iam.records import account_named
 from objstore.service.identities import ROOT
 
 __all__ = ["mount_console"]

@@ -8,13 +8,13 @@ from starlette.requests import Request
 from starlette.routing import Mount
 from starlette.types import ASGIApp
 
+from objstore.admin.api import AdminApi
+from objstore.admin.body import read_body
+from objstore.admin.errors import ConsoleError
+from objstore.admin.principal import AdminPrincipal
 from objstore.api.edge import Edge
 from objstore.console import API_PATH
-from objstore.console.admin.api import AdminApi
-from objstore.console.body import read_body
-from objstore.console.errors import ConsoleError
 from objstore.console.middleware import ConsoleMiddleware
-from objstore.console.principal import AdminPrincipal
 from objstore.s3.signature import SignedParts
 
 __all__ = ["signed_api"]

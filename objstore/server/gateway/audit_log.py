@@ -12,13 +12,13 @@ from typing import Any, Final
 from urllib.parse import unquote
 
 from objstore.api.edge import Edge
+from objstore.iam.denials import statement_name
+from objstore.iam.directory import Directory
 from objstore.model.instant import MS_PER_SECOND
 from objstore.observability.audit import Access, RequestRecord
 from objstore.observability.audit_writer import AuditWriter
 from objstore.policy.decision import Source
 from objstore.s3.dates import iso_date
-from objstore.service.iam.denials import statement_name
-from objstore.service.iam.directory import Directory
 
 __all__ = ["AuditLog"]
 

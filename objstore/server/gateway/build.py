@@ -29,6 +29,10 @@ from objstore.config.addresses import ANY_HOST, host_names, parse_address
 from objstore.config.root_keys import RootKeys
 from objstore.config.settings import ListenSettings, Settings
 from objstore.encryption.key_service import KeyService
+from objstore.iam.denials import DenialLog
+from objstore.iam.directory import Directory
+from objstore.iam.sealing import Sealer
+from objstore.iam.sessions import Sessions
 from objstore.machine import ThreadPool
 from objstore.metadata.catalog import Catalog
 from objstore.model.instant import Clock
@@ -47,14 +51,10 @@ from objstore.server.http.memory_limit import limit_uploads
 from objstore.service.account_quota import AccountQuotas
 from objstore.service.change_feed import ChangeFeed
 from objstore.service.gated_catalog import gated_catalog
-from objstore.service.iam.denials import DenialLog
-from objstore.service.iam.directory import Directory
-from objstore.service.iam.sealing import Sealer
-from objstore.service.iam.sessions import Sessions
-from objstore.service.iam.share_counters import ShareCounters
 from objstore.service.identities import ROOT, Identities, UserEntry
 from objstore.service.ports import DataStore, Ids
 from objstore.service.registry import BucketRegistry
+from objstore.service.share_counters import ShareCounters
 from objstore.service.spread_writes import with_spread_writes
 from objstore.service.targets import TargetRegistry
 

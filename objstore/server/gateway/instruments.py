@@ -17,11 +17,11 @@ from objstore.api.edge import Edge
 from objstore.api.exchange import RECORD
 from objstore.api.respond import Send
 from objstore.config.settings import LogSettings, Settings
+from objstore.iam.directory import Directory
 from objstore.model.instant import Clock
 from objstore.model.startup import StartupError
 from objstore.observability.audit import CURRENT, Access, RequestRecord
 from objstore.observability.metrics import Metrics
-from objstore.service.iam.directory import Directory
 
 if TYPE_CHECKING:
     from objstore.observability.otel import OtelTracer

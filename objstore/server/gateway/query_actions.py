@@ -6,17 +6,17 @@ from collections.abc import Mapping
 from typing import TypeAlias
 
 from objstore.config.settings import AccessSettings
+from objstore.iam.accounts import AccountActions
+from objstore.iam.actions import actions_of_iam, actions_of_sts
+from objstore.iam.call import Handler
+from objstore.iam.denials import DenialLog
+from objstore.iam.directory import Directory
+from objstore.iam.issuer_keys import IssuerKeys
+from objstore.iam.records import account_named
+from objstore.iam.sessions import Sessions
+from objstore.iam.simulation import FindVersion, SimulationActions
 from objstore.server.gateway.issuer_documents import fetch_document
 from objstore.service.account_quota import AccountQuotas
-from objstore.service.iam.accounts import AccountActions
-from objstore.service.iam.actions import actions_of_iam, actions_of_sts
-from objstore.service.iam.call import Handler
-from objstore.service.iam.denials import DenialLog
-from objstore.service.iam.directory import Directory
-from objstore.service.iam.issuer_keys import IssuerKeys
-from objstore.service.iam.records import account_named
-from objstore.service.iam.sessions import Sessions
-from objstore.service.iam.simulation import FindVersion, SimulationActions
 from objstore.service.identities import ROOT, Identities
 from objstore.service.registry import BucketRegistry
 
@@ -41,7 +41,7 @@ def query_actions(  # noqa: PLR0913 - what the actions are wired to
     accounts = AccountActions(
         directory,
         registry.owned_by,
-        quotas,
+        quotas.used,
         lambda name: identities.account_named(name) is not None,
     )
     sessions = Sessions(directory.sealer, directory, identities.caller_of)

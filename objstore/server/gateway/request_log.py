@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import structlog
 
+from objstore.iam.denials import DenialLog, Refused
 from objstore.model.errors import ClientDisconnected, ObjstoreError
 from objstore.observability.metrics import Metrics
 from objstore.s3.access import Refusal
-from objstore.service.iam.denials import DenialLog, Refused
 
 __all__ = ["RequestLog"]
 

@@ -12,6 +12,8 @@ from objstore.cluster.control.store import ControlStore
 from objstore.cluster.feature_level import FeatureGate
 from objstore.config.settings import Settings
 from objstore.encryption.key_service import KeyService
+from objstore.iam.directory import Directory
+from objstore.iam.principals import PrincipalIds
 from objstore.metadata.catalog import Catalog
 from objstore.metadata.partitioning import CLUSTER_SPREAD
 from objstore.model.errors import check
@@ -35,8 +37,6 @@ from objstore.service.copying import CopyService, CopySources
 from objstore.service.cors import CorsService
 from objstore.service.delivery import DeliveryAuthorizer
 from objstore.service.encryption import DataKeys
-from objstore.service.iam.directory import Directory
-from objstore.service.iam.principals import PrincipalIds
 from objstore.service.ingest import Ingest
 from objstore.service.inventory import InventoryService
 from objstore.service.lifecycle import LifecycleService
@@ -47,11 +47,11 @@ from objstore.service.notifications import NotificationService
 from objstore.service.object_encryption import ObjectEncryptionService
 from objstore.service.object_lock import ObjectLockService
 from objstore.service.objects import ObjectService
+from objstore.service.pitr.writer import RestoreWriter
 from objstore.service.ports import DataStore, Ids
 from objstore.service.quota import QuotaService
 from objstore.service.reading import ObjectReader
 from objstore.service.registry import BucketRegistry
-from objstore.service.restore.writer import RestoreWriter
 from objstore.service.tagging import TaggingService
 from objstore.service.targets import TargetRegistry
 from objstore.service.unset import UnsetService

@@ -6,11 +6,11 @@ from collections.abc import Callable, Iterable, Sequence
 from itertools import chain
 from typing import Final
 
+from objstore.iam.denials import DenialLog, Refused
 from objstore.model.errors import Unavailable
 from objstore.rpc.client import Client
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router
-from objstore.service.iam.denials import DenialLog, Refused
 
 __all__ = ["gather_from_main", "gather_from_nodes", "gather_from_workers"]
 

@@ -12,11 +12,11 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from objstore.cluster.control.view import Write
+from objstore.iam.directory import Directory
 from objstore.model.errors import Unavailable
 from objstore.rpc.client import Client
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router
-from objstore.service.iam.directory import Directory
 
 if TYPE_CHECKING:
     from objstore.server.workers.group import WorkerGroup

@@ -5,9 +5,9 @@ from __future__ import annotations
 import os
 
 from objstore.cluster.control.store import ControlStore
+from objstore.iam.records import ENTITIES, AccessKey, Entity, Kind, account_named, item_key
+from objstore.iam.sealing import Sealer
 from objstore.model.instant import Instant
-from objstore.service.iam.records import ENTITIES, AccessKey, Entity, Kind, account_named, item_key
-from objstore.service.iam.sealing import Sealer
 
 __all__ = ["add_user", "secret_of"]
 

@@ -8,8 +8,8 @@ import pytest
 
 from objstore.api.query_api import is_query_request
 from objstore.api.query_documents import refusal, result
+from objstore.iam.errors import NoSuchEntity
 from objstore.model.errors import InvalidAccessKeyId, InvariantError
-from objstore.service.iam.errors import NoSuchEntity
 
 
 def seen(reply, action):

@@ -8,9 +8,9 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
+from objstore.admin.nodes import loss_by_quorums
 from objstore.cluster.nodes import DRAINED, record_node
 from objstore.cluster.rings import DATA_RINGS, read_rings
-from objstore.console.admin.nodes import loss_by_quorums
 from objstore.jobs.rebalance_progress import MoveProgress
 from objstore.jobs.rebuild import mark_for_rebuild
 from objstore.membership.redundancy import (

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import anyio
 
+from objstore.iam.denials import DenialLog, Refused
 from objstore.model.instant import Instant
 from objstore.rpc.router import Router
 from objstore.server.workers.denials import gather_from_main, gather_from_nodes, gather_from_workers
-from objstore.service.iam.denials import DenialLog, Refused
 from tests.kit.fakes.router_client import RouterClient, router_with
 
 

@@ -1,0 +1,72 @@
+"""The admin API operation `GET activity`: the status of background jobs on all nodes."""
+
+from __future__ import annotations
+
+from typing import Literal, TypeAlias, cast, get_args
+
+import msgspec
+
+from objstore.admin.operation import Nothing, Operation
+from objstore.admin.principal import AdminPrincipal
+from objstore.admin.redaction import job_error
+from objstore.jobs.activity import JobActivity
+from objstore.s3.dates import iso_date
+
+__all__ = ["Activity", "Job", "OtherJob", "activity_operation"]
+
+
+_StandardJob: TypeAlias = Literal["repair", "rebuild", "move", "sweep", "garbage"]
+"""The released API limits `Activity.jobs` to these names."""
+
+
+class OtherJob(msgspec.Struct, frozen=True):
+    """A background job."""
+
+    name: str
+    is_running: bool
+    left: int | None
+    """Remaining items, counted up to 1,000; null if unknown."""
+    done: int | None
+    """Items completed in the current or last run."""
+    ended: str | None
+    error: str = ""
+    """Why the last attempt failed; empty if it succeeded. The job is retried."""
+
+
+class Job(OtherJob, frozen=True):
+    """A background job that every version reports."""
+
+    name: _StandardJob
+
+
+class Activity(msgspec.Struct, frozen=True):
+    """The background jobs of the store."""
+
+    jobs: list[Job]
+    silent: list[str] = []
+    """The addresses of nodes that did not respond. Their work is not counted."""
+    other_jobs: list[OtherJob] = []
+    """Further jobs that report progress or are failing."""
+
+
+def activity_operation(activity: JobActivity) -> Operation:
+    async def serve(principal: AdminPrincipal, _: Nothing) -> Activity:
+        statuses, silent = await activity.collect()
+        jobs, others = [], []
+        for name, job in statuses.items():
+            ended = iso_date(job.ended) if job.ended else None
+            fields = job.is_running, job.left, job.done, ended, job_error(principal, job.error)
+            if name in get_args(_StandardJob):
+                jobs.append(Job(cast("_StandardJob", name), *fields))
+            else:
+                others.append(OtherJob(name, *fields))
+        return Activity(jobs, silent, others)
+
+    return Operation(
+        method="GET",
+        path="activity",
+        meaning="Get the status of repair, rebalancing and other background jobs.",
+        serve=serve,
+        gives=Activity,
+        action="objstore:GetActivity",
+    )

@@ -1,0 +1,73 @@
+"""The admin API: one Starlette route for each row of the operation table."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable
+from functools import cached_property, partial
+
+import msgspec
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import Mount
+from starlette.types import ASGIApp, Receive, Scope, Send
+
+from objstore.admin.body import read_json
+from objstore.admin.disconnect import until_disconnect
+from objstore.admin.errors import ConsoleError
+from objstore.admin.openapi import describe
+from objstore.admin.operation import Operation
+from objstore.admin.permissions import require
+from objstore.admin.principal import AdminPrincipal
+from objstore.admin.responses import JsonResponse
+from objstore.admin.routing import MethodRoute, strict_router
+
+__all__ = ["AdminApi"]
+
+
+class AdminApi:
+    """The routes below `/v1/`, shared by the console port and the S3 port."""
+
+    def __init__(self, operations: Iterable[Operation]) -> None:
+        self._operations = tuple(operations)
+        # The first match wins, so literal paths precede paths with parameters.
+        rows = sorted(self._operations, key=lambda row: "{" in row.path)
+        routes = [
+            MethodRoute("GET", "/openapi.json", self._openapi),
+            *(MethodRoute(row.method, f"/{row.path}", partial(_serve, row)) for row in rows),
+        ]
+        v1 = strict_router(routes, "No admin API operation has this path and method.")
+        self._router = strict_router([Mount("/v1", v1)], "Admin API paths start with v1/.")
+
+    def app(self, authenticate: Callable[[Request], Awaitable[AdminPrincipal]]) -> ASGIApp:
+        """Return an application to mount. It authenticates each request before routing it."""
+
+        async def app(scope: Scope, receive: Receive, send: Send) -> None:
+            request = Request(scope, receive)
+            request.state.principal = await authenticate(request)
+            await self._router(scope, receive, send)
+
+        return app
+
+    @cached_property
+    def _document(self) -> Response:
+        return JsonResponse(describe(self._operations))
+
+    async def _openapi(self, _: Request) -> Response:
+        return self._document
+
+
+async def _serve(operation: Operation, request: Request) -> Response:
+    principal: AdminPrincipal = request.state.principal
+    if operation.action:
+        require(principal, operation.action)
+    uses_query = request.method in {"GET", "DELETE"}
+    document = await read_json(request)
+    values = {**(request.query_params if uses_query else document), **request.path_params}
+    try:
+        parameters = msgspec.convert(values, operation.takes, strict=not uses_query)
+    except msgspec.ValidationError as error:
+        raise ConsoleError(400, "InvalidParameter", str(error)) from error
+    work = partial(operation.serve, principal, parameters)
+    return JsonResponse(
+        await (until_disconnect(request.receive, work) if operation.is_long else work())
+    )

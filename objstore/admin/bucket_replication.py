@@ -1,0 +1,238 @@
+"""The admin API operations of bucket replication: status, failures and resync."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from typing import Final, Literal
+from urllib.parse import urlsplit
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from objstore.admin.errors import ConsoleError
+from objstore.admin.operation import Nothing, Operation
+from objstore.admin.principal import AdminPrincipal
+from objstore.admin.redaction import delivery_error
+from objstore.metadata.catalog import Catalog
+from objstore.model.bucket_replication import Failure, Replication, consumer_name, progress_of
+from objstore.model.errors import NoSuchReplicationConfiguration, OperationAborted
+from objstore.model.instant import MS_PER_SECOND
+from objstore.model.objects import BucketRecord
+from objstore.s3.configurations.bucket_replication import REPLICATION
+from objstore.service.change_log import consumer_statuses, log_ends
+from objstore.service.configuration_items import key_in_use
+from objstore.service.configurations import ConfigurationService
+from objstore.service.registry import BucketRegistry
+from objstore.service.targets import TargetRegistry
+
+__all__ = ["BucketReplicationApi"]
+
+_FAILURES_MAX: Final = 100
+_RESYNC_TRIES: Final = 4
+
+
+class ReplicatedBucket(Struct, frozen=True, forbid_unknown_fields=True):
+    """The source bucket."""
+
+    bucket: str
+
+
+class ResyncRequest(ReplicatedBucket, frozen=True, forbid_unknown_fields=True):
+    """A request to send everything that a destination lacks."""
+
+    destination: str = ""
+    """`TARGET/BUCKET`; empty for all destinations."""
+
+
+class ReplicationFailure(Struct, frozen=True):
+    """A change that is not replicated yet and is retried."""
+
+    key: str
+    version_id: str
+    operation: Literal["write", "delete"]
+    cause: str
+    attempts: int
+    since: int
+    """The time of the first failure, in milliseconds since 1970."""
+
+
+class DestinationStatus(Struct, frozen=True):
+    """The state of one destination. It is up to a second old."""
+
+    name: str
+    target: str
+    bucket: str
+    backlog: int
+    lag_seconds: float
+    error: str
+    """Why the backlog is waiting; empty while the destination works."""
+    lost: int
+    """Changes that left the log before they were sent. A scan has replaced them."""
+    lost_deletes: int
+    """An upper bound of the version deletions that will never be sent. The destination keeps these versions."""
+    is_scanning: bool
+    scanned: int
+    failed: int
+    failures: list[ReplicationFailure]
+    """Up to 100 of them. Empty if the caller may not list the bucket's versions."""
+
+
+class ReplicationReport(Struct, frozen=True):
+    """The destinations of the enabled rules."""
+
+    destinations: list[DestinationStatus]
+
+
+class ReplicationTarget(Struct, frozen=True):
+    """An S3 target, with the ARN for `Role`."""
+
+    name: str
+    arn: str
+
+
+class ReplicationTargets(Struct, frozen=True):
+    """The targets that a bucket may use."""
+
+    targets: list[ReplicationTarget]
+
+
+class BucketReplicationApi:
+    """Authorizes each operation like the S3 operation on the replication configuration."""
+
+    def __init__(
+        self,
+        registry: BucketRegistry,
+        catalog: Catalog,
+        configurations: ConfigurationService,
+        targets: TargetRegistry,
+    ) -> None:
+        self._registry = registry
+        self._catalog = catalog
+        self._configurations = configurations
+        self._targets = targets
+
+    def operations(self) -> Iterator[Operation]:
+        yield Operation(
+            method="GET",
+            path="buckets/{bucket}/replication",
+            meaning="Get the backlog and the failures of each replication destination.",
+            serve=self._status,
+            takes=ReplicatedBucket,
+            gives=ReplicationReport,
+        )
+        yield Operation(
+            method="POST",
+            path="buckets/{bucket}/replication/resync",
+            meaning="Send every version that the rules cover and a destination lacks.",
+            serve=self._resync,
+            takes=ResyncRequest,
+        )
+        yield Operation(
+            method="GET",
+            path="buckets/{bucket}/replication/targets",
+            meaning="List the targets that a bucket may replicate to.",
+            serve=self._list_targets,
+            takes=ReplicatedBucket,
+            gives=ReplicationTargets,
+        )
+
+    async def _bucket(self, principal: AdminPrincipal, name: str, operation: str) -> BucketRecord:
+        bucket = await self._registry.find(name)
+        if bucket is None:
+            raise ConsoleError(404, "NoSuchBucket", "The bucket does not exist.")
+        principal.require(operation, bucket)
+        return bucket
+
+    async def _status(
+        self, principal: AdminPrincipal, request: ReplicatedBucket
+    ) -> ReplicationReport:
+        bucket = await self._bucket(principal, request.bucket, "GetBucketReplication")
+        replication = await self._configurations.read(bucket, REPLICATION)
+        if replication is None:
+            return ReplicationReport([])
+        statuses = await consumer_statuses(self._catalog, bucket)
+        logs = [page.state.cursors for page in await log_ends(self._catalog, bucket)]
+        found = []
+        for destination in sorted(replication.by_destination):
+            name = consumer_name(destination)
+            if (status := statuses.get(name)) is None:
+                continue
+            parts = [progress_of(cursors[name].state) for cursors in logs if name in cursors]
+            failures = [failure for part in parts for failure in part.failures]
+            target, _, remote = destination.partition("/")
+            saved = await self._targets.find(target)
+            host = (saved and urlsplit(saved.url).hostname) or ""
+            found.append(
+                DestinationStatus(
+                    destination,
+                    target,
+                    remote,
+                    backlog=status.backlog,
+                    lag_seconds=max(0, principal.now - (status.oldest or principal.now))
+                    / MS_PER_SECOND,
+                    error=delivery_error(principal, bucket, status.error, host),
+                    lost=status.lost,
+                    lost_deletes=sum(part.lost_deletes for part in parts),
+                    is_scanning=any(p.scan or replication.due_scan(destination, p) for p in parts),
+                    scanned=sum(part.scanned for part in parts),
+                    failed=len(failures) + sum(part.unlisted for part in parts),
+                    failures=_shown(principal, bucket, failures, host),
+                )
+            )
+        return ReplicationReport(found)
+
+    async def _resync(self, principal: AdminPrincipal, request: ResyncRequest) -> Nothing:
+        for _ in range(_RESYNC_TRIES - 1):
+            with suppress(OperationAborted):
+                return await self._try_resync(principal, request)
+        return await self._try_resync(principal, request)
+
+    async def _try_resync(self, principal: AdminPrincipal, request: ResyncRequest) -> Nothing:
+        """Raises `OperationAborted` if another request has replaced the configuration since it was read."""
+        bucket = await self._bucket(principal, request.bucket, "PutBucketReplication")
+        replication = await self._configurations.read(bucket, REPLICATION)
+        if replication is None:
+            raise NoSuchReplicationConfiguration(bucket_name=bucket.name)
+        names = [name for name in replication.by_destination if request.destination in {"", name}]
+        if not names:
+            message = "No enabled rule has this destination. Name one as TARGET/BUCKET."
+            raise ConsoleError(400, "InvalidArgument", message)
+        resyncs = dict(replication.resyncs) | dict.fromkeys(names, principal.now)
+        changed = replace(replication, resyncs=tuple(sorted(resyncs.items())))
+
+        def check_unchanged(_: Replication, present: BucketRecord) -> None:
+            if key_in_use(present, REPLICATION) != key_in_use(bucket, REPLICATION):
+                raise OperationAborted(bucket_name=bucket.name)
+
+        kind = replace(REPLICATION, validate=check_unchanged)
+        await self._configurations.write(bucket, kind, changed, principal.now)
+        return Nothing()
+
+    async def _list_targets(
+        self, principal: AdminPrincipal, request: ReplicatedBucket
+    ) -> ReplicationTargets:
+        bucket = await self._bucket(principal, request.bucket, "PutBucketReplication")
+        usable = [t for t in await self._targets.list() if t.kind == "s3" and t.allows(bucket.name)]
+        return ReplicationTargets([ReplicationTarget(t.name, t.arn(bucket.region)) for t in usable])
+
+
+def _shown(
+    principal: AdminPrincipal, bucket: BucketRecord, failures: Sequence[Failure], host: str
+) -> list[ReplicationFailure]:
+    try:
+        if failures:
+            principal.require("ListObjectVersions", bucket)
+    except ConsoleError:
+        return []
+    return [
+        ReplicationFailure(
+            f.key.decode(),
+            f.version_id,
+            "delete" if f.is_delete else "write",
+            delivery_error(principal, bucket, f.cause, host),
+            f.attempts,
+            f.since,
+        )
+        for f in sorted(failures, key=lambda failure: failure.since)[:_FAILURES_MAX]
+    ]

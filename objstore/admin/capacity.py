@@ -1,0 +1,66 @@
+"""The admin API operation `GET capacity`: filesystem space and the size of the stored objects."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+
+import anyio.lowlevel
+import msgspec
+
+from objstore.admin.operation import Nothing, Operation
+from objstore.admin.principal import AdminPrincipal
+from objstore.admin.store import Drive
+from objstore.cluster.control.store import ControlStore
+from objstore.cluster.drive_capacities import read_drive_counts, sum_filesystems
+from objstore.metadata.catalog import Catalog
+from objstore.model.errors import NoSuchBucket
+from objstore.model.objects import Usage
+from objstore.service.registry import BucketRegistry
+
+__all__ = ["Capacity", "capacity_operation"]
+
+
+class Capacity(msgspec.Struct, frozen=True, kw_only=True):
+    """Filesystem space of the online drives, and the contents of all buckets of all accounts."""
+
+    size_bytes: int
+    """Raw size of the filesystems. Drives of one node that share a filesystem count once."""
+    free_bytes: int
+    """Raw free space. Other programs that use the same filesystems reduce it too."""
+    stored_bytes: int
+    """Size of all object versions and incomplete multipart uploads, before replication or erasure coding."""
+    objects: int
+    buckets: int
+
+
+def capacity_operation(
+    list_drives: Callable[[], Awaitable[Sequence[Drive]]],
+    control: ControlStore,
+    registry: BucketRegistry,
+    catalog: Catalog,
+) -> Operation:
+    async def serve(_principal: AdminPrincipal, _: Nothing) -> Capacity:
+        drives, counts = await list_drives(), await read_drive_counts(control)
+        usages: list[Usage] = []
+        for bucket in await registry.list(prefix="", after="", limit=0):
+            with suppress(NoSuchBucket):  # It was deleted after the listing.
+                usages.append(await catalog.usage(bucket))
+            await anyio.lowlevel.checkpoint()
+        return Capacity(
+            size_bytes=sum_filesystems({one.slot: one.size_bytes for one in drives}, counts),
+            free_bytes=sum_filesystems({one.slot: one.free_bytes for one in drives}, counts),
+            stored_bytes=sum(usage.size_bytes + usage.part_bytes for usage in usages),
+            objects=sum(usage.objects for usage in usages),
+            buckets=len(usages),
+        )
+
+    return Operation(
+        method="GET",
+        path="capacity",
+        meaning="Get the filesystem space and the total size of the stored objects.",
+        serve=serve,
+        gives=Capacity,
+        action="objstore:GetCluster",
+        is_long=True,
+    )

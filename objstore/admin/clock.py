@@ -1,0 +1,58 @@
+"""The admin API operations on trusted time: `GET clock` and `POST clock/accept`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+import msgspec
+
+from objstore.admin.operation import Nothing, Operation
+from objstore.admin.principal import AdminPrincipal
+from objstore.jobs.clock_guard import ClockGuard
+from objstore.model.instant import MS_PER_SECOND
+from objstore.s3.dates import iso_date
+
+__all__ = ["ClockStatus", "clock_operations"]
+
+
+class ClockStatus(msgspec.Struct, frozen=True):
+    """The clocks of the node that responds."""
+
+    system_time: str
+    trusted_time: str
+    offset_s: float
+    """How far the system clock is ahead; negative if it is behind."""
+    problem: str
+    """Empty while the system clock is trusted."""
+    silent: list[str] = []
+    """The addresses of nodes that did not confirm `clock/accept`."""
+
+
+def clock_operations(guard: ClockGuard) -> Iterator[Operation]:
+    def status(silent: Sequence[str] = ()) -> ClockStatus:
+        state = guard.state()
+        times = iso_date(state.wall), iso_date(state.estimate)
+        return ClockStatus(*times, state.offset_ms / MS_PER_SECOND, guard.notice(), list(silent))
+
+    async def get(_principal: AdminPrincipal, _: Nothing) -> ClockStatus:
+        return status()
+
+    async def accept(_principal: AdminPrincipal, _: Nothing) -> ClockStatus:
+        return status(await guard.accept())
+
+    yield Operation(
+        method="GET",
+        path="clock",
+        meaning="Compare the system clock with the trusted time of object lock and lifecycle rules.",
+        serve=get,
+        gives=ClockStatus,
+        action="objstore:GetCluster",
+    )
+    yield Operation(
+        method="POST",
+        path="clock/accept",
+        meaning="Make every node trust its system clock after a jump.",
+        serve=accept,
+        gives=ClockStatus,
+        action="objstore:ChangeCluster",
+    )

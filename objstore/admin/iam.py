@@ -1,0 +1,71 @@
+"""Admin API operations for all IAM and STS actions: JSON wrappers around the query API's handlers."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from typing import Any, Final
+from urllib.parse import unquote
+
+from objstore.admin.operation import Operation
+from objstore.admin.principal import AdminPrincipal
+from objstore.iam.actions import UNSIGNED
+from objstore.iam.call import Handler
+from objstore.iam.directory import Directory
+from objstore.iam.permission import require
+
+__all__ = ["flattened", "iam_operations"]
+
+_DOCUMENTS: Final = frozenset({"AssumeRolePolicyDocument", "Document", "PolicyDocument"})
+"""Members that AWS percent-encodes in its responses."""
+
+
+def iam_operations(
+    actions: Mapping[str, Mapping[str, Handler]], directory: Directory
+) -> Iterator[Operation]:
+    """Yield an operation for each action that requires an authenticated caller."""
+    for service, handlers in actions.items():
+        for name in sorted(handlers.keys() - UNSIGNED):
+            handler = handlers[name]
+            meaning = (handler.__doc__ or f"The AWS action {name}.").partition("\n")[0]
+            yield Operation(
+                method="POST",
+                path=f"{service}/{name}",
+                meaning=meaning,
+                serve=_server(f"{service}:{name}", handler, directory),
+                takes=dict[str, Any],
+                gives=dict[str, Any],
+            )
+
+
+def _server(
+    action: str, handler: Handler, directory: Directory
+) -> Callable[[AdminPrincipal, Any], Awaitable[Any]]:
+    async def serve(principal: AdminPrincipal, document: Mapping[str, Any]) -> Any:
+        call = principal.to_iam(dict(flattened(document)))
+        await require(call, directory, action)
+        return _readable(await handler(call))
+
+    return serve
+
+
+def flattened(value: Any, name: str = "") -> Iterator[tuple[str, str]]:
+    """Yield a document as the parameters of a form: lists as `Name.member.1`, members of members as `Name.Member`."""
+    if isinstance(value, Mapping):
+        for key, member in value.items():
+            yield from flattened(member, f"{name}.{key}" if name else key)
+    elif isinstance(value, list):
+        for number, member in enumerate(value, 1):
+            yield from flattened(member, f"{name}.member.{number}")
+    elif isinstance(value, bool):
+        yield name, "true" if value else "false"
+    elif value is not None:
+        yield name, str(value)
+
+
+def _readable(answer: Any) -> Any:
+    if isinstance(answer, Mapping):
+        return {
+            name: unquote(value) if name in _DOCUMENTS else _readable(value)
+            for name, value in answer.items()
+        }
+    return [_readable(one) for one in answer] if isinstance(answer, list) else answer

@@ -1,0 +1,75 @@
+"""Permission checks for the console's menus and for admin actions that have no S3 operation."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from objstore.admin.principal import AdminPrincipal, denial
+from objstore.iam.permission import question_of
+from objstore.iam.records import account_named
+from objstore.iam.resources import ANY_RESOURCE
+from objstore.observability import audit
+from objstore.policy.decision import decide
+from objstore.service.identities import ROOT
+
+__all__ = ["may", "menu_of", "require"]
+
+_BUCKETS: Final = "arn:aws:s3:::"
+_CREATE: Final = "s3:CreateBucket"
+_MENU: Final = (
+    *("s3:ListAllMyBuckets", _CREATE),
+    *("iam:ListUsers", "iam:CreateUser", "iam:CreateAccessKey", "iam:ListGroups"),
+    *("iam:ListPolicies", "iam:CreatePolicy", "iam:SimulatePrincipalPolicy"),
+    *("iam:ListRefusedRequests", "iam:ListAccounts", "iam:CreateAccount"),
+    *("objstore:GetCluster", "objstore:GetActivity", "objstore:GetMetrics"),
+    *("objstore:ExplainObject", "objstore:PutBucketQuota", "objstore:ChangeCluster"),
+    *("objstore:ListMasterKeys", "objstore:CreateMasterKey", "objstore:RotateMasterKey"),
+    *("objstore:ListTargets", "objstore:ManageTargets", "objstore:ListImports"),
+)
+_OF_ROOT: Final = frozenset({"iam:ListAccounts", "iam:CreateAccount", "objstore:PutBucketQuota"})
+"""What no policy can give to others."""
+
+
+def menu_of(principal: AdminPrincipal) -> list[str]:
+    """Return those actions that menus depend on and that the caller may do with everything; or create, under some names."""
+    found = [action for action in _MENU if may(principal, action)]
+    if _CREATE not in found and _may_create_some(principal):
+        found.append(_CREATE)
+    return found
+
+
+def _may_create_some(principal: AdminPrincipal) -> bool:
+    """Tell whether there are names that buckets may have: an open end in a policy, and one of them is allowed."""
+    lookup = principal.caller.facts.get
+    beginnings = [
+        beginning
+        for policy in principal.caller.policies
+        for statement in policy.on(_CREATE.lower())
+        if statement.is_allow
+        for beginning in statement.resources.beginnings(lookup)
+    ]
+    return any(
+        principal.may(_CREATE, f"{beginning.removeprefix(_BUCKETS)}x")
+        for beginning in beginnings
+        if beginning.startswith(_BUCKETS) and "/" not in beginning
+    )
+
+
+def may(principal: AdminPrincipal, action: str) -> bool:
+    """Tell whether an action is allowed on all resources. The `objstore:` actions belong to root's account."""
+    caller = principal.caller
+    if action in _OF_ROOT and not caller.principal.is_administrator:
+        return False
+    if action.startswith("s3:"):
+        return principal.may(action, "*")
+    owner = account_named(ROOT) if action.startswith("objstore:") else caller.principal.account
+    question = question_of(principal.to_iam(), action, ANY_RESOURCE)
+    return decide(question, caller.rights(owner)).is_allowed
+
+
+def require(principal: AdminPrincipal, action: str) -> None:
+    """Raise `ConsoleError` unless an action is allowed on all resources."""
+    is_allowed = may(principal, action)
+    audit.note_access(action, "*", is_allowed=is_allowed)
+    if not is_allowed:
+        raise denial(action)

@@ -1,0 +1,411 @@
+"""The admin API operations for point-in-time restores and for the restore window."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator
+from datetime import UTC, datetime, timedelta
+from typing import Annotated, Final, Literal
+
+import msgspec
+
+from objstore.admin.errors import ConsoleError
+from objstore.admin.operation import Operation
+from objstore.admin.principal import AdminPrincipal, client_headers
+from objstore.cluster.control.store import ControlStore
+from objstore.cluster.feature_level import FeatureGate
+from objstore.model.features import POINT_IN_TIME_RESTORE
+from objstore.model.instant import MS_PER_SECOND, Instant
+from objstore.model.limits import KEY_BYTES_MAX
+from objstore.model.names import CanonicalId
+from objstore.model.objects import BucketRecord, Quota, Versioning
+from objstore.model.restore_window import WINDOW_S_MAX, RestoreWindow
+from objstore.service.pitr.records import (
+    Phase,
+    Requester,
+    RestoreRecords,
+    RestoreRun,
+    RestoreState,
+)
+from objstore.service.pitr.window import RestoreWindows
+from objstore.service.ports import Ids
+from objstore.service.registry import BucketRegistry
+
+__all__ = ["RestoreViews"]
+
+_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+_MILLISECOND: Final = timedelta(milliseconds=1)
+_CLOCK_SKEW_MS: Final = 60 * MS_PER_SECOND
+_RUNNING_PER_REQUESTER: Final = 16
+
+
+class RestoreBucket(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The name of a bucket."""
+
+    bucket: str
+
+
+class RestoreNamed(RestoreBucket, frozen=True, forbid_unknown_fields=True):
+    """The name of a restore."""
+
+    id: str
+
+
+class NewRestore(RestoreBucket, frozen=True, forbid_unknown_fields=True):
+    """The parameters of a restore."""
+
+    at: str
+    """An ISO 8601 time with a time zone, such as 2030-01-31T09:30:00Z."""
+    prefix: str = ""
+    dry_run: bool = False
+    allow_incomplete: bool = False
+    """Use the remaining versions of a versioned bucket if no restore window covers the time."""
+    allow_data_loss: bool = False
+    """Also change keys where that destroys the only copy of some content."""
+    delete_after_failures: bool = False
+    """Delete the keys that were created later even if other keys could not be restored."""
+
+
+class RestoreChange(msgspec.Struct, frozen=True):
+    """A key that a restore changed."""
+
+    key: str
+    action: Literal["restore", "delete"]
+    size: int
+
+
+class RestoreFailure(msgspec.Struct, frozen=True):
+    """A key that a restore skipped or could not change."""
+
+    key: str
+    code: str
+    message: str
+
+
+class Restore(msgspec.Struct, frozen=True, kw_only=True):
+    """A restore and its progress. The numbers of a dry run say what would happen."""
+
+    id: str
+    bucket: str
+    prefix: str
+    at: str
+    dry_run: bool
+    allow_data_loss: bool
+    exact: bool
+    """False if the restore uses only the versions that have not been deleted, or has met a damaged record."""
+    requester: str
+    state: RestoreState
+    error: str
+    """Why the restore failed, or why it is being retried."""
+    started: str
+    """A restore to this time undoes this one."""
+    ended: str | None
+    phase: Phase
+    """The pass over the keys to which `position` refers."""
+    position: str
+    scanned: int
+    restored: int
+    deleted: int
+    unchanged: int
+    skipped: int
+    """Keys that a client changed during the restore."""
+    failed: int
+    bytes: int
+    customer_encrypted: int
+    """Restored SSE-C objects. Reading them needs the key that they had."""
+    changes: list[RestoreChange]
+    """The first 100."""
+    failures: list[RestoreFailure]
+    """The first 1,000."""
+
+
+class Restores(msgspec.Struct, frozen=True):
+    """The restores of a bucket, newest first, without their lists of keys."""
+
+    restores: list[Restore]
+
+
+class NewRestoreWindow(RestoreBucket, frozen=True, forbid_unknown_fields=True):
+    """The length of a restore window. 0 turns it off and deletes what it holds."""
+
+    seconds: Annotated[int, msgspec.Meta(ge=0, le=WINDOW_S_MAX)]
+
+
+class RestoreWindowStatus(msgspec.Struct, frozen=True):
+    """A restore window, and the overwritten and deleted versions that it holds."""
+
+    bucket: str
+    seconds: int
+    earliest: str | None
+    """The earliest time to which the bucket can be restored."""
+    versions: int
+    bytes: int
+
+
+class RestoreViews:
+    """Serves restores and restore windows."""
+
+    def __init__(
+        self,
+        control: ControlStore,
+        registry: BucketRegistry,
+        windows: RestoreWindows,
+        quota_of: Callable[[CanonicalId], Quota | None],
+        ids: Ids,
+    ) -> None:
+        self._features = FeatureGate(control)
+        self._records = RestoreRecords(control)
+        self._registry = registry
+        self._windows = windows
+        self._quota_of = quota_of
+        self._ids = ids
+        self._starting = asyncio.Lock()
+
+    def operations(self) -> Iterator[Operation]:
+        yield Operation(
+            method="POST",
+            path="restores",
+            meaning="Start restoring a bucket or prefix to a point in time, or a dry run of that.",
+            serve=self._start,
+            takes=NewRestore,
+            gives=Restore,
+        )
+        yield Operation(
+            method="GET",
+            path="restores",
+            meaning="List the running and recent restores of a bucket.",
+            serve=self._list,
+            takes=RestoreBucket,
+            gives=Restores,
+        )
+        yield Operation(
+            method="GET",
+            path="restores/{id}",
+            meaning="Get the progress of a restore, with changed and failed keys.",
+            serve=self._get,
+            takes=RestoreNamed,
+            gives=Restore,
+        )
+        yield Operation(
+            method="DELETE",
+            path="restores/{id}",
+            meaning="Cancel a restore. Keys that it has restored stay restored.",
+            serve=self._cancel,
+            takes=RestoreNamed,
+            gives=Restore,
+        )
+        yield Operation(
+            method="GET",
+            path="restore-window",
+            meaning="Get the restore window of a bucket and the space that it takes.",
+            serve=self._get_window,
+            takes=RestoreBucket,
+            gives=RestoreWindowStatus,
+        )
+        yield Operation(
+            method="PUT",
+            path="restore-window",
+            meaning="Set how long a bucket keeps overwritten and deleted objects for restores.",
+            serve=self._put_window,
+            takes=NewRestoreWindow,
+            gives=RestoreWindowStatus,
+        )
+
+    async def _start(self, principal: AdminPrincipal, request: NewRestore) -> Restore:
+        bucket, prefix = await self._bucket(request), request.prefix.encode()
+        if len(prefix) > KEY_BYTES_MAX:
+            raise ConsoleError(400, "InvalidParameter", "`prefix` is longer than 1,024 bytes.")
+        _require_listing(principal, bucket, prefix)
+        at, now, scope = _parse_time(request.at, principal.now), principal.now, principal.scope
+        requester = Requester(
+            principal.caller.arn,
+            principal.caller.identity.access_key,
+            principal.session_token,
+            principal.to_iam().origin.peer,
+            scope["scheme"],
+            scope.get("tls_version", ""),
+            tuple(client_headers(scope)),
+        )
+        is_exact = await self._is_exact(bucket, request, at, now)
+        restore_id = self._ids.data(now).hex()
+        run = RestoreRun(
+            *(restore_id, bucket.name, bucket.bucket_id, prefix, at, now, requester),
+            is_dry_run=request.dry_run,
+            is_exact=is_exact,
+            allows_data_loss=request.allow_data_loss,
+            deletes_after_failures=request.delete_after_failures,
+        )
+        await self._features.require(POINT_IN_TIME_RESTORE)
+        async with self._starting:
+            await self._require_no_conflict(run)
+            await self._records.add(run)
+        return _shown(run)
+
+    async def _is_exact(
+        self, bucket: BucketRecord, request: NewRestore, at: Instant, now: Instant
+    ) -> bool:
+        """Return whether the window covers a time. Raise unless the bucket's versions may take its place."""
+        window = await self._windows.read(bucket)
+        earliest = None if window is None else window.earliest(now)
+        if earliest is not None and at >= earliest:
+            return True
+        versioning = await self._registry.versioning.get(bucket, now)
+        message = (
+            "The bucket has no restore window."
+            if earliest is None
+            else f"The restore window only reaches back to {_time_text(earliest)}."
+        )
+        if versioning is Versioning.UNSET:
+            message += " Without versioning, nothing else records what the bucket held."
+        elif request.allow_incomplete or (versioning is Versioning.ENABLED and window is None):
+            return False
+        else:
+            message += " To use only the versions that still exist, allow an incomplete restore."
+        raise ConsoleError(409, "TimeNotCovered", message)
+
+    async def _require_no_conflict(self, new: RestoreRun) -> None:
+        runs = [run for run, _ in await self._records.running() if run.ended is None]
+        if sum(run.requester.arn == new.requester.arn for run in runs) >= _RUNNING_PER_REQUESTER:
+            message = f"You have {_RUNNING_PER_REQUESTER} running restores. Wait for one to end."
+            raise ConsoleError(409, "RestoreInProgress", message)
+        for run in runs:
+            overlaps = run.prefix.startswith(new.prefix) or new.prefix.startswith(run.prefix)
+            if (
+                overlaps
+                and run.bucket_id == new.bucket_id
+                and not (run.is_dry_run or new.is_dry_run)
+            ):
+                message = f"Restore {run.id} is changing the same keys. Wait for it or cancel it."
+                if run.is_cancel_requested:
+                    message = f"Restore {run.id} is being cancelled. Try again when it has ended."
+                raise ConsoleError(409, "RestoreInProgress", message)
+
+    async def _list(self, principal: AdminPrincipal, request: RestoreBucket) -> Restores:
+        bucket, shown = await self._bucket(request), []
+        for run in await self._records.of_bucket(bucket):
+            try:
+                _require_listing(principal, bucket, run.prefix)
+            except ConsoleError:
+                continue
+            shown.append(msgspec.structs.replace(_shown(run), changes=[], failures=[]))
+        return Restores(shown)
+
+    async def _get(self, principal: AdminPrincipal, request: RestoreNamed) -> Restore:
+        return _shown(await self._run(principal, await self._bucket(request), request.id))
+
+    async def _cancel(self, principal: AdminPrincipal, request: RestoreNamed) -> Restore:
+        bucket = await self._bucket(request)
+        run = await self._run(principal, bucket, request.id)
+        if run.requester.arn != principal.caller.arn:
+            principal.require("PutBucketVersioning", bucket)
+        await self._records.request_cancel(run.id)
+        return _shown(run)
+
+    async def _run(self, principal: AdminPrincipal, bucket: BucketRecord, name: str) -> RestoreRun:
+        runs = await self._records.of_bucket(bucket, name) if name.isalnum() else ()
+        if not runs or runs[0].id != name:
+            raise ConsoleError(404, "NoSuchRestore", "The bucket has no restore with this ID.")
+        _require_listing(principal, bucket, runs[0].prefix)
+        return runs[0]
+
+    async def _get_window(
+        self, principal: AdminPrincipal, request: RestoreBucket
+    ) -> RestoreWindowStatus:
+        bucket = await self._bucket(request)
+        principal.require("GetBucketVersioning", bucket)
+        return await self._status(bucket, await self._windows.read(bucket), principal.now)
+
+    async def _put_window(
+        self, principal: AdminPrincipal, request: NewRestoreWindow
+    ) -> RestoreWindowStatus:
+        bucket = await self._bucket(request)
+        principal.require("PutBucketVersioning", bucket)
+        old = await self._windows.read(bucket)
+        is_longer = request.seconds > (0 if old is None else old.seconds)
+        has_quota = bucket.quota is not None or self._quota_of(bucket.owner) is not None
+        if is_longer and has_quota and not principal.caller.principal.is_administrator:
+            message = "Quotas do not count the restore window, so only root can extend it here."
+            raise ConsoleError(403, "AccessDenied", message)
+        if old is not None and request.seconds < old.seconds:
+            await self._require_no_restore(bucket)
+        window = await self._windows.write(bucket, request.seconds)
+        return await self._status(bucket, window, principal.now)
+
+    async def _require_no_restore(self, bucket: BucketRecord) -> None:
+        """A shorter window could make a running restore fail halfway, or delete what the restore has replaced."""
+        for run, _ in await self._records.running():
+            uses_window = run.is_exact or not run.is_dry_run
+            if run.bucket_id == bucket.bucket_id and uses_window and run.ended is None:
+                message = f"Restore {run.id} uses the window. Wait for it or cancel it, then shorten the window."
+                raise ConsoleError(409, "OperationAborted", message)
+
+    async def _status(
+        self, bucket: BucketRecord, window: RestoreWindow | None, now: Instant
+    ) -> RestoreWindowStatus:
+        earliest = None if window is None else window.earliest(now)
+        return RestoreWindowStatus(
+            bucket.name,
+            0 if window is None else window.seconds,
+            None if earliest is None else _time_text(earliest),
+            *await self._windows.usage(bucket),
+        )
+
+    async def _bucket(self, request: RestoreBucket) -> BucketRecord:
+        bucket = await self._registry.find(request.bucket)
+        if bucket is None:
+            raise ConsoleError(404, "NoSuchBucket", "The bucket does not exist.")
+        return bucket
+
+
+def _require_listing(principal: AdminPrincipal, bucket: BucketRecord, prefix: bytes) -> None:
+    principal.require("ListObjectVersions", bucket, query={"prefix": prefix.decode()})
+
+
+def _parse_time(text: str, now: Instant) -> Instant:
+    """A time without a zone is rejected, because a wrong guess would restore another hour."""
+    try:
+        at = (datetime.fromisoformat(text) - _EPOCH) // _MILLISECOND
+    except (ValueError, TypeError, OverflowError):
+        message = "`at` must be an ISO 8601 time with a time zone, such as 2030-01-31T09:30:00Z."
+        raise ConsoleError(400, "InvalidParameter", message) from None
+    if not 0 <= at <= now + _CLOCK_SKEW_MS:
+        message = f"`at` must be between 1970 and now ({_time_text(now)})."
+        raise ConsoleError(400, "InvalidParameter", message)
+    return Instant(min(at, now))
+
+
+def _time_text(at: Instant) -> str:
+    return (_EPOCH + at * _MILLISECOND).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+
+
+def _shown(run: RestoreRun) -> Restore:
+    done, (phase, position) = run.progress, run.cursor
+    return Restore(
+        id=run.id,
+        bucket=run.bucket,
+        prefix=run.prefix.decode(),
+        at=_time_text(run.at),
+        dry_run=run.is_dry_run,
+        allow_data_loss=run.allows_data_loss,
+        exact=run.is_exact and not done.has_unknown_history,
+        requester=run.requester.arn,
+        state=run.state,
+        error=run.error,
+        started=_time_text(run.started),
+        ended=None if run.ended is None else _time_text(run.ended),
+        phase=phase or (Phase.CHECK if run.ended is None else Phase.COPY),
+        position=position.decode(),
+        scanned=done.restored + done.deleted + done.unchanged + done.skipped + done.failed,
+        restored=done.restored,
+        deleted=done.deleted,
+        unchanged=done.unchanged,
+        skipped=done.skipped,
+        failed=done.failed,
+        bytes=done.size_bytes,
+        customer_encrypted=done.customer_encrypted,
+        changes=[
+            RestoreChange(key.decode(), "delete" if size is None else "restore", size or 0)
+            for key, size in done.changes
+        ],
+        failures=[RestoreFailure(key.decode(), code, text) for key, code, text in done.failures],
+    )

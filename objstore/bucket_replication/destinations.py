@@ -1,0 +1,102 @@
+"""Connections to replication targets, and the choice of the writer that a destination understands."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final, NamedTuple
+
+from objstore.bucket_replication.s3_writer import MinioWriter, S3Writer
+from objstore.bucket_replication.site_writer import SiteWriter, post_batch
+from objstore.bucket_replication.transfer import Source, Uploader
+from objstore.bucket_replication.writer import Writer, is_outage
+from objstore.model.instant import Clock
+from objstore.model.names import BucketId
+from objstore.model.objects import BucketRecord
+from objstore.model.targets import Target
+from objstore.outbound.errors import OutboundError
+from objstore.outbound.s3 import S3Client, S3Endpoint
+from objstore.service.targets import TargetRegistry
+
+__all__ = ["Destinations"]
+
+_TRANSFERS_MAX: Final = 16
+"""For each target on each node."""
+_RECHECK_S: Final = 60.0
+_TIMEOUT_S: Final = 30.0
+
+
+class _Connection(NamedTuple):
+    target: Target
+    client: S3Client
+    slots: asyncio.Semaphore
+    writers: dict[tuple[BucketId, str], tuple[float, Writer]]
+    """Each with the time until which it is used without another look at the destination."""
+
+
+class Destinations:
+    """Opens writers. A changed target gets a new connection pool."""
+
+    def __init__(self, targets: TargetRegistry, source: Source, clock: Clock) -> None:
+        self._targets = targets
+        self._source = source
+        self._clock = clock
+        self._connections: dict[str, _Connection] = {}
+
+    async def close(self) -> None:
+        while self._connections:
+            await self._connections.popitem()[1].client.close()
+
+    async def writer(self, bucket: BucketRecord, destination: str) -> Writer:
+        """Raises `OutboundError` if the destination cannot take replicas now."""
+        name, _, remote = destination.partition("/")
+        connection = await self._connect(name, bucket)
+        writers, now = connection.writers, self._clock.monotonic_s()
+        until, writer = writers.get((bucket.bucket_id, remote), (0.0, None))
+        if writer is None or until < now:
+            writer = await self._detect(connection, bucket, remote)
+            for stale in [place for place, (until, _) in writers.items() if until < now]:
+                del writers[stale]
+            writers[bucket.bucket_id, remote] = now + _RECHECK_S, writer
+        return writer
+
+    async def _connect(self, name: str, bucket: BucketRecord) -> _Connection:
+        target = await self._targets.find(name)
+        if target is None or target.kind != "s3" or not target.allows(bucket.name):
+            cause = f"the bucket has no S3 target {name}; add it with `objstore-node target add`"
+            raise OutboundError(cause, retryable=False)
+        old = self._connections.get(name)
+        if old is not None and old.target == target:
+            return old
+        keys = target.option("access_key"), target.option("secret_key")
+        endpoint = S3Endpoint(
+            target.url, *keys, target.option("region"), ca_pem=target.option("ca")
+        )
+        client = S3Client(endpoint, self._clock, timeout_s=_TIMEOUT_S)
+        new = _Connection(target, client, asyncio.Semaphore(_TRANSFERS_MAX), {})
+        self._connections[name] = new
+        if old is not None:
+            await old.client.close()
+        return new
+
+    async def _detect(self, connection: _Connection, bucket: BucketRecord, remote: str) -> Writer:
+        client, slots = connection.client, connection.slots
+        response = await client.request("GET", remote, query={"versioning": ""})
+        is_versioned = response.document("VersioningConfiguration").text_of("Status") == "Enabled"
+        server = response.headers.get("server", "").lower()
+        uploader = Uploader(self._source, bucket, client, remote, takes_checksums=False)
+        if server.startswith("minio"):
+            kind = MinioWriter if is_versioned else S3Writer
+            return kind(uploader, slots, self._clock, is_minio=True)
+        try:  # A proxy may have replaced the Server header.
+            await post_batch(client, remote, ())
+        except OutboundError as error:
+            # Ordinary writes to an objstore site would come back from it as new versions.
+            if server == "objstore" or not error.status or is_outage(error) or error.status == 500:
+                raise
+            return S3Writer(uploader, slots, self._clock, is_minio=False)
+        if not is_versioned:
+            cause = f"enable versioning on the destination bucket {remote}"
+            raise OutboundError(cause, retryable=False)
+        return SiteWriter(
+            Uploader(self._source, bucket, client, remote, takes_checksums=True), slots
+        )

@@ -1,0 +1,165 @@
+"""The writer for a bucket of another objstore site. Merges commute, so small changes travel in batches and in any order."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+import msgspec
+
+from objstore.bucket_replication.transfer import SMALL_BYTES_MAX, Item, object_headers
+from objstore.bucket_replication.writer import Writer, is_outage
+from objstore.model.checksum import Checksum
+from objstore.model.errors import ObjstoreError
+from objstore.model.merge import NO_ORIGIN, NO_STAMPS, Provenance
+from objstore.model.objects import InlineBody, ObjectVersion, PartsBody
+from objstore.outbound.errors import OutboundError
+from objstore.outbound.s3 import S3Client
+from objstore.s3.merge import merge_headers
+from objstore.s3.merge_batch import (
+    BATCH_BYTES_MAX,
+    SUBRESOURCE,
+    EntryKind,
+    MergeEntry,
+    MergeOutcome,
+)
+from objstore.service.encryption import shown_checksum
+
+__all__ = ["SiteWriter", "post_batch"]
+
+_BODY_BYTES_MAX: Final = 2 * 1024 * 1024
+"""The bodies in one request."""
+_OUTCOMES: Final = msgspec.msgpack.Decoder(list[MergeOutcome])
+
+
+async def post_batch(
+    client: S3Client, bucket: str, entries: Sequence[MergeEntry]
+) -> list[MergeOutcome]:
+    """Return the outcome of each entry. Entries with much metadata take several requests."""
+    body = msgspec.msgpack.encode(entries)
+    if len(body) > BATCH_BYTES_MAX and (half := len(entries) // 2):
+        first = await post_batch(client, bucket, entries[:half])
+        return first + await post_batch(client, bucket, entries[half:])
+    response = await client.request("POST", bucket, query={SUBRESOURCE: ""}, body=body)
+    try:
+        outcomes = _OUTCOMES.decode(response.body)
+    except msgspec.DecodeError:
+        outcomes = None
+    if outcomes is None or len(outcomes) != len(entries):
+        cause = f"{client.host} sent an invalid response to a batch"
+        raise OutboundError(cause, retryable=True, status=response.status)
+    return outcomes
+
+
+class SiteWriter(Writer):
+    """Sends versions with their IDs, dates and stamps."""
+
+    async def probe(self) -> None:
+        await post_batch(self._client, self._remote, ())
+
+    async def send(self, items: Sequence[Item]) -> None:
+        """First offer the tags and lock of what the destination may have, then send the data that it lacks."""
+        offered = [item for item in items if _is_offered(item)]
+        await self._post([(item, _entry(item, EntryKind.UPDATE)) for item in offered])
+        left = [item for item in items if not item.is_done]
+        group: list[Item] = []
+        size = 0
+        for item in left:
+            if _is_small(item.version):
+                group.append(item)
+                size += item.version.size
+            if size >= _BODY_BYTES_MAX:
+                await self._send_small(group)
+                group, size = [], 0
+        await self._send_small(group)
+        await self._each([item for item in left if not item.is_done], self._send_large)
+
+    async def _send_small(self, items: Sequence[Item]) -> None:
+        entries = []
+        async with self._slots:
+            for item in items:
+                try:
+                    entries.append((item, _plain_entry(item) or await self._read_entry(item)))
+                except ObjstoreError as error:
+                    item.finish(f"the source cannot be read: {error}")
+            await self._post(entries)
+
+    async def _read_entry(self, item: Item) -> MergeEntry:
+        source, version = self._uploader.source, item.version
+        key = await source.key_of(version)
+        body = await source.read(self._uploader.bucket, version, key)
+        return _entry(item, EntryKind.OBJECT, body, shown_checksum(version.checksum, key))
+
+    async def _send_large(self, item: Item) -> None:
+        version = item.version
+        await self._uploader.upload(
+            version, object_headers(item, version.lock), _identity(version), {}
+        )
+        if (version.origin or NO_ORIGIN).stamps != NO_STAMPS:
+            (outcome,) = await post_batch(
+                self._client, self._remote, [_entry(item, EntryKind.UPDATE)]
+            )
+            if outcome.code:
+                raise self._error(outcome)
+
+    async def _post(self, entries: Sequence[tuple[Item, MergeEntry]]) -> None:
+        """Finish the items, except those whose data the destination needs."""
+        if not entries:
+            return
+        outcomes = await post_batch(self._client, self._remote, [entry for _, entry in entries])
+        outage = None
+        for (item, _), outcome in zip(entries, outcomes, strict=True):
+            if not outcome.code:
+                item.finish()
+            elif outcome.code == "NoSuchVersion":
+                item.is_done = not item.may_create
+            elif is_outage(error := self._error(outcome)):
+                outage = error
+            else:
+                item.finish(error)
+        if outage is not None:
+            raise outage
+
+    def _error(self, outcome: MergeOutcome) -> OutboundError:
+        cause = (
+            f"{self._client.host} responded with {outcome.status} {outcome.code}: {outcome.message}"
+        )
+        return OutboundError(cause, retryable=True, status=outcome.status, code=outcome.code)
+
+
+def _is_small(version: ObjectVersion) -> bool:
+    return version.size <= SMALL_BYTES_MAX and type(version.body) is not PartsBody
+
+
+def _is_offered(item: Item) -> bool:
+    if item.is_delete or item.version.is_delete_marker:
+        return False
+    return not (item.is_new and _is_small(item.version))
+
+
+def _identity(version: ObjectVersion) -> dict[str, str]:
+    provenance = Provenance(
+        version.version_id, version.last_modified, version.etag, is_replica=True
+    )
+    return merge_headers(provenance)
+
+
+def _plain_entry(item: Item) -> MergeEntry | None:
+    """Return the entry of a version whose record holds everything, or None if its data must be read or decrypted."""
+    version = item.version
+    if item.is_delete or version.is_delete_marker:
+        kind = EntryKind.DELETE if item.is_delete else EntryKind.MARKER
+        return MergeEntry(kind, version.key.decode(), _identity(version))
+    if version.encryption is None and type(version.body) is InlineBody:
+        return _entry(item, EntryKind.OBJECT, version.body.data, version.checksum)
+    return None
+
+
+def _entry(
+    item: Item, kind: EntryKind, body: bytes = b"", checksum: Checksum | None = None
+) -> MergeEntry:
+    version = item.version
+    headers = object_headers(item, version.lock)
+    headers |= _identity(version)
+    stamps = (version.origin or NO_ORIGIN).stamps
+    return MergeEntry(kind, version.key.decode(), headers, body, checksum, stamps)

@@ -1,0 +1,86 @@
+"""The base of the writers for each kind of destination. It separates a rejected object from a destination that is down."""
+
+from __future__ import annotations
+
+import asyncio
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final
+
+from objstore.bucket_replication.transfer import Item, Uploader
+from objstore.model.errors import NotLeader, ObjstoreError, SlowDown
+from objstore.outbound.errors import OutboundError
+
+__all__ = ["Writer", "is_outage"]
+
+_OUTAGE_STATUSES: Final = frozenset({301, 307, 429, 502, 503, 504, 507})
+_OUTAGE_CODES: Final = frozenset(
+    {
+        *("InvalidAccessKeyId", "RequestTimeTooSkewed", "AuthorizationHeaderMalformed"),
+        *("NoSuchBucket", "QuotaExceeded", "XMinioAdminBucketQuotaExceeded"),
+    }
+)
+_KEYS_AT_ONCE: Final = 16
+
+
+def is_outage(error: OutboundError) -> bool:
+    """Return whether an error concerns the whole destination, so that the backlog must wait."""
+    return error.status in _OUTAGE_STATUSES or error.code in _OUTAGE_CODES
+
+
+class Writer(ABC):
+    """Sends items to one destination bucket."""
+
+    def __init__(self, uploader: Uploader, slots: asyncio.Semaphore) -> None:
+        """`slots` limits the transfers of all partitions to one target, and thereby their memory."""
+        self._uploader = uploader
+        self._client = uploader.client
+        self._remote = uploader.remote
+        self._slots = slots
+
+    @abstractmethod
+    async def send(self, items: Sequence[Item]) -> None:
+        """Finish every item, with or without an error. An outage raises and leaves some unfinished."""
+
+    @abstractmethod
+    async def probe(self) -> None:
+        """Raise `OutboundError` if the destination does not serve requests."""
+
+    async def _each(self, items: Sequence[Item], send: Callable[[Item], Awaitable[None]]) -> None:
+        """Send items one by one: those of a key in order, and different keys concurrently."""
+        by_key: dict[bytes, list[Item]] = {}
+        for item in items:
+            by_key.setdefault(item.version.key, []).append(item)
+        left, outages = iter(by_key.values()), list[Exception]()
+
+        async def work() -> None:
+            try:
+                while not outages and (of_key := next(left, None)):
+                    for item in of_key:
+                        await self._try(item, send)
+            # A task group whose child fails leaves its parent task marked as cancelled.
+            except Exception as error:  # noqa: BLE001 - raised below
+                outages.append(error)
+
+        async with asyncio.TaskGroup() as group:
+            for _ in range(min(len(by_key), _KEYS_AT_ONCE)):
+                group.create_task(work())
+        if outages:
+            raise outages[0]
+
+    async def _try(self, item: Item, send: Callable[[Item], Awaitable[None]]) -> None:
+        try:
+            async with self._slots:
+                await send(item)
+        except OutboundError as error:
+            if is_outage(error):
+                raise
+            # A server that rejects a large body may just close the connection.
+            await self.probe()
+            item.finish(error)
+        except (NotLeader, SlowDown):
+            raise
+        except ObjstoreError as error:
+            item.finish(f"the source cannot be read: {error}")
+        else:
+            item.finish()

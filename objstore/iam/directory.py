@@ -1,0 +1,629 @@
+"""The IAM directory: an in-memory view of access keys and permissions, kept up to date from the control store.
+
+Requests are served from memory. Every process watches the control store. A change returns when all processes of the node have
+applied it (`propagate`), and other nodes follow through their watches. Actions that change IAM records read and write the control
+store itself (`load`, `save`), never this cache.
+"""
+
+from __future__ import annotations
+
+import json
+import random
+import re
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from functools import lru_cache
+from typing import Any, Final, Generic, NamedTuple, TypeAlias, TypeVar
+
+import msgspec
+
+from objstore.cluster.control.store import VALUE_BYTES_MAX, Change, ControlStore, Item
+from objstore.cluster.control.view import ControlView, Write
+from objstore.cluster.feature_level import FeatureGate
+from objstore.iam.builtin_policies import READY_MADE
+from objstore.iam.errors import ConcurrentModification, LimitExceeded
+from objstore.iam.records import (
+    ACCOUNTS,
+    ENTITIES,
+    POLICIES,
+    PREFIX,
+    PROVIDERS,
+    SERVICE_ACCOUNTS,
+    SHARES,
+    AccessKey,
+    Account,
+    Entity,
+    Kind,
+    ManagedPolicy,
+    Provider,
+    ServiceAccount,
+    Share,
+    account_id_of,
+    account_named,
+    item_key,
+    kind_of,
+)
+from objstore.iam.sealing import Sealer
+from objstore.model.errors import CorruptRecord
+from objstore.model.instant import Instant
+from objstore.model.names import AccountId, CanonicalId
+from objstore.model.objects import Identity, Quota
+from objstore.model.versioned import RecordCodec
+from objstore.policy.caller import (
+    Caller,
+    Temporary,
+    account_caller,
+    in_session,
+    role_caller,
+    user_caller,
+)
+from objstore.policy.document import compile_identity_policy
+from objstore.policy.statement import Policy
+
+__all__ = ["Directory", "LoadedEntity", "PolicyUses", "Role", "compiled_policy", "link_caller"]
+
+Record: TypeAlias = Entity | ManagedPolicy | Provider | Account | Share | ServiceAccount
+_KeyRecord: TypeAlias = Entity | Account | Share | ServiceAccount
+Thing = TypeVar("Thing", Entity, ManagedPolicy, Provider, Account, Share, ServiceAccount)
+
+
+_ARN_PARTS: Final = 6
+_FINGERPRINT_DIGITS: Final = 16
+_NEVER: Final = Instant(253_402_300_799_000)
+"""The end of the year 9999."""
+_CODECS: Final[Mapping[Kind, RecordCodec[Any]]] = {
+    **dict.fromkeys((Kind.USER, Kind.GROUP, Kind.ROLE), ENTITIES),
+    Kind.POLICY: POLICIES,
+    Kind.PROVIDER: PROVIDERS,
+    Kind.ACCOUNT: ACCOUNTS,
+    Kind.SHARE: SHARES,
+    Kind.SERVICE_ACCOUNT: SERVICE_ACCOUNTS,
+}
+
+
+class LoadedEntity(NamedTuple, Generic[Thing]):
+    """An IAM record as read from the control store, with its revision."""
+
+    record: Thing
+    revision: int
+
+
+class _Holder(NamedTuple):
+    """Whose an access key is."""
+
+    account: CanonicalId
+    record: _KeyRecord
+    key: AccessKey
+
+
+class Role(NamedTuple):
+    """A role that is known here."""
+
+    account: CanonicalId
+    record: Entity
+
+    @property
+    def arn(self) -> str:
+        """Its ARN, with its path."""
+        role = self.record
+        return f"arn:aws:iam::{account_id_of(self.account)}:role{role.path}{role.name}"
+
+
+class PolicyUses(NamedTuple):
+    """How many users, groups and roles have each managed policy, by its ARN."""
+
+    attached: Counter[str]
+    boundaries: Counter[str]
+
+
+class Directory:
+    """Users, groups and policies of all accounts."""
+
+    def __init__(self, control: ControlStore, sealer: Sealer, *, jitter: random.Random) -> None:
+        self._control = control
+        self.sealer = sealer
+        self._view = ControlView(control, PREFIX, jitter=jitter, on_change=self._take)
+        self._accounts: dict[AccountId, CanonicalId] = {}
+        self._names: dict[str, str] = {}
+        self._records: dict[str, Record] = {}
+        self._by_id: dict[str, Entity] = {}
+        self._holders: dict[str, _Holder] = {}
+        self._secrets: dict[str, str] = {}
+        self._callers: dict[str, Caller] = {}
+        self._quotas: dict[CanonicalId, Quota] = {}
+        self.fixed_account: Callable[[str], Caller | None] = lambda _: None
+        """Returns root or a user of the settings by name; set where they are known."""
+        self.fixed_secret: Callable[[str], str | None] = lambda _: None
+        """Returns the secret of one of their access keys; set in the same place."""
+        self.now: Callable[[], Instant] = lambda: _NEVER
+        """The clock by which service accounts expire; set in the same place."""
+        self.propagate: Callable[[Write], Awaitable[None]] | None = None
+        """Waits until all processes of this node have applied a write. Set on nodes with workers."""
+
+    # --- what requests ask
+
+    def secret_of(self, access_key: str) -> str | None:
+        """Return the secret of a key that may be used now, or None."""
+        holder = self._holders.get(access_key)
+        if holder is None or not self._is_usable(holder):
+            return None
+        secret = self._secrets.get(access_key)
+        if secret is None:
+            secret = self.unsealed(holder.key)
+            if secret is not None:
+                self._secrets[access_key] = secret
+        return secret
+
+    def unsealed(self, key: AccessKey) -> str | None:
+        """Return the secret of a key; None if it was sealed with a store key that is lost, which the start has logged."""
+        try:
+            return self.sealer.open(key.secret, key.access_key)
+        except CorruptRecord:
+            return None
+
+    def caller_of(self, access_key: str) -> Caller | None:
+        """Return the owner of a key with its policies, or None for a key that may not be used now."""
+        caller = self._callers.get(access_key)
+        if caller is not None and caller.temporary is None:
+            return caller
+        holder = self._holders.get(access_key)
+        if holder is None or not self._is_usable(holder):
+            return None
+        if isinstance(holder.record, Share):
+            return self._sharer(holder.account, holder.record)
+        if caller is None:
+            caller = self._callers[access_key] = self._caller(holder)
+        return caller
+
+    def is_key_taken(self, access_key: str) -> bool:
+        """Tell whether any account has an access key with this ID, active or not."""
+        return access_key in self._holders or self.fixed_secret(access_key) is not None
+
+    def binding(self, access_key: str) -> str | None:
+        """Return what console sessions are bound to: it changes when a key is replaced or deactivated. None if unusable."""
+        secret = self.fixed_secret(access_key)
+        if secret is not None:
+            return secret
+        secret = self.secret_of(access_key)
+        if secret is None:
+            return None
+        deactivations = self._holders[access_key].key.deactivations
+        return f"{secret}:{deactivations}" if deactivations else secret
+
+    def fingerprint(self, access_key: str) -> str | None:
+        """Return a short keyed hash that changes when a key is replaced or deactivated; None for a key that is not usable.
+
+        Sessions and share links store it. It covers the sealed secret, which is sealed again on deactivation, instead of
+        `AccessKey.deactivations`, which older releases reset when they rewrite the record.
+        """
+        secret = self.fixed_secret(access_key)
+        if secret is None and self.secret_of(access_key) is not None:
+            secret = self._holders[access_key].key.secret.hex()
+        if secret is None:
+            return None
+        return self.sealer.derive(f"fingerprint {access_key} {secret}")[:_FINGERPRINT_DIGITS]
+
+    def _is_usable(self, holder: _Holder) -> bool:
+        """Tell whether a key is active, and the settings entry or the access key that it depends on is still there."""
+        record = holder.record
+        if isinstance(record, Share) and record.parent:
+            return self.fingerprint(record.parent) == record.parent_fingerprint
+        if isinstance(record, ServiceAccount):
+            is_expired = record.expires is not None and self.now() >= record.expires
+            return (
+                holder.key.is_active
+                and not is_expired
+                and self._has_active_owner(holder.account, record)
+            )
+        if isinstance(record, Account) and record.is_of_settings:
+            return holder.key.is_active and self.fixed_account(record.name) is not None
+        return holder.key.is_active
+
+    def _has_active_owner(self, account: CanonicalId, record: ServiceAccount) -> bool:
+        if record.owner_id:
+            user = self._by_id.get(record.owner_id)
+            return user is not None and user.has_active_key
+        if self.fixed_account(record.owner) is not None:
+            return True
+        owner = self._records.get(item_key(account, Kind.ACCOUNT, record.owner))
+        if not isinstance(owner, Account) or owner.is_of_settings:
+            return False
+        return any(key.is_active for key in owner.keys)
+
+    def policy_text(self, arn: str) -> str | None:
+        """Return the text in force of a managed policy, ready-made or of an account."""
+        if arn in READY_MADE:
+            return READY_MADE[arn]
+        policy = self.managed_policy(arn)
+        return None if policy is None else policy.text
+
+    def managed_policy(self, arn: str) -> ManagedPolicy | None:
+        """Return a customer managed policy of any account."""
+        parts = arn.split(":", 5)
+        account = self._accounts.get(AccountId(parts[4])) if len(parts) == _ARN_PARTS else None
+        if account is None:
+            return None
+        record = self._records.get(item_key(account, Kind.POLICY, parts[5].rpartition("/")[2]))
+        if not isinstance(record, ManagedPolicy):
+            return None
+        return record if parts[5] == f"policy{record.path}{record.name}" else None
+
+    def entity_with(self, entity_id: str) -> Entity | None:
+        """Return a user, a group or a role by its id."""
+        return self._by_id.get(entity_id)
+
+    def role(self, account_id: str, name: str) -> Role | None:
+        """Return a role by the number of its account, or None."""
+        account = self.account_numbered(account_id)
+        record = None if account is None else self._records.get(item_key(account, Kind.ROLE, name))
+        if account is None or not isinstance(record, Entity):
+            return None
+        return Role(account, record)
+
+    def role_caller(self, account: CanonicalId, name: str, session: str) -> Caller | None:
+        """Return a session of a role with the rights that the role has now; None for a role that is gone."""
+        role = self._records.get(item_key(account, Kind.ROLE, name))
+        if not isinstance(role, Entity):
+            return None
+        return role_caller(
+            Identity(f"{role.name}/{session}", "session", account, account_id_of(account)),
+            path=role.path,
+            role_id=role.entity_id,
+            tags=role.tags,
+            policies=tuple(map(compiled_policy, self._texts(role))),
+            boundary=self._boundary(role),
+        )
+
+    def user_caller(self, account: CanonicalId, name: str) -> Caller | None:
+        """Return a user by name, with or without a key; None for one that is not there."""
+        user = self._records.get(item_key(account, Kind.USER, name))
+        if not isinstance(user, Entity):
+            return None
+        return self._caller(_Holder(account, user, AccessKey(name, b"", user.created)))
+
+    def account_caller(self, name: str) -> Caller | None:
+        """Return an account that was made at run time, by name."""
+        account = account_named(name)
+        record = self._records.get(item_key(account, Kind.ACCOUNT, name))
+        if not isinstance(record, Account):
+            return None
+        return self._caller(_Holder(account, record, AccessKey(name, b"", record.created)))
+
+    def account_numbered(self, account_id: str) -> CanonicalId | None:
+        """Return the account of a number, if it has users, policies or an entry of its own."""
+        return self._accounts.get(AccountId(account_id))
+
+    def policies_of(self, account: CanonicalId, name: str) -> Iterator[tuple[str, str]]:
+        """Yield names and texts of everything that speaks of a user, or of a session of a role (`<role>/<session>`)."""
+        holder, slash, _ = name.partition("/")
+        found = self._records.get(item_key(account, Kind.ROLE if slash else Kind.USER, holder))
+        return self._policies(found) if isinstance(found, Entity) else iter(())
+
+    def uses_of_policies(self, account: CanonicalId) -> PolicyUses:
+        """Count what policies of an account are used for, as far as it is known here."""
+        uses = PolicyUses(Counter(), Counter())
+        for key, record in self._records.items():
+            if isinstance(record, Entity) and key.startswith(f"{PREFIX}{account}/"):
+                uses.attached.update(record.attached)
+                uses.boundaries[record.boundary] += 1
+        return uses
+
+    def provider(self, account_id: str, issuer: str) -> tuple[CanonicalId, Provider] | None:
+        """Return an issuer of tokens that an account has, by its URL."""
+        account = self.account_numbered(account_id)
+        if account is None:
+            return None
+        record = self._records.get(item_key(account, Kind.PROVIDER, issuer.partition("://")[2]))
+        if not isinstance(record, Provider) or record.url != issuer:
+            return None
+        return account, record
+
+    def providers(self, account: CanonicalId) -> Sequence[Provider]:
+        """Return the issuers of tokens that an account has, as far as they are known here."""
+        begin = item_key(account, Kind.PROVIDER)
+        return [
+            record
+            for name, record in self._records.items()
+            if isinstance(record, Provider) and name.startswith(begin)
+        ]
+
+    def quota_of(self, account: CanonicalId) -> Quota | None:
+        """Return how much the buckets of an account may hold together; None for no limit."""
+        return self._quotas.get(account)
+
+    def account_name(self, account: str) -> str:
+        """Return the name of an account that was created at run time, or an empty string."""
+        return self._names.get(account, "")
+
+    def accounts(self) -> list[Account]:
+        """Return all accounts that were made at run time."""
+        return [record for record in self._records.values() if isinstance(record, Account)]
+
+    def is_empty(self, account: CanonicalId) -> bool:
+        """Tell whether an account has no users, groups, roles, policies or providers."""
+        return not any(
+            name.startswith(f"{PREFIX}{account}/")
+            and not isinstance(record, Account | Share | ServiceAccount)
+            for name, record in self._records.items()
+        )
+
+    def shares(self, account: CanonicalId) -> Sequence[Share]:
+        """Return what is shared in an account, in the order in which it was."""
+        begin = item_key(account, Kind.SHARE)
+        found = [
+            record
+            for name, record in self._records.items()
+            if isinstance(record, Share) and name.startswith(begin)
+        ]
+        return sorted(found, key=lambda share: share.created)
+
+    def share_with(self, access_key: str) -> tuple[CanonicalId, Share] | None:
+        """Return the share whose link is signed with a key, and its account."""
+        holder = self._holders.get(access_key)
+        if holder is None or not isinstance(holder.record, Share):
+            return None
+        return holder.account, holder.record
+
+    # --- keeping up
+
+    async def follow(self) -> None:
+        """Keep up with the control store until cancelled."""
+        await self._view.follow()
+
+    async def loaded(self) -> None:
+        """Return when the store was read for the first time."""
+        await self._view.loaded.wait()
+
+    async def wait_for(self, write: Write) -> None:
+        """Return when this process has applied a write."""
+        await self._view.wait_for(write)
+
+    def _take(self, change: Change) -> None:
+        """Note one change. Rights may follow from any of them, so all are worked out anew when they are asked for."""
+        account, kind = kind_of(change.key)
+        if kind is None:
+            return  # of a newer version
+        self._accounts[account_id_of(account)] = account
+        before = self._records.pop(change.key, None)
+        if isinstance(before, _KeyRecord):
+            self._forget(before)
+        self._callers.clear()
+        if kind is Kind.ACCOUNT:
+            self._quotas.pop(account, None)
+            self._names.pop(account, None)
+        if change.value is None:
+            return
+        record: Record = _CODECS[kind].decode(change.value)
+        self._records[change.key] = record
+        if isinstance(record, Entity):
+            self._by_id[record.entity_id] = record
+        if isinstance(record, Account):
+            self._names[account] = record.name
+            if record.quota is not None:
+                self._quotas[account] = record.quota
+        if isinstance(record, _KeyRecord):
+            for key in record.keys:
+                self._remember(_Holder(account, record, key))
+
+    def _remember(self, holder: _Holder) -> None:
+        """Index a key. If concurrent requests chose the same ID for different owners, the earlier key wins."""
+        access_key = holder.key.access_key
+        other = self._holders.get(access_key)
+        if other is None or holder.key.created <= other.key.created:
+            self._holders[access_key] = holder
+            self._secrets.pop(access_key, None)
+
+    def _forget(self, record: _KeyRecord) -> None:
+        """Drop what was remembered of a record; one that has got another name since keeps its keys."""
+        if isinstance(record, Entity) and self._by_id.get(record.entity_id) is record:
+            del self._by_id[record.entity_id]
+        for key in record.keys:
+            holder = self._holders.get(key.access_key)
+            if holder is not None and holder.record is record:
+                del self._holders[key.access_key]
+                self._secrets.pop(key.access_key, None)
+
+    # --- rights
+
+    def _sharer(self, account: CanonicalId, share: Share) -> Caller | None:
+        """Return who shared an object, with no right but to read it; None for somebody who is gone."""
+        owner: Caller | None
+        if share.owner_id:
+            user = self._by_id.get(share.owner_id)
+            owner = None if user is None else self._caller(_Holder(account, user, share.keys[0]))
+        else:
+            record = self._records.get(item_key(account, Kind.ACCOUNT, share.owner))
+            owner = self.fixed_account(share.owner)
+            if owner is None and isinstance(record, Account):
+                owner = self._caller(_Holder(account, record, share.keys[0]))
+        return None if owner is None else link_caller(owner, share)
+
+    def _caller(self, holder: _Holder) -> Caller:
+        account, user, key = holder
+        if isinstance(user, ServiceAccount):
+            return self._service_caller(account, user)
+        identity = Identity(user.name, key.access_key, account, account_id_of(account))
+        if isinstance(user, Account | Share):
+            fixed = self.fixed_account(user.name) if isinstance(user, Account) else None
+            is_root = fixed is not None and fixed.identity.is_root
+            return account_caller(msgspec.structs.replace(identity, is_root=is_root))
+        return user_caller(
+            identity,
+            path=user.path,
+            user_id=user.entity_id,
+            tags=user.tags,
+            policies=tuple(map(compiled_policy, self._texts(user))),
+            boundary=self._boundary(user),
+        )
+
+    def _service_caller(self, account: CanonicalId, record: ServiceAccount) -> Caller:
+        """Return the owner of a usable service account, in a session that the account's policy limits."""
+        owner = (
+            self._by_id[record.owner_id]
+            if record.owner_id
+            else Account(record.owner, record.created)
+        )
+        return in_session(
+            self._caller(_Holder(account, owner, record.keys[0])),
+            access_key=record.name,
+            temporary=Temporary(record.created, record.expires or _NEVER, is_service_account=True),
+            policies=(compiled_policy(record.policy),) if record.policy else None,
+        )
+
+    def _boundary(self, holder: Entity) -> Policy | None:
+        if not holder.boundary:
+            return None
+        return compiled_policy(self.policy_text(holder.boundary) or _NOTHING)
+
+    def _texts(self, holder: Entity) -> Iterator[str]:
+        return (text for _, text in self._policies(holder))
+
+    def _policies(self, user: Entity) -> Iterator[tuple[str, str]]:
+        """Yield names and texts of all policies of a user and his groups, or of a role."""
+        for holder in (user, *map(self._by_id.get, user.groups)):
+            if holder is None or holder.is_disabled:
+                continue
+            yield from holder.inline
+            for arn in holder.attached:
+                text = self.policy_text(arn)
+                if text is not None:
+                    yield arn, text
+
+    # --- changing
+
+    async def load(
+        self, account: CanonicalId, kind: Kind, name: str
+    ) -> LoadedEntity[Entity] | None:
+        """Return a user or a group as it is now."""
+        item = await self._control.get(item_key(account, kind, name))
+        return None if item is None else LoadedEntity(ENTITIES.decode(item.value), item.revision)
+
+    async def load_policy(
+        self, account: CanonicalId, name: str
+    ) -> LoadedEntity[ManagedPolicy] | None:
+        """Return a managed policy as it is now."""
+        item = await self._control.get(item_key(account, Kind.POLICY, name))
+        return None if item is None else LoadedEntity(POLICIES.decode(item.value), item.revision)
+
+    async def load_account(self, name: str) -> LoadedEntity[Account] | None:
+        """Return an account as it is now."""
+        item = await self._control.get(item_key(account_named(name), Kind.ACCOUNT, name))
+        return None if item is None else LoadedEntity(ACCOUNTS.decode(item.value), item.revision)
+
+    async def load_provider(self, account: CanonicalId, name: str) -> LoadedEntity[Provider] | None:
+        """Return an issuer of tokens as it is now."""
+        item = await self._control.get(item_key(account, Kind.PROVIDER, name))
+        return None if item is None else LoadedEntity(PROVIDERS.decode(item.value), item.revision)
+
+    async def load_share(self, account: CanonicalId, name: str) -> LoadedEntity[Share] | None:
+        """Return a share as it is now."""
+        item = await self._control.get(item_key(account, Kind.SHARE, name))
+        return None if item is None else LoadedEntity(SHARES.decode(item.value), item.revision)
+
+    async def load_service_account(
+        self, account: CanonicalId, access_key: str
+    ) -> LoadedEntity[ServiceAccount] | None:
+        """Return a service account as it is now, ignoring the case of its access key."""
+        item = await self._control.get(item_key(account, Kind.SERVICE_ACCOUNT, access_key))
+        if item is None:
+            return None
+        return LoadedEntity(SERVICE_ACCOUNTS.decode(item.value), item.revision)
+
+    async def list_service_accounts(
+        self, account: CanonicalId
+    ) -> Sequence[LoadedEntity[ServiceAccount]]:
+        """Return all service accounts of an account and its users."""
+        items = await self._items(account, Kind.SERVICE_ACCOUNT)
+        return [LoadedEntity(SERVICE_ACCOUNTS.decode(one.value), one.revision) for one in items]
+
+    async def remove_service_accounts(self, account: CanonicalId, owner_id: str) -> None:
+        """Remove the service accounts of a user, or of the account itself if `owner_id` is empty."""
+        for record, revision in await self.list_service_accounts(account):
+            if record.owner_id == owner_id:
+                await self.remove(account, Kind.SERVICE_ACCOUNT, record.name, revision)
+
+    async def list(self, account: CanonicalId, kind: Kind) -> Iterable[Entity]:
+        """Return all users or groups of an account, in order of name."""
+        return [ENTITIES.decode(item.value) for item in await self._items(account, kind)]
+
+    async def list_policies(self, account: CanonicalId) -> Iterable[ManagedPolicy]:
+        """Return all managed policies of an account, in order of name."""
+        return [POLICIES.decode(item.value) for item in await self._items(account, Kind.POLICY)]
+
+    async def list_providers(self, account: CanonicalId) -> Sequence[Provider]:
+        """Return all issuers of tokens of an account."""
+        return [PROVIDERS.decode(item.value) for item in await self._items(account, Kind.PROVIDER)]
+
+    async def save(self, account: CanonicalId, kind: Kind, record: Record, revision: int) -> None:
+        """Write a record whose last revision was this one, 0 for a new one. Raises `ConcurrentModification`."""
+        key = item_key(account, kind, record.name)
+        value = _CODECS[kind].encode(record)
+        if len(value) > VALUE_BYTES_MAX:
+            raise LimitExceeded(f"The {kind.value} {record.name} would exceed 1 MiB of storage.")
+        await FeatureGate(self._control).admit(record)
+        written = await self._control.put(key, value, expected_revision=revision)
+        if written is None:
+            raise _changed(record.name)
+        self._view.learn(Change(key, value, written))
+        if self.propagate is not None:
+            await self.propagate(Write(key, written))
+
+    async def remove(self, account: CanonicalId, kind: Kind, name: str, revision: int) -> None:
+        """Remove a record whose last revision was this one. Raises `ConcurrentModification`."""
+        key = item_key(account, kind, name)
+        if not await self._control.delete(key, expected_revision=revision):
+            raise _changed(name)
+        self._view.learn(Change(key, None, revision + 1))
+        if self.propagate is not None:
+            await self.propagate(Write(key, revision, is_delete=True))
+
+    async def rename(
+        self, account: CanonicalId, kind: Kind, held: LoadedEntity[Entity], changed: Entity
+    ) -> None:
+        """Write a record under its new name, then remove the old one."""
+        if item_key(account, kind, held.record.name) == item_key(account, kind, changed.name):
+            await self.save(account, kind, changed, held.revision)
+            return
+        await self.save(account, kind, changed, 0)
+        await self.remove(account, kind, held.record.name, held.revision)
+
+    async def _items(self, account: CanonicalId, kind: Kind) -> Iterable[Item]:
+        return await self._control.list(item_key(account, kind))
+
+
+_NOTHING = '{"Statement":{"Effect":"Deny","Action":"*","Resource":"*"}}'
+"""A boundary that is gone allows nothing."""
+
+
+def _changed(name: str) -> ConcurrentModification:
+    return ConcurrentModification(
+        f"The request was rejected because multiple requests to change {name} were submitted simultaneously."
+    )
+
+
+def link_caller(owner: Caller, share: Share) -> Caller:
+    """Return the caller of a share link: its owner, limited to reading that object."""
+    return in_session(
+        owner,
+        access_key=share.keys[0].access_key,
+        temporary=Temporary(share.created, share.expires),
+        policies=(compiled_policy(_reading_only(share)),),
+    )
+
+
+def _reading_only(share: Share) -> str:
+    """Return a policy that allows reading the shared object, whatever characters its key has."""
+    name = re.sub(r"[*?$]", lambda found: f"${{{found[0]}}}", share.key.decode())
+    statement = {
+        "Effect": "Allow",
+        "Action": ["s3:GetObject", "s3:GetObjectVersion"],
+        "Resource": f"arn:aws:s3:::{share.bucket}/{name}",
+        "Condition": {"StringLike": {"aws:ResourceAccount": share.bucket_account or "*"}},
+    }
+    return json.dumps({"Version": "2012-10-17", "Statement": statement})
+
+
+@lru_cache(maxsize=4096)
+def compiled_policy(text: str) -> Policy:
+    """Compile a policy that was judged when it came."""
+    return compile_identity_policy(text.encode())

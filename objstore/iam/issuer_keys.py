@@ -1,0 +1,213 @@
+"""Signing keys of OIDC issuers: fetched only from hosts that an administrator allowed, and cached through outages.
+
+Registering an issuer allows requests to its host and port. Its discovery document could name any address that the server can
+reach, so keys elsewhere are fetched only from `issuer_key_hosts`, over TLS. Nothing in a token chooses an address.
+
+Every key set that is fetched replaces the cached one, so a withdrawn key stops working at the next refresh. A failed fetch
+keeps the cached keys for a limited time. Fetches are rate-limited: forged tokens must not flood the issuer.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Collection, Iterator
+from dataclasses import dataclass, field
+from ipaddress import ip_address
+from math import inf
+from typing import Any, Final, NamedTuple
+from urllib.parse import SplitResult, urlsplit
+
+import anyio
+import msgspec
+import structlog
+
+from objstore.iam.errors import InvalidInput, QueryRefusal
+from objstore.lazy_imports import importing
+from objstore.model.instant import MS_PER_SECOND, Instant
+
+__all__ = ["DISCOVERY", "Fetch", "IdpCommunicationError", "IssuerKeys", "issuer_name", "may_ask"]
+
+Fetch = Callable[[str], Awaitable[bytes]]
+"""Returns the document at a URL, following no redirection. Raises `OSError` where there is none, within seconds."""
+
+DISCOVERY: Final = "/.well-known/openid-configuration"
+"""Path of the discovery document, below the issuer's URL."""
+_REFRESH_MS: Final = 300 * MS_PER_SECOND
+_OUTAGE_MS_MAX: Final = 24 * 3600 * MS_PER_SECOND
+"""How long keys stay valid after the last successful fetch."""
+_RETRY_MS: Final = 10 * MS_PER_SECOND
+_URL_CHARACTERS_MAX: Final = 255
+_ALGORITHMS: Final = {
+    ("RSA", None): ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512"),
+    ("EC", "P-256"): ("ES256",),
+    ("EC", "P-384"): ("ES384",),
+    ("EC", "P-521"): ("ES512",),
+    ("OKP", "Ed25519"): ("EdDSA",),
+    ("OKP", "Ed448"): ("EdDSA",),
+}
+"""By key type and curve. Only asymmetric algorithms, so that a public key can never serve as a shared secret."""
+_log = structlog.get_logger("objstore.iam")
+
+
+class IdpCommunicationError(QueryRefusal):
+    """The issuer's keys could not be fetched."""
+
+    code = "IDPCommunicationError"
+
+
+class _Discovery(msgspec.Struct):
+    jwks_uri: str
+
+
+class _KeySet(msgspec.Struct):
+    keys: list[Any]
+
+
+class _KeyUsage(msgspec.Struct):
+    """The members of a JWK that say what it may verify (RFC 7517, section 4)."""
+
+    kty: str
+    crv: str | None = None
+    kid: str | None = None
+    alg: str | None = None
+    use: str | None = None
+    key_ops: list[str] | None = None
+
+
+class _Key(NamedTuple):
+    key_id: str | None
+    algorithms: tuple[str, ...]
+    public_key: Any
+
+
+@dataclass(slots=True)
+class _Cache:
+    """One issuer's keys, and the outcome of the last fetch."""
+
+    keys: tuple[_Key, ...] = ()
+    fetched_at: float = -inf
+    tried_at: float = -inf
+    error: str = ""
+    lock: anyio.Lock = field(default_factory=anyio.Lock)
+
+
+class IssuerKeys:
+    """Verifies token signatures with the published keys of issuers."""
+
+    def __init__(self, fetch: Fetch, key_hosts: Collection[str] = ()) -> None:
+        """Take the hosts, with a port where it is not 443, that may have keys of issuers beside the issuers themselves."""
+        self._fetch = fetch
+        self._key_hosts = key_hosts
+        self._caches: defaultdict[str, _Cache] = defaultdict(_Cache)
+
+    async def has_signed(self, issuer: str, token: str, now: Instant) -> bool:
+        """Return whether a registered issuer signed a token. Raises `IdpCommunicationError` if that cannot be known."""
+        cache = self._caches[issuer]
+        # This includes a recent failed fetch: during an outage, tokens with a cached key do not wait for every retry.
+        if abs(now - cache.tried_at) < _REFRESH_MS and _verifies(cache, token, now):
+            return True
+        async with cache.lock:
+            if not -_REFRESH_MS < now - cache.tried_at < _RETRY_MS:
+                await self._refresh(issuer, cache, now)
+        if _verifies(cache, token, now):
+            return True
+        if cache.error:
+            raise IdpCommunicationError(cache.error)
+        return False
+
+    async def _refresh(self, issuer: str, cache: _Cache, now: Instant) -> None:
+        try:
+            document = await self._fetch(issuer.rstrip("/") + DISCOVERY)
+            place = msgspec.json.decode(document, type=_Discovery).jwks_uri
+            if may_ask(place, issuer, self._key_hosts):
+                published = msgspec.json.decode(await self._fetch(place), type=_KeySet).keys
+                cache.keys, cache.fetched_at, cache.error = tuple(_usable(published)), now, ""
+            else:
+                cache.keys = ()
+                cache.error = f"The signing keys (JWKS) of {issuer} are on a host that is not listed in issuer_key_hosts."
+        except (OSError, ValueError, RecursionError) as error:
+            cause = str(error) or type(error).__name__
+            cache.error = f"Cannot fetch the keys of {issuer}: {cause}"
+        cache.tried_at = now
+        if cache.error:
+            _log.warning("issuer_keys_not_fetched", issuer=issuer, cause=cache.error)
+
+
+def _usable(published: list[Any]) -> Iterator[_Key]:
+    """Yield the signature keys of a key set. Others, such as Keycloak's encryption key, are skipped."""
+    with importing("jwt"):
+        import jwt  # noqa: PLC0415 - takes a tenth of a second, for those who use it
+
+    for jwk in published:
+        try:
+            usage = msgspec.convert(jwk, _KeyUsage)
+            possible = _ALGORITHMS.get((usage.kty, usage.crv or None), ())
+            algorithms = tuple(name for name in possible if not usage.alg or name == usage.alg)
+            is_for_signatures = usage.use in {None, "sig"} and "verify" in (
+                usage.key_ops or ["verify"]
+            )
+            if algorithms and is_for_signatures and "d" not in jwk:
+                yield _Key(usage.kid, algorithms, jwt.PyJWK(jwk, algorithms[0]).key)
+        except (ValueError, TypeError, jwt.PyJWTError):
+            continue
+
+
+def _verifies(cache: _Cache, token: str, now: Instant) -> bool:
+    """Return whether a cached key signed a token. A token without `kid` is tried with every key."""
+    with importing("jwt"):
+        import jwt  # noqa: PLC0415 - takes a tenth of a second, for those who use it
+
+    if now - cache.fetched_at >= _OUTAGE_MS_MAX:
+        return False
+    key_id = jwt.get_unverified_header(token).get("kid")
+    verifier = jwt.PyJWS(options={"verify_signature": True, "enforce_minimum_key_length": True})
+    for key in cache.keys:
+        if key_id in {None, key.key_id}:
+            try:
+                verifier.decode(token, key.public_key, key.algorithms)
+            except jwt.PyJWTError:
+                continue
+            return True
+    return False
+
+
+def may_ask(url: str, issuer: str, key_hosts: Collection[str]) -> bool:
+    """Tell whether the server may send a request to where an issuer says. Raises `ValueError` for what is no URL."""
+    place = urlsplit(url)
+    if _origin(place) == _origin(urlsplit(issuer)):
+        return True
+    is_safe = place.scheme == "https" or (place.scheme == "http" and _is_loopback(place))
+    name = place.netloc.lower().removesuffix(":443")
+    return is_safe and name in {host.lower() for host in key_hosts}
+
+
+def issuer_name(url: str) -> str:
+    """Return how ARNs and conditions call an issuer: its URL without the scheme. Raises `InvalidInput` for one that cannot be."""
+    try:
+        parts = urlsplit(url)
+        is_encrypted = parts.scheme == "https" or (parts.scheme == "http" and _is_loopback(parts))
+        port = parts.port
+    except ValueError as error:
+        raise InvalidInput("Invalid Open ID Connect Provider URL") from error
+    is_plain = url.isascii() and url.isprintable() and not set(url) & set(" ?#@\\")
+    if not (is_encrypted and parts.hostname and is_plain) or port == 0:
+        raise InvalidInput(
+            "Invalid Open ID Connect Provider URL: it must use https (http only for localhost) and have no query"
+        )
+    if len(url) > _URL_CHARACTERS_MAX:
+        raise InvalidInput(f"A provider URL can have at most {_URL_CHARACTERS_MAX} characters.")
+    return url.partition("://")[2]
+
+
+def _is_loopback(parts: SplitResult) -> bool:
+    if parts.hostname == "localhost":
+        return True
+    try:
+        return ip_address(parts.hostname or "").is_loopback
+    except ValueError:
+        return False
+
+
+def _origin(parts: SplitResult) -> tuple[str, str | None, int | None]:
+    default = {"https": 443, "http": 80}.get(parts.scheme)
+    return parts.scheme, parts.hostname, parts.port or default

@@ -1,0 +1,173 @@
+"""Temporary credentials. The server stores nothing about them.
+
+The secret is derived from the access key and the store key. Everything else is sealed in the session token that the client sends
+with every request, so every process knows a session at once and nothing needs cleaning up. Permissions are those that the user or
+role has when the request arrives. A session ends when it expires or when one of its anchors is revoked (`anchors.py`).
+"""
+
+from __future__ import annotations
+
+import base64
+import hmac
+import secrets
+from collections.abc import Callable
+from functools import lru_cache
+from typing import Final, NamedTuple
+
+import msgspec
+
+from objstore.iam.anchors import is_intact
+from objstore.iam.claims import Claims
+from objstore.iam.directory import Directory, compiled_policy
+from objstore.iam.errors import PackedPolicyTooLarge
+from objstore.iam.sealing import Sealer
+from objstore.model.errors import CorruptRecord, ExpiredToken, InvalidAccessKeyId, InvalidToken
+from objstore.model.instant import Instant
+from objstore.model.names import CanonicalId
+from objstore.model.objects import Tags
+from objstore.policy.caller import Caller, Temporary, in_session, with_claims
+from objstore.policy.statement import Policy
+
+__all__ = ["Credentials", "Session", "Sessions"]
+
+_PREFIX: Final = "ASIA"
+_RANDOM_LETTERS: Final = 10
+_TAG_LETTERS: Final = 6
+"""By these a made-up key is told from one of ours without asking anybody."""
+_TOKEN_CHARACTERS_MAX: Final = 6000
+"""All headers of a request share 8 KiB. This leaves room for the signature and the other headers."""
+_CACHED_MAX: Final = 1024
+
+
+class Session(msgspec.Struct, frozen=True, array_like=True):
+    """What a token says."""
+
+    access_key: str
+    issued: Instant
+    expires: Instant
+    parent: str = ""
+    """The access key whose rights it has; empty for a role."""
+    account: CanonicalId = CanonicalId("")
+    role: str = ""
+    name: str = ""
+    """Of the session, for a role."""
+    policies: tuple[str, ...] | None = None
+    """Texts of which one has to allow; None for no limit."""
+    tags: Tags = ()
+    role_id: str = ""
+    """Another role may have got the name since; empty in tokens of older versions."""
+    anchors: tuple[str, ...] = ()
+    policy_arns: tuple[str, ...] = ()
+    """Managed session policies, in addition to `policies`. Their current text applies."""
+    transitive_tags: Tags = ()
+    """The part of `tags` that chained sessions inherit."""
+    provider: str = ""
+    """ARN of the OIDC provider that `claims` are from."""
+    claims: str = ""
+    """`Claims.packed` of the OIDC token; chained sessions have none."""
+
+
+class Credentials(NamedTuple):
+    """What a client signs with."""
+
+    access_key: str
+    secret: str
+    token: str
+
+
+class Sessions:
+    """Issues temporary credentials, and recognises them."""
+
+    def __init__(
+        self, sealer: Sealer, directory: Directory, parent_of: Callable[[str], Caller]
+    ) -> None:
+        """`parent_of` returns the holder of a permanent key, and raises `InvalidAccessKeyId` for a deleted one."""
+        self._sealer = sealer
+        self._directory = directory
+        self._parent_of = parent_of
+        # Both results depend only on the store key. Expiry, revocation and permissions are checked on every request.
+        self._secrets = lru_cache(_CACHED_MAX)(self._derive_secret)
+        self._sessions = lru_cache(_CACHED_MAX)(self._open_token)
+
+    def issue(self, session: Session) -> Credentials:
+        """Return credentials; `session.access_key` is chosen here. Raises `PackedPolicyTooLarge`."""
+        random = _letters(secrets.token_bytes(8))[:_RANDOM_LETTERS]
+        access_key = f"{_PREFIX}{random}{self._tag(random)}"
+        text = msgspec.json.encode(msgspec.structs.replace(session, access_key=access_key)).decode()
+        token = base64.urlsafe_b64encode(self._sealer.seal(text, access_key)).decode()
+        if len(token) > _TOKEN_CHARACTERS_MAX:
+            raise PackedPolicyTooLarge(
+                f"The session token would have {len(token)} characters, and the limit is {_TOKEN_CHARACTERS_MAX}. "
+                "Send fewer session tags, or name a managed policy in PolicyArns instead of an inline policy."
+            )
+        return Credentials(access_key, self._sealer.derive(access_key), token)
+
+    def secret_of(self, access_key: str) -> str | None:
+        """Return the secret of a temporary key that was given out here, however long ago; None for any other key."""
+        return self._secrets(access_key)
+
+    def _derive_secret(self, access_key: str) -> str | None:
+        random = access_key[len(_PREFIX) : -_TAG_LETTERS]
+        is_ours = access_key.startswith(_PREFIX) and len(random) == _RANDOM_LETTERS
+        if not is_ours or not hmac.compare_digest(
+            access_key[-_TAG_LETTERS:].encode(), self._tag(random).encode()
+        ):
+            return None
+        return self._sealer.derive(access_key)
+
+    def caller_of(self, access_key: str, token: str, now: Instant) -> Caller:
+        """Return who uses a session. Raises `InvalidToken`, `ExpiredToken` or `InvalidAccessKeyId` (s3 rule 2.2.16)."""
+        session = self._sessions(access_key, token)
+        if now >= session.expires:
+            raise ExpiredToken
+        caller = self._owner(session)
+        if caller is None or not all(is_intact(self._directory, one) for one in session.anchors):
+            raise InvalidAccessKeyId(aws_access_key_id=access_key)
+        temporary = Temporary(
+            session.issued,
+            session.expires,
+            session.anchors,
+            session.transitive_tags,
+        )
+        caller = in_session(
+            caller,
+            access_key=access_key,
+            temporary=temporary,
+            policies=self._policies(session),
+            tags=session.tags,
+        )
+        if not session.claims:
+            return caller
+        claims = Claims.unpacked(session.claims)
+        return with_claims(caller, session.provider, claims.values, claims.unknown)
+
+    def _open_token(self, access_key: str, token: str) -> Session:
+        try:
+            text = self._sealer.open(base64.urlsafe_b64decode(token), access_key)
+        except (ValueError, CorruptRecord) as error:
+            raise InvalidToken from error
+        return msgspec.json.decode(text, type=Session)
+
+    def _owner(self, session: Session) -> Caller | None:
+        """Return the user, account or role whose permissions the session has."""
+        if not session.role:
+            try:
+                return self._parent_of(session.parent)
+            except InvalidAccessKeyId:  # names the parent key, which the client need not know
+                return None
+        if session.role_id and self._directory.entity_with(session.role_id) is None:
+            return None
+        return self._directory.role_caller(session.account, session.role, session.name)
+
+    def _policies(self, session: Session) -> tuple[Policy, ...] | None:
+        if session.policies is None:
+            return None
+        managed = filter(None, map(self._directory.policy_text, session.policy_arns))
+        return tuple(map(compiled_policy, (*session.policies, *managed)))
+
+    def _tag(self, random: str) -> str:
+        return _letters(self._sealer.derive(f"{_PREFIX}{random}").encode())[:_TAG_LETTERS]
+
+
+def _letters(data: bytes) -> str:
+    return base64.b32encode(data).decode()

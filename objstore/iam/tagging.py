@@ -1,0 +1,68 @@
+"""IAM actions on the tags of users, roles, managed policies and OIDC providers."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Any, TypeAlias
+
+import msgspec
+
+from objstore.iam.call import Answer, Handler, IamCall, tag_elements
+from objstore.iam.directory import Directory, LoadedEntity
+from objstore.iam.errors import LimitExceeded
+from objstore.iam.paging import page_of
+from objstore.iam.parameters import TAGS_MAX
+from objstore.iam.records import Kind
+
+__all__ = ["Find", "TagActions"]
+
+Find: TypeAlias = Callable[[IamCall], Awaitable[LoadedEntity[Any]]]
+"""Returns what a request names. Raises `NoSuchEntity`."""
+
+
+class TagActions:
+    """The actions on tags of one kind of thing; `word` is what their names call it."""
+
+    def __init__(self, directory: Directory, kind: Kind, word: str, find: Find) -> None:
+        self._directory = directory
+        self._kind = kind
+        self._word = word
+        self._find = find
+
+    def actions(self) -> dict[str, Handler]:
+        """Return them under their names."""
+        return {
+            f"Tag{self._word}": self._tag,
+            f"Untag{self._word}": self._untag,
+            f"List{self._word}Tags": self._list,
+        }
+
+    async def _tag(self, call: IamCall) -> Answer:
+        """Add tags, or change them."""
+        held, added = await self._find(call), call.parameters.tags()
+        by_key = {self._identity(tag[0]): tag for tag in (*held.record.tags, *added)}
+        tags = dict(by_key.values())
+        if len(tags) > TAGS_MAX:
+            raise LimitExceeded(f"The number of tags has reached the maximum limit of {TAGS_MAX}.")
+        return await self._save(call, held, tags)
+
+    async def _untag(self, call: IamCall) -> Answer:
+        """Remove tags."""
+        held = await self._find(call)
+        gone = set(map(self._identity, call.parameters.members("TagKeys")))
+        kept = {key: value for key, value in held.record.tags if self._identity(key) not in gone}
+        return await self._save(call, held, kept)
+
+    async def _list(self, call: IamCall) -> Answer:
+        """List the tags."""
+        tags = tag_elements((await self._find(call)).record.tags)
+        return page_of(call, "Tags", [(str(tag["Key"]), tag) for tag in tags])
+
+    def _identity(self, key: str) -> str:
+        """As on AWS, tag keys of users and roles are case insensitive; those of other resources are not."""
+        return key.lower() if self._kind in {Kind.USER, Kind.ROLE} else key
+
+    async def _save(self, call: IamCall, held: LoadedEntity[Any], tags: dict[str, str]) -> Answer:
+        changed = msgspec.structs.replace(held.record, tags=tuple(tags.items()))
+        await self._directory.save(call.account, self._kind, changed, held.revision)
+        return {}

@@ -1,0 +1,265 @@
+"""The STS actions: caller identity and temporary credentials (s3 rule 7.2)."""
+
+from __future__ import annotations
+
+import json
+import re
+from typing import Final
+
+from msgspec.structs import replace
+
+from objstore.iam.anchors import anchor
+from objstore.iam.builtin_policies import READY_MADE
+from objstore.iam.call import Answer, IamCall, attachable
+from objstore.iam.directory import Directory, Role
+from objstore.iam.documents import identity_policy_text
+from objstore.iam.errors import Denied, PackedPolicyTooLarge, ValidationError
+from objstore.iam.permission import question_of
+from objstore.iam.records import Kind, account_id_of
+from objstore.iam.resources import Resource
+from objstore.iam.roles import HOUR_S, duration_s
+from objstore.iam.sessions import Session, Sessions
+from objstore.iam.trust import trusts_caller, trusts_provider
+from objstore.iam.web_identity import WebIdentities
+from objstore.model.instant import MS_PER_SECOND, Instant
+from objstore.model.objects import Tags
+from objstore.policy.decision import decide
+from objstore.s3.dates import iso_date
+
+__all__ = ["TokenActions"]
+
+_POLICY_CHARACTERS_MAX: Final = 2048
+_POLICIES_MAX: Final = 10
+_SESSION_NAME: Final = re.compile(r"[\w+=,.@-]{2,64}", re.ASCII)
+_ROLE: Final = re.compile(r"arn:aws:iam::([0-9]{12}):role/(?:[!-~]+/)?([\w+=,.@-]+)", re.ASCII)
+_PLACEHOLDER: Final = re.compile(r"arn(?::x+)+|arn:x:ignored:by:minio:", re.IGNORECASE)
+"""What MinIO's documentation tells clients to send when their SDK requires a role ARN."""
+_LIMITING: Final = re.compile(r"polic|role|scope", re.IGNORECASE)
+"""In the name of a parameter that is probably meant to limit a session."""
+_LIMITS: Final = frozenset({"Policy", "RoleArn", "RoleSessionName"})
+
+
+class TokenActions:
+    """The STS actions. All but AssumeRoleWithWebIdentity need a signature."""
+
+    def __init__(
+        self,
+        directory: Directory,
+        sessions: Sessions,
+        web_identities: WebIdentities,
+        *,
+        ignores_unknown_roles: bool = False,
+    ) -> None:
+        self._directory = directory
+        self._sessions = sessions
+        self._web_identities = web_identities
+        self._ignores_unknown_roles = ignores_unknown_roles
+
+    async def get_caller_identity(self, call: IamCall) -> Answer:
+        """Return the caller's ARN, account and user ID; needs no permission."""
+        return {
+            "UserId": call.caller.facts["aws:userid"][0],
+            "Account": call.account_id,
+            "Arn": call.caller.arn,
+        }
+
+    async def get_session_token(self, call: IamCall) -> Answer:
+        """Issue temporary credentials with the caller's own permissions."""
+        _require_own_session(call, "GetSessionToken")
+        _refuse_unread_limits(call, frozenset())
+        session = self._new(call, duration_s(call, "DurationSeconds", 12 * HOUR_S, 36 * HOUR_S))
+        return self._credentials(replace(session, parent=call.caller.identity.access_key))
+
+    async def assume_role(self, call: IamCall) -> Answer:
+        """Issue credentials of a role. Without a role they have the caller's permissions, limited by the session policy."""
+        arn = call.parameters.get("RoleArn")
+        name = _session_name(call) if arn else "session"
+        if not arn or _PLACEHOLDER.fullmatch(arn) or await self._is_made_up(call, arn):
+            return self._assume_own_permissions(call, name)
+        role, tags = self._role(arn), call.parameters.tags()
+        if role is None or not trusts_caller(call, role, "sts:AssumeRole"):
+            raise _denied(call, "sts:AssumeRole", arn)
+        if tags and not trusts_caller(call, role, "sts:TagSession"):
+            raise _denied(call, "sts:TagSession", arn)
+        transitive = call.parameters.members("TransitiveTagKeys")
+        session = _tagged(call, self._role_session(call, role, name), tags, transitive)
+        return self._role_credentials(session)
+
+    async def assume_role_with_web_identity(self, call: IamCall) -> Answer:
+        """Issue credentials of a role for a token of an OIDC provider. The request is not signed."""
+        name, arn = _session_name(call), call.parameters.text("RoleArn")
+        account_id, _ = _parse_role(arn)
+        token = call.parameters.text("WebIdentityToken")
+        identity = await self._web_identities.verify(account_id, token, call.now)
+        call = replace(call, caller=identity.caller, parameters=identity.tagged(call.parameters))
+        role, tags = self._role(arn), call.parameters.tags()
+        action = "sts:AssumeRoleWithWebIdentity"
+        if role is None or not trusts_provider(call, role, action, identity.provider):
+            raise Denied(f"Not authorized to perform {action}")
+        if tags and not trusts_provider(call, role, "sts:TagSession", identity.provider):
+            raise Denied(
+                "Not authorized to perform sts:TagSession, which the tags in the token need"
+            )
+        transitive = call.parameters.members("TransitiveTagKeys")
+        session = _tagged(call, self._role_session(call, role, name), tags, transitive)
+        client = json.dumps([account_id, identity.issuer, identity.client_id])
+        session = self._anchored(session, "client", client)
+        session = replace(session, provider=identity.provider, claims=identity.claims.packed())
+        return {
+            **self._role_credentials(session),
+            "SubjectFromWebIdentityToken": identity.subject,
+            "Audience": identity.client_id,
+            "Provider": identity.provider,
+        }
+
+    def _assume_own_permissions(self, call: IamCall, name: str) -> Answer:
+        """Serve AssumeRole without a role, as MinIO does (s3 rule 7.2.1)."""
+        _require_own_session(call, "AssumeRole")
+        if call.parameters.tags():
+            raise ValidationError(
+                "Session tags need a role whose trust policy allows sts:TagSession."
+            )
+        session = self._new(call, duration_s(call, "DurationSeconds", HOUR_S, 12 * HOUR_S))
+        session = replace(self._limited(call, session), parent=call.caller.identity.access_key)
+        user = {"AssumedRoleId": f"{call.account_id}:{name}", "Arn": call.caller.arn}
+        return {**self._credentials(session), "AssumedRoleUser": user}
+
+    async def _is_made_up(self, call: IamCall, arn: str) -> bool:
+        """Return whether to ignore this ARN. Once the account has roles, a typo must not grant the caller's permissions."""
+        if not self._ignores_unknown_roles or (_ROLE.fullmatch(arn) and self._role(arn)):
+            return False
+        return not list(await self._directory.list(call.caller.identity.canonical_id, Kind.ROLE))
+
+    def _role(self, arn: str) -> Role | None:
+        """Return the role with this ARN. As in IAM, the case of its name does not matter, but its path does."""
+        account_id, name = _parse_role(arn)
+        role = self._directory.role(account_id, name)
+        if role is None or role.arn.rpartition("/")[0] != arn.rpartition("/")[0]:
+            return None
+        return role
+
+    def _new(self, call: IamCall, length_s: int) -> Session:
+        """Return a session that cannot outlast the credentials that signed the request."""
+        expires, caller = Instant(call.now + length_s * MS_PER_SECOND), call.caller
+        if caller.temporary is not None:
+            expires = min(expires, caller.temporary.expires)
+        if caller.temporary is not None and not caller.temporary.is_service_account:
+            anchors = caller.temporary.anchors
+        elif caller.identity.access_key:
+            anchors = (anchor(self._directory, "key", caller.identity.access_key),)
+        else:
+            anchors = ()  # a web identity has no key
+        return Session("", call.now, expires, anchors=anchors)
+
+    def _role_session(self, call: IamCall, role: Role, name: str) -> Session:
+        record = role.record
+        session = self._new(call, duration_s(call, "DurationSeconds", HOUR_S, record.session_s_max))
+        return replace(
+            self._anchored(self._limited(call, session), "role", record.entity_id),
+            account=role.account,
+            role=record.name,
+            role_id=record.entity_id,
+            name=name,
+        )
+
+    def _anchored(self, session: Session, kind: str, name: str) -> Session:
+        anchors = dict.fromkeys((*session.anchors, anchor(self._directory, kind, name)))
+        return replace(session, anchors=tuple(anchors))
+
+    def _limited(self, call: IamCall, session: Session) -> Session:
+        """Add the request's session policies: an inline one, managed ones, or none."""
+        text, arns = call.parameters.get("Policy"), call.parameters.nested("PolicyArns", "arn")
+        members = {f"PolicyArns.member.{number + 1}.arn" for number in range(len(arns))}
+        _refuse_unread_limits(call, _LIMITS | members)
+        if text is None and not arns:
+            return session
+        if text is not None and len(text) > _POLICY_CHARACTERS_MAX:
+            raise PackedPolicyTooLarge(
+                f"A session policy can have up to {_POLICY_CHARACTERS_MAX} characters."
+            )
+        if len(arns) > _POLICIES_MAX:
+            raise ValidationError(f"PolicyArns can name up to {_POLICIES_MAX} policies.")
+        for arn in arns:
+            attachable(call, self._directory, arn)
+            if arn not in READY_MADE:
+                session = self._anchored(session, "policy", arn)
+        inline = () if text is None else (identity_policy_text(call, "Policy"),)
+        return replace(session, policies=inline, policy_arns=tuple(arns))
+
+    def _role_credentials(self, session: Session) -> Answer:
+        account_id = account_id_of(session.account)
+        user = {
+            "AssumedRoleId": f"{session.role_id}:{session.name}",
+            "Arn": f"arn:aws:sts::{account_id}:assumed-role/{session.role}/{session.name}",
+        }
+        return {**self._credentials(session), "AssumedRoleUser": user}
+
+    def _credentials(self, session: Session) -> Answer:
+        issued = self._sessions.issue(session)
+        return {
+            "Credentials": {
+                "AccessKeyId": issued.access_key,
+                "SecretAccessKey": issued.secret,
+                "SessionToken": issued.token,
+                "Expiration": iso_date(session.expires),
+            }
+        }
+
+
+def _denied(call: IamCall, action: str, arn: str) -> Denied:
+    return Denied(
+        f"User: {call.caller.arn} is not authorized to perform: {action} on resource: {arn}"
+    )
+
+
+def _parse_role(arn: str) -> tuple[str, str]:
+    """Return account ID and name of a role ARN."""
+    found = _ROLE.fullmatch(arn)
+    if found is None:
+        raise ValidationError(
+            f"{arn!r} is invalid. A role ARN has the form arn:aws:iam::123456789012:role/NAME; "
+            "`aws iam get-role` shows it."
+        )
+    return found[1], found[2]
+
+
+def _tagged(call: IamCall, session: Session, tags: Tags, transitive_keys: list[str]) -> Session:
+    """Add session tags, and the transitive tags of the calling session, which cannot be overridden."""
+    inherited = () if call.caller.temporary is None else call.caller.temporary.transitive_tags
+    fixed, passed_on = (
+        {key.lower() for key, _ in inherited},
+        {key.lower() for key in transitive_keys},
+    )
+    for key, _ in tags:
+        if key.lower() in fixed:
+            raise ValidationError(f"The session tag {key} is inherited and cannot be set again.")
+    transitive = tuple(tag for tag in tags if tag[0].lower() in passed_on)
+    return replace(session, tags=inherited + tags, transitive_tags=inherited + transitive)
+
+
+def _refuse_unread_limits(call: IamCall, read: frozenset[str]) -> None:
+    """Reject a mistyped role or policy parameter. Ignoring it would issue more permissions than the client asked for."""
+    for name in call.parameters.names():
+        if _LIMITING.search(name) and name not in read and call.parameters.get(name):
+            raise ValidationError(
+                f"The parameter {name[:100]!r} is not valid here. AssumeRole takes RoleArn, Policy (JSON in a string) and "
+                "PolicyArns.member.N.arn."
+            )
+
+
+def _session_name(call: IamCall) -> str:
+    name = call.parameters.text("RoleSessionName")
+    if _SESSION_NAME.fullmatch(name) is None:
+        raise ValidationError("RoleSessionName must have 2 to 64 letters, digits or +=,.@_-")
+    return name
+
+
+def _require_own_session(call: IamCall, action: str) -> None:
+    """A session with the caller's own permissions needs a long-term key. It needs no Allow, but an explicit Deny applies."""
+    caller = call.caller
+    if caller.temporary is not None:
+        raise Denied(f"Cannot call {action} with session credentials")
+    resource = Resource(caller.arn, caller.arn)
+    decision = decide(question_of(call, f"sts:{action}", resource), caller.rights(call.account))
+    if not decision.is_allowed and decision.statement is not None:
+        raise _denied(call, f"sts:{action}", caller.arn)

@@ -1,0 +1,171 @@
+"""OIDC tokens: verification against the providers of an account."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import msgspec
+
+from objstore.iam.claims import Claims, is_reserved_issuer, read_claims, read_tags
+from objstore.iam.directory import Directory
+from objstore.iam.errors import QueryRefusal
+from objstore.iam.issuer_keys import IssuerKeys
+from objstore.iam.parameters import Parameters
+from objstore.iam.records import Provider, provider_arn
+from objstore.lazy_imports import importing
+from objstore.model.instant import MS_PER_SECOND, Instant
+from objstore.policy.caller import Caller, federated_caller, with_claims
+
+__all__ = ["InvalidIdentityToken", "WebIdentities", "WebIdentity"]
+
+_TOKEN_CHARACTERS_MAX: Final = 20_000
+_CLOCK_SKEW_S: Final = 60
+_PADDING: Final = " \t\r\n\ufeff"
+"""SDKs send a token file as it is, with its final newline and byte order mark."""
+
+
+class InvalidIdentityToken(QueryRefusal):
+    """The token is malformed, or no registered provider issued it for this store."""
+
+    code = "InvalidIdentityToken"
+
+
+class _ExpiredTokenException(QueryRefusal):
+    code = "ExpiredTokenException"
+
+
+class _Standard(msgspec.Struct):
+    """The claims that verification needs; times in seconds."""
+
+    sub: str
+    exp: float
+    aud: str | list[str] = []
+    azp: str | None = None
+    nbf: float = 0
+
+    @property
+    def audiences(self) -> list[str]:
+        return [self.aud] if isinstance(self.aud, str) else self.aud
+
+
+class WebIdentity(msgspec.Struct, frozen=True):
+    """The subject of a verified token."""
+
+    provider: str
+    """ARN of the OIDC provider."""
+    subject: str
+    issuer: str
+    """Its URL."""
+    client_id: str
+    claims: Claims
+    caller: Caller
+    tag_parameters: dict[str, str]
+    """The token's session tags, in the form that AssumeRole takes them."""
+
+    def tagged(self, parameters: Parameters) -> Parameters:
+        """Return the request's parameters with the token's tags in place of its own, which anyone could have written."""
+        kept = {
+            name: parameters.get(name) or ""
+            for name in parameters.names()
+            if not name.startswith(("Tags.", "TagKeys.", "TransitiveTagKeys."))
+        }
+        return Parameters(kept | self.tag_parameters)
+
+
+class WebIdentities:
+    """Verifies tokens."""
+
+    def __init__(self, directory: Directory, keys: IssuerKeys) -> None:
+        self._directory = directory
+        self._keys = keys
+
+    async def verify(self, account_id: str, token: str, now: Instant) -> WebIdentity:
+        """Return the subject of a token. Raises `InvalidIdentityToken` or another `QueryRefusal`."""
+        token = token.strip(_PADDING)
+        payload = _parse(token)
+        found = self._directory.provider(account_id, str(payload.get("iss")))
+        if found is None:
+            raise InvalidIdentityToken(
+                "No OpenIDConnect provider found in your account for the token's issuer."
+            )
+        account, provider = found
+        if is_reserved_issuer(provider.name):  # only older versions accepted such a provider
+            raise InvalidIdentityToken(
+                f"The provider's name, {provider.name}, is a reserved condition key prefix."
+            )
+        if not await self._keys.has_signed(provider.url, token, now):
+            raise InvalidIdentityToken(
+                "The token is not signed by a key that its identity provider publishes. "
+                "Tokens signed with a shared secret (HS256) are not accepted."
+            )
+        standard = _standard_claims(payload)
+        audience = _client_id(standard, provider)
+        _check_times(standard, now)
+        arn = provider_arn(account_id, provider.name)
+        claims = read_claims(payload, audience)
+        caller = federated_caller(account, account_id, provider=arn)
+        return WebIdentity(
+            provider=arn,
+            subject=standard.sub,
+            issuer=provider.url,
+            client_id=audience,
+            claims=claims,
+            caller=with_claims(caller, arn, claims.values, claims.unknown),
+            tag_parameters=_tag_parameters(payload),
+        )
+
+
+def _tag_parameters(payload: dict[str, Any]) -> dict[str, str]:
+    """Return the validated session tags of a token."""
+    parameters = {}
+    try:
+        tags, transitive_keys = read_tags(payload)
+        for number, (key, value) in enumerate(tags, 1):
+            parameters[f"Tags.member.{number}.Key"] = key
+            parameters[f"Tags.member.{number}.Value"] = value
+        for number, key in enumerate(transitive_keys, 1):
+            parameters[f"TransitiveTagKeys.member.{number}"] = key
+        Parameters(parameters).tags()
+    except (ValueError, QueryRefusal) as error:
+        raise InvalidIdentityToken(
+            f"The session tags in the token are not valid: {error}"
+        ) from error
+    return parameters
+
+
+def _parse(token: str) -> dict[str, Any]:
+    """Return the claims of a token without verifying them."""
+    with importing("jwt"):
+        import jwt  # noqa: PLC0415 - takes a tenth of a second, for those who use it
+
+    if len(token) > _TOKEN_CHARACTERS_MAX:
+        raise InvalidIdentityToken("The token is too long.")
+    try:
+        payload = jwt.PyJWS().decode(token, options={"verify_signature": False})
+        return msgspec.json.decode(payload, type=dict[str, Any])
+    except (jwt.PyJWTError, ValueError, RecursionError) as error:
+        raise InvalidIdentityToken("The ID Token provided is not a valid JWT.") from error
+
+
+def _standard_claims(payload: dict[str, Any]) -> _Standard:
+    try:
+        return msgspec.convert(payload, _Standard)
+    except msgspec.ValidationError as error:
+        raise InvalidIdentityToken(f"The claims of the token are not valid: {error}") from error
+
+
+def _client_id(claims: _Standard, provider: Provider) -> str:
+    """Return the registered client that a token is for. As on AWS, `azp` comes before `aud`."""
+    for name in (claims.azp, *claims.audiences):
+        if name is not None and name in provider.client_ids:
+            return name
+    raise InvalidIdentityToken(
+        "Incorrect token audience: neither azp nor aud is a client ID of the provider."
+    )
+
+
+def _check_times(claims: _Standard, now: Instant) -> None:
+    if now >= claims.exp * MS_PER_SECOND:
+        raise _ExpiredTokenException("Token must not be expired")
+    if now < (claims.nbf - _CLOCK_SKEW_S) * MS_PER_SECOND:
+        raise InvalidIdentityToken("The token is not valid yet.")

@@ -1,0 +1,423 @@
+"""The restore job, which advances all running point-in-time restores, and the job that measures restore windows.
+
+A restore makes three passes over its keys. The first adds up the copies, and ends the restore if they exceed a quota or the free
+space. The second copies, and the third deletes. A dry run makes the same passes without writing.
+
+A restore saves its position after each step of about 1 second. Repeating a step is harmless: a key that already has its old
+content is not written again, and every commit is conditional. That also makes two overlapping coordinators safe.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import Final, NamedTuple
+
+import structlog
+
+from objstore.cluster.control.cache import ControlCache
+from objstore.cluster.control.store import ControlStore
+from objstore.jobs.job import Job, JobState, JobStatus, Scope
+from objstore.metadata.catalog import Catalog
+from objstore.model.encryption import EncryptionMode
+from objstore.model.errors import (
+    ConditionalRequestConflict,
+    Denied,
+    ExpiredToken,
+    HistoryForgotten,
+    InvalidToken,
+    NoSuchBucket,
+    ObjstoreError,
+    PreconditionFailed,
+    Unavailable,
+)
+from objstore.model.instant import Clock
+from objstore.model.objects import BucketRecord, ObjectVersion
+from objstore.observability.metrics import Gauge
+from objstore.s3.configurations.lifecycle import LIFECYCLE
+from objstore.s3.errors import error_code
+from objstore.service.configurations import ConfigurationService
+from objstore.service.encryption import DataKeys
+from objstore.service.identities import Identities
+from objstore.service.pitr.capacity import RestoreCapacity
+from objstore.service.pitr.history import HistoryScan, KeyHistory
+from objstore.service.pitr.keys import (
+    KeyChange,
+    KeyRestorer,
+    is_overwritten,
+    is_untouched,
+    needs_deletion,
+)
+from objstore.service.pitr.losses import LossCheck
+from objstore.service.pitr.master_keys import MasterKeyCheck
+from objstore.service.pitr.permissions import RestorePermissions
+from objstore.service.pitr.records import (
+    RUNNING,
+    Phase,
+    Plan,
+    Progress,
+    RestoreRecords,
+    RestoreRun,
+    RestoreState,
+)
+from objstore.service.pitr.window import RestoreWindows, has_window
+from objstore.service.pitr.writer import RestoreWriter
+from objstore.service.registry import BucketRegistry
+
+__all__ = ["RestoreJob", "RestoreParts", "RestoreWindowGauges"]
+
+STEP_S: Final = 1.0
+_RETRY_S_MAX: Final = 5.0
+_CONCURRENCY: Final = 16
+_CHANGED: Final = "A client changed the key during the restore, so it was left as it is."
+_UNCOVERED: Final = (
+    "The restore window no longer covers the time. The remaining keys were left as they are."
+)
+
+_log = structlog.get_logger("objstore.restore")
+
+
+class _Ended(Exception):
+    """Ends a restore before its last key."""
+
+    def __init__(self, state: RestoreState, cause: str = "") -> None:
+        super().__init__(cause)
+        self.state = state
+
+
+@dataclass(frozen=True, kw_only=True)
+class RestoreParts:
+    """The dependencies of the restore job."""
+
+    control: ControlStore
+    registry: BucketRegistry
+    catalog: Catalog
+    identities: Identities
+    data_keys: DataKeys
+    configurations: ConfigurationService
+    capacity: RestoreCapacity
+    master_keys: MasterKeyCheck
+    windows: RestoreWindows
+    writer: RestoreWriter
+    clock: Clock
+
+
+class RestoreJob(Job):
+    """An outage pauses a restore and is shown as its error. Any other failure of a key is recorded, and the restore continues."""
+
+    name = "restore"
+    scope = Scope.COORDINATOR
+
+    def __init__(self, parts: RestoreParts) -> None:
+        super().__init__()
+        self._parts = parts
+        self._records = RestoreRecords(parts.control)
+        self._revision = 0
+        self._running = 0
+        self._keys = dict.fromkeys(("changed", "skipped", "failed"), 0)
+
+    async def work(self) -> JobState:
+        self._revision = await self._parts.control.revision()
+        runs = [run for run, _ in await self._records.running(self.subject)]
+        self._running = len(runs)
+        errors = []
+        for run in runs:
+            try:
+                await self._step(run)
+            except Exception as error:  # noqa: BLE001 - one restore must not stall the others
+                errors.append(error)
+        if errors and len(errors) == len(runs):
+            raise errors[0]
+        return JobState.BUSY if runs else JobState.IDLE
+
+    async def wait_for_work(self) -> None:
+        try:
+            async for _ in self._parts.control.watch(RUNNING, after_revision=self._revision):
+                return
+        except HistoryForgotten:
+            await self.pause(STEP_S)
+
+    async def pause(self, seconds: float) -> None:
+        """Limit the runner's backoff, because new restores and cancellations wait for it too."""
+        await super().pause(min(seconds, _RETRY_S_MAX))
+
+    async def status(self) -> JobStatus | None:
+        runs = [run.progress for run, _ in await self._records.running()]
+        done = sum(progress.restored + progress.deleted for progress in runs)
+        return JobStatus(is_running=True, done=done) if runs else None
+
+    def gauges(self) -> Iterator[Gauge]:
+        yield Gauge(
+            "objstore_restores_running",
+            "Point-in-time restores that were unfinished at the last step of this node's restore job.",
+            lambda: self._running,
+        )
+        yield Gauge(
+            "objstore_restore_keys",
+            "Keys that point-in-time restores on this node have changed, skipped or failed on since the start.",
+            lambda: self._keys,
+            label="outcome",
+        )
+
+    async def _step(self, run: RestoreRun) -> None:
+        parts, cursor = self._parts, run.cursor
+        bucket = await parts.registry.find(run.bucket)
+        if bucket is None or bucket.bucket_id != run.bucket_id:
+            await self._records.archive(run, None)
+            return
+        if run.state is RestoreState.RUNNING:
+            try:
+                run.error = ""
+                await self._advance(run, bucket)
+            except _Ended as end:
+                run.state, run.error, run.ended = end.state, str(end), parts.clock.now()
+            except Unavailable as error:
+                run.error = _message(error)
+                await self._records.save(run, cursor)
+                raise
+            except ObjstoreError as error:
+                run.state, run.error = RestoreState.FAILED, _message(error)
+                run.ended = parts.clock.now()
+            if not await self._records.save(run, cursor) or run.state is RestoreState.RUNNING:
+                return
+            _log.info("restore_ended", id=run.id, bucket=run.bucket, state=run.state.value)
+        with suppress(NoSuchBucket):
+            await parts.writer.abort_uploads(run, bucket)
+        await self._records.archive(run, bucket)
+
+    async def _advance(self, run: RestoreRun, bucket: BucketRecord) -> None:
+        """Process keys for one step. The requester's permissions are read again for each step."""
+        parts = self._parts
+        deadline_s = parts.clock.monotonic_s() + STEP_S
+        if run.plan is None:
+            run.plan, run.progress = Plan(), Progress()
+        plan = run.plan
+
+        async def checkpoint() -> None:
+            found = await self._records.running(run.id)
+            if not found or found[0][0].is_cancel_requested:
+                raise _Ended(RestoreState.CANCELLED)
+
+        await checkpoint()
+        permissions = self._permissions(run, bucket)
+        # The record of the bucket can be stale. `_require_coverage` checks the window of an exact restore.
+        windowed = run.is_exact or has_window(bucket)
+        scan = HistoryScan(
+            parts.catalog, bucket, run.prefix, run.at, run.started, has_window=windowed
+        )
+        while True:
+            page, is_last = await scan.page(plan.position)
+            await self._require_coverage(run, bucket)
+            restorer = await self._restorer(run, bucket, permissions, checkpoint)
+            for batch in _batches(run, plan, page):
+                await self._process(restorer, plan, batch)
+                if batch[-1] is not page[-1] and parts.clock.monotonic_s() > deadline_s:
+                    return
+                await checkpoint()
+            if is_last:
+                await self._end_pass(run, plan, bucket)
+                return  # The next pass relies on this one, so its result is saved first.
+            if parts.clock.monotonic_s() > deadline_s:
+                return
+
+    async def _end_pass(self, run: RestoreRun, plan: Plan, bucket: BucketRecord) -> None:
+        if plan.phase is Phase.CHECK:
+            plan.is_serial = await self._parts.capacity.require_quota(bucket, plan.demand)
+            await self._parts.capacity.require_space(plan.demand)
+            plan.phase, plan.position = Phase.COPY, b""
+        elif plan.phase is Phase.COPY and plan.deletions:
+            plan.phase, plan.position = Phase.DELETE, b""
+        else:
+            run.progress.skipped += max(plan.deletions, 0)
+            raise _Ended(RestoreState.DONE)
+
+    async def _restorer(
+        self,
+        run: RestoreRun,
+        bucket: BucketRecord,
+        permissions: RestorePermissions,
+        checkpoint: Callable[[], Awaitable[None]],
+    ) -> KeyRestorer:
+        parts = self._parts
+        may_remove = (
+            run.is_exact or run.allows_data_loss or await parts.windows.keeps(bucket, run.started)
+        )
+        lifecycle = await parts.configurations.read(bucket, LIFECYCLE)
+        return KeyRestorer(
+            run=run,
+            bucket=bucket,
+            catalog=parts.catalog,
+            writer=parts.writer,
+            permissions=permissions,
+            losses=LossCheck(parts.catalog, bucket, lifecycle, parts.clock, may_remove),
+            master_keys=parts.master_keys,
+            checkpoint=checkpoint,
+        )
+
+    def _permissions(self, run: RestoreRun, bucket: BucketRecord) -> RestorePermissions:
+        parts = self._parts
+        try:
+            found = RestorePermissions(
+                parts.identities, parts.data_keys, run.requester, bucket, parts.clock.now()
+            )
+            found.to_list(run.prefix)
+        except (Denied, InvalidToken, ExpiredToken) as error:
+            cause = f"The requester has lost access: {_message(error)} Start the restore again."
+            raise _Ended(RestoreState.FAILED, cause) from error
+        return found
+
+    async def _require_coverage(self, run: RestoreRun, bucket: BucketRecord) -> None:
+        """Call this after reading a page: a version that expired before the read would look like a key that did not exist."""
+        if run.is_exact and not await self._parts.windows.is_complete(bucket, run.at):
+            raise _Ended(RestoreState.FAILED, _UNCOVERED)
+
+    async def _process(
+        self, restorer: KeyRestorer, plan: Plan, batch: Sequence[KeyHistory]
+    ) -> None:
+        """Process keys concurrently, and record the outcomes in order up to the first one that has to be repeated."""
+        run = restorer.run
+        work = partial(_measure, restorer) if plan.phase is Phase.CHECK else restorer.restore
+        touched = [history for history in batch if _needs_work(run, plan, history)]
+        results = await asyncio.gather(*map(work, touched), return_exceptions=True)
+        outcomes = {history.key: result for history, result in zip(touched, results, strict=True)}
+        interruption = next(filter(_is_interruption, results), None)
+        for history in batch:
+            outcome = outcomes.get(history.key)
+            if _is_interruption(outcome):
+                if isinstance(interruption, _Ended):
+                    continue
+                break
+            plan.position = history.key
+            if isinstance(outcome, _Copy):
+                self._parts.capacity.add(plan.demand, *outcome)
+            elif plan.phase is Phase.COPY and needs_deletion(history):
+                plan.deletions += 1
+            elif plan.phase is Phase.COPY:
+                plan.has_failed_copy |= self._record(run, history.key, outcome)
+                run.progress.has_unknown_history |= history.is_damaged
+            elif plan.phase is Phase.DELETE and history.key in outcomes:
+                plan.deletions -= 1
+                self._record(run, history.key, outcome)
+        if isinstance(interruption, BaseException):
+            raise interruption
+        await asyncio.sleep(0)
+
+    def _record(self, run: RestoreRun, key: bytes, outcome: object) -> bool:
+        """Count the outcome of a key, and return whether it is a failure."""
+        progress, is_real = run.progress, not run.is_dry_run
+        if outcome is None:
+            progress.unchanged += 1
+        elif isinstance(outcome, KeyChange):
+            source = outcome.source
+            progress.add_change(key, None if source is None else source.size)
+            encryption = None if source is None else source.encryption
+            if encryption is not None and encryption.mode is EncryptionMode.CUSTOMER:
+                progress.customer_encrypted += 1
+            self._keys["changed"] += is_real
+        elif isinstance(outcome, PreconditionFailed | ConditionalRequestConflict):
+            progress.skipped += 1
+            progress.add_failure(key, "ChangedDuringRestore", _CHANGED)
+            self._keys["skipped"] += is_real
+        elif isinstance(outcome, ObjstoreError):
+            progress.failed += 1
+            code = outcome.detail.get("restore_code") or error_code(outcome).code
+            progress.add_failure(key, str(code), _message(outcome))
+            self._keys["failed"] += is_real
+            name = key.decode(errors="replace")
+            _log.warning("restore_key_failed", id=run.id, key=name, cause=str(outcome))
+            return True
+        return False
+
+
+class _Copy(NamedTuple):
+    source: ObjectVersion
+    replaced: ObjectVersion | None
+
+
+async def _measure(restorer: KeyRestorer, history: KeyHistory) -> _Copy | None:
+    """Return the copy that a key needs. The check pass ignores a key's failure, which the copy pass then reports."""
+    change = await restorer.check(history)
+    if change is None or change.source is None or change.to is None:
+        return None
+    return _Copy(change.source, await restorer.losses.replaced(history.key))
+
+
+def _needs_work(run: RestoreRun, plan: Plan, history: KeyHistory) -> bool:
+    if plan.phase is not Phase.DELETE:
+        return not (is_untouched(history) or needs_deletion(history))
+    # Without a window, a restored key looks new once its source version is gone. `_end_pass` counts the keys that were new.
+    return needs_deletion(history) and (run.is_exact or not is_overwritten(history))
+
+
+def _batches(
+    run: RestoreRun, plan: Plan, page: Sequence[KeyHistory]
+) -> Iterator[Sequence[KeyHistory]]:
+    """Split a page so that each batch has a limited number of keys that need work."""
+    limit = 1 if plan.is_serial and plan.phase is Phase.COPY else _CONCURRENCY
+    start = touched = 0
+    for end, history in enumerate(page, 1):
+        touched += _needs_work(run, plan, history)
+        if touched == limit or end == len(page):
+            yield page[start:end]
+            start, touched = end, 0
+
+
+def _is_interruption(outcome: object) -> bool:
+    """Return whether an outcome says nothing about its key."""
+    if isinstance(outcome, ObjstoreError):
+        return isinstance(outcome, Unavailable | NoSuchBucket)
+    return isinstance(outcome, BaseException)
+
+
+def _message(error: ObjstoreError) -> str:
+    """Return what an S3 client would be told. Internal causes name directories and addresses, and go only to the log."""
+    row = error_code(error)
+    return row.message if row.is_internal else error.message or row.message
+
+
+class RestoreWindowGauges(Job):
+    """Measures the space that all restore windows take. It reads the catalog only for buckets that have a window."""
+
+    name = "restore-window"
+    scope = Scope.COORDINATOR
+    interval_s = 60.0
+
+    def __init__(self, parts: RestoreParts) -> None:
+        super().__init__()
+        self._parts = parts
+        self._buckets = ControlCache[Sequence[BucketRecord]](parts.control)
+        self._totals = 0, 0
+
+    async def work(self) -> JobState:
+        cached = self._buckets.entries()
+        if "" not in cached:
+            buckets = await self._parts.registry.list(prefix="", after="", limit=0)
+            cached[""] = [bucket for bucket in buckets if has_window(bucket)]
+        usages = []
+        for bucket in cached[""]:
+            with suppress(NoSuchBucket):
+                usages.append(await self._parts.windows.usage(bucket))
+        self._totals = sum(count for count, _ in usages), sum(size for _, size in usages)
+        return JobState.IDLE
+
+    async def wait_for_work(self) -> None:
+        try:
+            await super().wait_for_work()
+        except asyncio.CancelledError:  # Another node is the coordinator now.
+            self._totals = 0, 0
+            raise
+
+    def gauges(self) -> Iterator[Gauge]:
+        yield Gauge(
+            "objstore_restore_window_versions",
+            "Overwritten and deleted versions that restore windows keep. Only the coordinator reports them.",
+            lambda: self._totals[0],
+        )
+        yield Gauge(
+            "objstore_restore_window_bytes",
+            "Size of the versions that restore windows keep, without redundancy. Only the coordinator reports it.",
+            lambda: self._totals[1],
+        )

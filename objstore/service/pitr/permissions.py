@@ -1,0 +1,120 @@
+"""Authorization of a restore: each change is evaluated as the S3 request that the requester would have to send."""
+
+from __future__ import annotations
+
+from urllib.parse import urlencode
+
+from msgspec.structs import replace
+
+from objstore.model.errors import AccessDenied
+from objstore.model.instant import Instant
+from objstore.model.names import ObjectKey, VersionId
+from objstore.model.objects import BucketRecord, ObjectVersion
+from objstore.s3.access import about
+from objstore.s3.acl import judge_list, takes_acls
+from objstore.s3.auth_context import AuthorizationContext, FactAway, actions_of
+from objstore.s3.encryption import condition_headers
+from objstore.s3.operations import OPERATIONS_BY_NAME
+from objstore.s3.request import RawRequest
+from objstore.s3.target import parse_target
+from objstore.service.encryption import DataKeys
+from objstore.service.identities import Identities
+from objstore.service.permits import Permits
+from objstore.service.pitr.records import Requester
+from objstore.service.ports import Call
+
+__all__ = ["RestorePermissions"]
+
+
+class RestorePermissions:
+    """The present permissions of a requester. A failed check raises `AccessDenied`."""
+
+    def __init__(
+        self,
+        identities: Identities,
+        keys: DataKeys,
+        requester: Requester,
+        bucket: BucketRecord,
+        now: Instant,
+    ) -> None:
+        """Raises the S3 error of a key that was deleted or a session that has ended."""
+        key, token = requester.access_key, requester.session_token
+        self.caller = identities.session_of(key, token, now) if token else identities.caller_of(key)
+        self._keys = keys
+        self._requester = requester
+        self._bucket = bucket
+        self._now = now
+
+    def to_list(self, prefix: bytes) -> None:
+        self._require(self._context("ListObjectVersions", None, query={"prefix": prefix}))
+
+    def to_delete(self, current: ObjectVersion) -> Call:
+        """Return the call with which the write path accepts the deletion."""
+        return self._call(about(self._context("DeleteObject", current.key), self._bucket, current))
+
+    async def to_restore(
+        self,
+        key: ObjectKey,
+        version_id: VersionId,
+        source: ObjectVersion,
+        current: ObjectVersion | None,
+    ) -> Call:
+        """Authorize reading a version and writing an object with its attributes. Return the call for the write path."""
+        bucket = self._bucket
+        read = replace(self._context("GetObject", key), version_id=version_id)
+        self._require(about(read, bucket, source))
+        headers = {"x-amz-storage-class": source.storage_class}
+        if source.system.website_redirect_location:
+            headers["x-amz-website-redirect-location"] = source.system.website_redirect_location
+        if current is None:
+            headers["if-none-match"] = "*"  # The commit has this condition.
+        if source.tags:
+            headers["x-amz-tagging"] = urlencode(source.tags)
+        if source.acl and takes_acls(bucket):
+            judge_list(source.acl, bucket)
+            headers["x-amz-acl"] = source.acl
+        write = self._context("PutObject", key)
+        request = replace(write.request, headers={**write.request.headers, **headers})
+        # A copy keeps the encryption of its source. Only plaintext gets the bucket's default.
+        encryption = condition_headers(source.encryption) or await self._keys.condition_headers(
+            bucket, None
+        )
+        return self._call(
+            about(replace(write, request=request, encryption=encryption), bucket, current)
+        )
+
+    def _call(self, context: AuthorizationContext) -> Call:
+        return Call(
+            self.caller.identity, self._now, bucket=self._bucket, permission=self._require(context)
+        )
+
+    def _require(self, context: AuthorizationContext) -> Permits:
+        try:
+            return Permits.decided(context)
+        except (AccessDenied, FactAway) as error:
+            actions = ", ".join(actions_of(context))
+            raise AccessDenied(f"The requester needs these permissions: {actions}.") from error
+
+    def _context(
+        self, operation: str, key: ObjectKey | None, query: dict[str, bytes] | None = None
+    ) -> AuthorizationContext:
+        requester, bucket = self._requester, self._bucket
+        raw = RawRequest(
+            method="GET",
+            raw_path=b"/",
+            raw_query=urlencode(query or {}).encode(),
+            headers=[(b"host", b"localhost"), *requester.headers],
+            scheme=requester.scheme,
+            tls_version=requester.tls_version,
+        )
+        return AuthorizationContext(
+            self.caller,
+            OPERATIONS_BY_NAME[operation],
+            bucket,
+            key,
+            replace(parse_target(raw), bucket=bucket.name),
+            self._now,
+            peer=requester.peer,
+            request_tags=(),
+            location="",
+        )

@@ -1,0 +1,304 @@
+"""The writes of a restore: a copy of an old version as the new current one, and a deletion.
+
+A copy has its own data, because an extent has one owner. It copies the stored bytes together with the wrapped data key, so it
+needs no key and keeps the ETag, the checksum and the part boundaries. Only plaintext in a bucket that now requires encryption is
+encrypted on the way. Every commit is conditional on the current version that the restore has seen.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable
+from concurrent.futures import Executor
+from contextlib import aclosing, asynccontextmanager, suppress
+from typing import Any, Final, NamedTuple
+
+import xxhash
+from msgspec.structs import replace
+
+from objstore.encryption.cipher import DataKey
+from objstore.metadata.catalog import Catalog
+from objstore.metadata.state_machine.commands import (
+    AbortUpload,
+    CompletePart,
+    CompleteUpload,
+    CreateUpload,
+    DeleteKey,
+    PutPart,
+    PutVersion,
+)
+from objstore.model.changes import Actor, Cause
+from objstore.model.errors import NoSuchUpload, ObjstoreError, Unavailable
+from objstore.model.instant import Clock, Instant
+from objstore.model.limits import PARTS_MAX
+from objstore.model.names import ObjectKey, UploadId, make_stamped_id
+from objstore.model.objects import (
+    BucketRecord,
+    Conditions,
+    ExtentBody,
+    Identity,
+    InlineBody,
+    ObjectAttributes,
+    ObjectVersion,
+    Part,
+    PartsBody,
+    new_upload,
+    new_version,
+)
+from objstore.service.copying import StoredSource
+from objstore.service.encryption import DataKeys, stored_checksum, stored_part
+from objstore.service.ingest import Ingest, Ingested
+from objstore.service.pitr.records import RestoreRun
+from objstore.service.ports import Call, Ids
+from objstore.service.reading import one_piece
+from objstore.service.writes.path import WritePath
+from objstore.service.writes.validation import validate
+
+__all__ = ["Destination", "RestoreWriter"]
+
+_UPLOADS_PER_PAGE: Final = 1000
+
+
+class Destination(NamedTuple):
+    """The key that a restore changes."""
+
+    run: RestoreRun
+    call: Call
+    """The authorization that the write path requires."""
+    key: ObjectKey
+    current: ObjectVersion | None
+    checkpoint: Callable[[], Awaitable[None]]
+    """Called before each part. It raises if the restore was cancelled."""
+    before_commit: Callable[[], Awaitable[None]]
+    """Called when the data is copied. It raises if the commit has become destructive meanwhile."""
+
+    @property
+    def bucket(self) -> BucketRecord:
+        return self.call.bucket
+
+    @property
+    def conditions(self) -> Conditions:
+        if self.current is None:
+            return Conditions(if_none_match=True)
+        return Conditions(if_sequence=self.current.sequence)
+
+    def actor(self, cause: Cause | None = None) -> Actor:
+        """Return the author for the change log. The ID of the restore takes the place of a request ID."""
+        requester = self.run.requester
+        return Actor(requester.access_key, requester.peer, self.run.id, cause=cause)
+
+
+class RestoreWriter:
+    """Submits the commands of restores."""
+
+    def __init__(  # noqa: PLR0913, PLR0917 - its dependencies
+        self,
+        catalog: Catalog,
+        writes: WritePath,
+        ingest: Ingest,
+        keys: DataKeys,
+        hash_pool: Executor,
+        ids: Ids,
+        clock: Clock,
+    ) -> None:
+        self._catalog = catalog
+        self._writes = writes
+        self._ingest = ingest
+        self._keys = keys
+        self._hash_pool = hash_pool
+        self._ids = ids
+        self._clock = clock
+
+    async def delete(self, to: Destination) -> None:
+        header = self._header(to.run)
+        marker = ObjectVersion(
+            to.key, self._ids.version(), header["at"], to.bucket.owner, is_delete_marker=True
+        )
+        command = DeleteKey(
+            **header, key=to.key, marker=marker, conditions=to.conditions, actor=to.actor()
+        )
+        await self._writes.commit(to.call, command)
+
+    async def copy(self, to: Destination, source: ObjectVersion) -> None:
+        """The copy gets the bucket's default retention instead of the source's lock, as with CopyObject."""
+        data_key = (
+            None
+            if source.encryption
+            else await self._keys.create(to.bucket, None, to.call.identity)
+        )
+        attributes = ObjectAttributes(
+            system=source.system,
+            user=source.user,
+            tags=source.tags,
+            storage_class=source.storage_class,
+            acl=source.acl,
+            owner=source.owner,
+            encryption=source.encryption if data_key is None else data_key.encryption,
+        )
+        if isinstance(source.body, PartsBody):
+            try:
+                await self._copy_parts(to, source, source.body, attributes)
+            except ObjstoreError as error:
+                if not isinstance(error, Unavailable):  # A retry continues the upload.
+                    await self._abort(to.run, to.bucket, to.key)
+                raise
+            return
+        async with self._copied(source.body, 0, source.storage_class, data_key) as taken:
+            await to.before_commit()
+            header = self._header(to.run)
+            version = new_version(
+                to.key,
+                self._ids.version(),
+                header["at"],
+                attributes,
+                size=source.size,
+                etag=source.etag if data_key is None else taken.etag,
+                body=taken.body,
+                checksum=stored_checksum(source.checksum, data_key),
+            )
+            command = PutVersion(
+                **header,
+                version=version,
+                conditions=to.conditions,
+                actor=to.actor(Cause.COPY),
+            )
+            await self._writes.commit(to.call, command)
+
+    def validate(self, to: Destination, source: ObjectVersion) -> None:
+        """Raise the error with which the write path would reject the attributes of a copy."""
+        validate(PutVersion(**self._header(to.run), version=replace(source, key=to.key)))
+
+    async def read_through(self, to: Destination, source: ObjectVersion) -> None:
+        """Read and verify the data that `copy` would read, and write nothing."""
+        body = source.body
+        if not isinstance(body, PartsBody):
+            await self._read_body(body)
+            return
+        for run in body.runs:
+            for number in range(run.first_number, run.first_number + run.count):
+                await to.checkpoint()
+                (part,) = await self._catalog.find_parts(
+                    to.bucket, to.key, body.upload_id, [number]
+                )
+                await self._read_body(part.body)
+
+    async def _read_body(self, body: InlineBody | ExtentBody) -> None:
+        if isinstance(body, ExtentBody):
+            async with aclosing(self._ingest.data.read(body.extent, 0, body.extent.size)) as pieces:
+                async for _ in pieces:
+                    continue
+
+    async def abort_uploads(self, run: RestoreRun, bucket: BucketRecord) -> None:
+        """Abort the uploads that a restore has left unfinished."""
+        after: tuple[bytes, UploadId | None] | None = (b"", None)
+        while after is not None:
+            page = await self._catalog.list_uploads(
+                bucket, prefix=run.prefix, delimiter=b"", after=after, limit=_UPLOADS_PER_PAGE
+            )
+            for upload in page.uploads:
+                if upload.upload_id == _upload_id(run, upload.key):
+                    await self._abort(run, bucket, upload.key)
+            after = page.last_marker if page.is_truncated else None
+
+    async def _copy_parts(
+        self, to: Destination, source: ObjectVersion, body: PartsBody, attributes: ObjectAttributes
+    ) -> None:
+        catalog, bucket, key, upload_id = (
+            self._catalog,
+            to.bucket,
+            to.key,
+            _upload_id(to.run, to.key),
+        )
+        parts = await catalog.list_parts(bucket, key, body.upload_id, after=0, limit=PARTS_MAX)
+        checksum = source.checksum if all(part.checksum for part in parts) else None
+        upload = new_upload(
+            key,
+            upload_id,
+            to.run.started,
+            attributes,
+            initiator=source.owner,
+            checksum_algorithm=None if checksum is None else checksum.algorithm,
+            checksum_type=None if checksum is None else checksum.type,
+        )
+        await self._writes.commit(to.call, CreateUpload(**self._header(to.run), upload=upload))
+        data_key = None
+        if source.encryption is None:  # An earlier attempt may have chosen the data key.
+            upload = await catalog.find_upload(bucket, key, upload_id)
+            data_key = await self._keys.of_upload(upload, None)
+        present = await catalog.list_parts(bucket, key, upload_id, after=0, limit=PARTS_MAX)
+        etags = {part.number: part.etag for part in present}
+        listed = []
+        for run in body.runs:
+            for number in range(run.first_number, run.first_number + run.count):
+                await to.checkpoint()
+                (part,) = await catalog.find_parts(bucket, key, body.upload_id, [number])
+                if etags.get(number) != part.etag:
+                    part = await self._copy_part(to, part, source.storage_class, data_key)
+                digest = part.checksum if checksum else None
+                checksums = () if digest is None else ((digest.algorithm, digest.digest),)
+                listed.append(CompletePart(number, part.etag, checksums))
+        await to.before_commit()
+        command = CompleteUpload(
+            **self._header(to.run),
+            key=key,
+            upload_id=upload_id,
+            parts=tuple(listed),
+            version_id=self._ids.version(),
+            conditions=to.conditions,
+            checksum=stored_checksum(source.checksum, data_key),
+            object_size=source.size,
+            actor=to.actor(Cause.COPY),
+        )
+        await self._writes.commit(to.call, command)
+
+    async def _copy_part(
+        self, to: Destination, part: Part, storage_class: str, data_key: DataKey | None
+    ) -> Part:
+        async with self._copied(part.body, part.number, storage_class, data_key) as taken:
+            header = self._header(to.run)
+            part = replace(part, body=taken.body, last_modified=header["at"])
+            if data_key is not None:
+                part = stored_part(replace(part, etag=taken.etag, salt=taken.salt), data_key)
+            upload_id = _upload_id(to.run, to.key)
+            command = PutPart(**header, key=to.key, upload_id=upload_id, part=part)
+            await self._writes.commit(to.call, command)
+        return part
+
+    @asynccontextmanager
+    async def _copied(
+        self, body: InlineBody | ExtentBody, part: int, storage_class: str, data_key: DataKey | None
+    ) -> AsyncIterator[Ingested]:
+        """Store the bytes of one write again, for a block that commits them."""
+        if isinstance(body, InlineBody):
+            pieces, size = one_piece(body.data), len(body.data)
+        else:
+            size = body.extent.size
+            pieces = self._ingest.data.read(body.extent, 0, size)
+        source, data_id = (
+            StoredSource(pieces, size, self._hash_pool),
+            self._ids.data(self._clock.now()),
+        )
+        async with (
+            aclosing(pieces),
+            self._ingest.taken(
+                source, data_id, part, storage_class=storage_class, key=data_key
+            ) as taken,
+        ):
+            yield taken
+
+    async def _abort(self, run: RestoreRun, bucket: BucketRecord, key: ObjectKey) -> None:
+        command = AbortUpload(**self._header(run), key=key, upload_id=_upload_id(run, key))
+        owner = Identity("", "", bucket.owner, bucket.owner_account)
+        call = Call(owner, command.at, bucket=bucket, is_from_server=True)
+        with suppress(NoSuchUpload):
+            await self._writes.commit(call, command)
+
+    def _header(self, run: RestoreRun) -> dict[str, Any]:
+        """Every change is dated after the start, so that a restore to that time undoes it."""
+        at = Instant(max(self._clock.now(), run.started + 1))
+        return {"op_id": self._ids.op(), "at": at, "bucket_id": run.bucket_id}
+
+
+def _upload_id(run: RestoreRun, key: ObjectKey) -> UploadId:
+    """The ID is derived from the restore and the key, so that a restart finds the parts that were already copied."""
+    digest = xxhash.xxh3_128_digest(run.id.encode() + key)
+    return UploadId(make_stamped_id(run.started, digest).hex())

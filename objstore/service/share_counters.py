@@ -1,0 +1,111 @@
+"""Download counts of share links.
+
+A process counts downloads in memory. `objstore.jobs.share_counters` adds them to items of the control store once a minute, at
+most 200 links at a time. A process that exits loses the counts that it has not saved.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from itertools import islice
+from typing import Any, Final
+
+import msgspec
+
+from objstore.cluster.control.store import ControlStore
+from objstore.iam.directory import Directory
+from objstore.model.errors import Unavailable
+from objstore.model.instant import Instant
+from objstore.model.names import CanonicalId
+from objstore.model.versioned import RecordCodec
+from objstore.s3.inputs import GetObjectInput
+from objstore.service.ports import Call
+
+__all__ = ["Fetched", "ShareCounters"]
+
+_PREFIX: Final = "shares/fetched/"
+_SAVED_MAX: Final = 200
+"""Shares whose numbers are added at a time."""
+
+_Handler = Callable[[Call, Any], Awaitable[Any]]
+
+
+class Fetched(msgspec.Struct, frozen=True, array_like=True):
+    """What is known of one share."""
+
+    times: int = 0
+    last: Instant = Instant(0)
+
+    def __add__(self, other: Fetched) -> Fetched:
+        """Return both together."""
+        return Fetched(self.times + other.times, max(self.last, other.last))
+
+
+_CODEC: Final = RecordCodec(Fetched, version=1)
+
+
+class ShareCounters:
+    """The share link download counters of one process."""
+
+    def __init__(self, control: ControlStore, directory: Directory) -> None:
+        self._control = control
+        self._directory = directory
+        self._new: dict[str, Fetched] = {}
+        """What is not in the control store yet, by item."""
+
+    def counting(self, handler: _Handler) -> _Handler:
+        """Return the use case GetObject that counts. Players ask for many ranges: those from the first byte on are fetches."""
+
+        async def counted(call: Call, asked: GetObjectInput) -> Any:
+            found = await handler(call, asked)
+            share = self._directory.share_with(call.identity.access_key)
+            if share is not None and (asked.range is None or asked.range.first == 0):
+                account, record = share
+                self._note(_key(account, record.name), Fetched(1, call.now))
+            return found
+
+        return counted
+
+    def _note(self, key: str, fetched: Fetched) -> None:
+        self._new[key] = self._new.get(key, Fetched()) + fetched
+
+    async def save(self) -> None:
+        """Add the new counts to the control store. They are kept if it is unavailable."""
+        for key in list(islice(self._new, _SAVED_MAX)):
+            fetched = self._new.pop(key)
+            try:
+                await self._add(key, fetched)
+            except Unavailable:
+                self._note(key, fetched)
+                raise
+
+    async def _add(self, key: str, fetched: Fetched) -> None:
+        """Add to what is saved, whoever else does the same."""
+        while True:
+            item = await self._control.get(key)
+            before, revision = Fetched(), 0
+            if item is not None:
+                before, revision = _CODEC.decode(item.value), item.revision
+            value = _CODEC.encode(before + fetched)
+            if await self._control.put(key, value, expected_revision=revision) is not None:
+                return
+
+    async def of(self, account: CanonicalId) -> dict[str, Fetched]:
+        """Return what is known of the shares of an account, by their names."""
+        begin = _key(account, "")
+        known = {item.key: _CODEC.decode(item.value) for item in await self._control.list(begin)}
+        for key, fetched in self._new.items():
+            if key.startswith(begin):
+                known[key] = known.get(key, Fetched()) + fetched
+        return {key.removeprefix(begin): fetched for key, fetched in known.items()}
+
+    async def forget_all_but(self, account: CanonicalId, names: set[str]) -> None:
+        """Forget shares that are gone."""
+        for name in await self.of(account):
+            if name not in names:
+                self._new.pop(_key(account, name), None)
+                await self._control.delete(_key(account, name))
+
+
+def _key(account: CanonicalId, name: str) -> str:
+    return f"{_PREFIX}{account}/{name}"
