@@ -17,10 +17,9 @@ import os
 import signal
 import subprocess
 import sys
-import time
 import urllib.error
 import urllib.request
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any, Final, Self
@@ -34,6 +33,7 @@ from botocore.credentials import Credentials
 from tests.kit.clients.processes import ONE_PROCESS
 from tests.kit.machines.etcd_process import find_etcd
 from tests.kit.machines.ports import reserved_ports
+from tests.kit.waiting import wait_until
 
 __all__ = [
     "CURRENT",
@@ -72,17 +72,6 @@ def extract_release(directory: Path, commit: str = RELEASE) -> Path:
     archive = subprocess.check_output(["git", "archive", commit, "objstore"], cwd=CURRENT)
     subprocess.run(["tar", "-x", "-C", str(directory)], input=archive, check=True)
     return directory
-
-
-def wait_until(
-    condition: Callable[[], object], subject: str, timeout_s: float = _TIMEOUT_S
-) -> None:
-    """Poll until a condition is true. Raises `TimeoutError`."""
-    deadline = time.monotonic() + timeout_s
-    while not condition():
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"timed out waiting for {subject}")
-        time.sleep(0.1)
 
 
 def http_get(request: str | urllib.request.Request) -> bytes:
