@@ -15,7 +15,7 @@ from objstore.testing.events import EventReceiver
 from objstore.testing.ports import free_port
 from tests import needs
 from tests.clients.test_minio_tools import Mc
-from tests.kit.machines.mixed_cluster import wait_until
+from tests.kit.waiting import wait_until
 
 ARN = "arn:minio:sqs::PRIMARY:webhook"
 KEYS = ("minioadmin", "minioadmin-secret")

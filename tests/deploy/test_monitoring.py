@@ -19,14 +19,9 @@ from botocore.exceptions import ClientError
 
 from objstore.cli.main import cli
 from tests.kit.fakes.otlp_receiver import otlp_environment, otlp_receiver
-from tests.kit.machines.mixed_cluster import (
-    CURRENT,
-    MixedCluster,
-    extract_release,
-    http_get,
-    wait_until,
-)
+from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster, extract_release, http_get
 from tests.kit.machines.ports import reserved_ports
+from tests.kit.waiting import wait_until
 from tests.needs import program, require
 
 ALERTS = CURRENT / "deploy" / "monitoring" / "alerts.yml"

@@ -10,7 +10,7 @@ import pytest
 
 from objstore.testing import S3Server
 from tests.kit.clients.processes import scatter
-from tests.kit.machines.mixed_cluster import wait_until
+from tests.kit.waiting import wait_until
 
 
 @pytest.mark.parametrize("workers", [1, 2])

@@ -35,8 +35,9 @@ from tests.kit.clients.processes import scatter
 from tests.kit.clients.reports import check_reports
 from tests.kit.clients.website import DOMAIN, check_website
 from tests.kit.machines.corruptions import catalog_rows, damage_file, damage_row, flip, shard_files
-from tests.kit.machines.mixed_cluster import CURRENT, ROOT_KEYS, MixedCluster, http_get, wait_until
+from tests.kit.machines.mixed_cluster import CURRENT, ROOT_KEYS, MixedCluster, http_get
 from tests.kit.machines.plaintext import files_with
+from tests.kit.waiting import wait_until
 from tests.needs import TMPFS, require
 from tests.tiers import system_rows
 

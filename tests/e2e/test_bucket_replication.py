@@ -31,7 +31,7 @@ from tests.kit.clients.bucket_replication import (
     status,
 )
 from tests.kit.machines.minio_server import MinioServer
-from tests.kit.machines.mixed_cluster import wait_until
+from tests.kit.waiting import wait_until
 from tests.needs import program, require
 
 MIB = 2**20

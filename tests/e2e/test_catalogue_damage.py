@@ -14,7 +14,7 @@ from objstore.integrity.store_check import check_store
 from objstore.testing import S3Server, ServerFailed
 from tests.kit.catalogues.replica_directories import roles_of
 from tests.kit.machines.corruptions import catalog_rows
-from tests.kit.machines.mixed_cluster import wait_until
+from tests.kit.waiting import wait_until
 from tests.pauses import Stopwatch
 
 pytestmark = pytest.mark.system

@@ -7,8 +7,9 @@ import signal
 
 import pytest
 
-from tests.kit.machines.mixed_cluster import MixedCluster, http_get, wait_until
+from tests.kit.machines.mixed_cluster import MixedCluster, http_get
 from tests.kit.s3_twin.arena import quick_directory
+from tests.kit.waiting import wait_until
 
 pytestmark = [pytest.mark.system(long=True), pytest.mark.extended]
 

@@ -13,8 +13,9 @@ import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
 from objstore.integrity.backup.manifest import backups_in
-from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster, wait_until
+from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster
 from tests.kit.s3_twin.arena import quick_directory
+from tests.kit.waiting import wait_until
 from tests.needs import require
 from tests.samples.write_stores import contents_of, fill, go_on_with_upload
 

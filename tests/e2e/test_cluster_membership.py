@@ -18,8 +18,8 @@ from objstore.membership.redundancy import SAFETY
 from objstore.model.startup import StartupError
 from tests.e2e.test_cluster_catalogue import TUNED
 from tests.kit.fakes.peer_nodes import silent_address
-from tests.kit.machines.mixed_cluster import wait_until
 from tests.kit.machines.warm_server import WarmServer
+from tests.kit.waiting import wait_until
 
 pytestmark = pytest.mark.system(long=True)
 

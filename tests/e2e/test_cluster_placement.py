@@ -9,8 +9,9 @@ import pytest
 
 from objstore.model.limits import KIB
 from objstore.storage.layout import read_identity
-from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster, extract_release, wait_until
+from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster, extract_release
 from tests.kit.s3_twin.arena import quick_directory
+from tests.kit.waiting import wait_until
 from tests.needs import MOUNTING, require
 
 pytestmark = pytest.mark.system

@@ -11,8 +11,9 @@ from contextlib import suppress
 
 import pytest
 
-from tests.kit.machines.mixed_cluster import MixedCluster, wait_until
+from tests.kit.machines.mixed_cluster import MixedCluster
 from tests.kit.s3_twin.arena import quick_directory
+from tests.kit.waiting import wait_until
 
 pytestmark = [pytest.mark.system, pytest.mark.extended]
 

@@ -10,9 +10,10 @@ import pytest
 from botocore.exceptions import ClientError
 
 from tests.kit.machines.etcd_process import EtcdProcess, find_etcd
-from tests.kit.machines.mixed_cluster import MixedCluster, http_get, wait_until
+from tests.kit.machines.mixed_cluster import MixedCluster, http_get
 from tests.kit.machines.ports import reserved_ports
 from tests.kit.s3_twin.arena import quick_directory
+from tests.kit.waiting import wait_until
 from tests.needs import require
 
 pytestmark = pytest.mark.system

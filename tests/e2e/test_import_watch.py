@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 import pytest
 
 from tests.kit.clients.importing import PROGRAM, bucket_state, import_environment
-from tests.kit.machines.mixed_cluster import wait_until
+from tests.kit.waiting import wait_until
 
 pytestmark = pytest.mark.system
 

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from objstore.testing.raw_client import RawCall, RawClient
-from tests.kit.machines.mixed_cluster import wait_until
 from tests.kit.machines.ports import reserved_ports
+from tests.kit.waiting import wait_until
 
 pytestmark = pytest.mark.system
 

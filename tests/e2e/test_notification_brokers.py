@@ -20,7 +20,7 @@ from objstore.testing.raw_client import RawCall
 from tests.kit.clients.certificates import make_certificates
 from tests.kit.clients.notifications import subscribe
 from tests.kit.machines.brokers import BROKERS, PASSWORD, Kafka, Nats, RabbitMq, Redis
-from tests.kit.machines.mixed_cluster import wait_until
+from tests.kit.waiting import wait_until
 from tests.needs import require
 
 pytestmark = pytest.mark.system

@@ -20,7 +20,8 @@ from tests.e2e.test_notification_brokers import admin, status
 from tests.kit.clients.light_writer import LightWriter
 from tests.kit.clients.notifications import subscribe
 from tests.kit.machines.loop_drives import LoopDrives
-from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster, wait_until
+from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster
+from tests.kit.waiting import wait_until
 from tests.needs import require
 
 pytestmark = [pytest.mark.system, pytest.mark.extended]

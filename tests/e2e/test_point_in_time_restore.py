@@ -14,7 +14,7 @@ from objstore.testing import S3Server
 from objstore.testing.own_client import OwnClient
 from objstore.testing.raw_client import RawCall
 from tests.kit.clients.restore import time_text
-from tests.kit.machines.mixed_cluster import wait_until
+from tests.kit.waiting import wait_until
 
 pytestmark = pytest.mark.system
 

@@ -14,7 +14,8 @@ from objstore.testing import S3Server
 from tests.kit.clients.processes import scatter
 from tests.kit.clients.reports import csv_rows, inventory, logged_ids, parse_records, read_objects
 from tests.kit.clients.website import DOMAIN, public_policy, visit
-from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster, wait_until
+from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster
+from tests.kit.waiting import wait_until
 from tests.needs import require
 
 LOGGING = {"LoggingEnabled": {"TargetBucket": "logs", "TargetPrefix": "log/"}}

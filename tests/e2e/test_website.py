@@ -12,7 +12,7 @@ from botocore.exceptions import ClientError
 
 from objstore.testing import S3Server
 from tests.kit.clients.website import DOMAIN, public_policy, visit
-from tests.kit.machines.mixed_cluster import wait_until
+from tests.kit.waiting import wait_until
 
 INDEX = {"IndexDocument": {"Suffix": "index.html"}}
 WITH_ERROR = {**INDEX, "ErrorDocument": {"Key": "error.html"}}

@@ -18,7 +18,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 
 from tests.kit.clients.key_histories import KeyHistories
 from tests.kit.machines.documented_cluster import DocumentedCluster
-from tests.kit.machines.mixed_cluster import wait_until
+from tests.kit.waiting import wait_until
 
 __all__ = ["CONFIG", "STEPS", "Workload", "start_and_upgrade"]
 
