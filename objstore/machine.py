@@ -16,8 +16,8 @@ Linux are made only in this module. `LACKING`, set at process start, lists what 
     /proc              open files are not counted
     more threads       work waits for the existing threads (`ThreadPool`)
 
-Each drive detects the features of its own filesystem (`objstore.storage`), and the catalog detects asynchronous I/O
-(`objstore.metadata.unreplicated.kernel_sync`). If `inotify` is denied, a failed drive is retried after a delay.
+Each drive detects the features of its own filesystem (`objstore.storage`). If `inotify` is denied, a failed drive is retried
+after a delay.
 """
 
 from __future__ import annotations

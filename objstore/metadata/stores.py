@@ -73,17 +73,15 @@ class CatalogStore:
         path: Path,
         *,
         on_fatal: Callable[[Exception], None],
-        is_shared: bool = False,
         is_dedicated: bool = False,
         kept_bytes: int = 0,
         reserve_bytes: int | None = 0,
     ) -> None:
-        """Open the file; `is_shared` tells that other processes read it, the rest is as for `CatalogWriter`."""
+        """Open the file. `CatalogWriter` explains the options."""
         self.writer = CatalogWriter(
             path, on_fatal=on_fatal, kept_bytes=kept_bytes, reserve_bytes=reserve_bytes
         )
         self.reader = CatalogReader(path)
-        self._is_shared = is_shared
         self._is_dedicated = is_dedicated
 
     @property
@@ -92,7 +90,7 @@ class CatalogStore:
         return self.writer.stats
 
     async def __aenter__(self) -> Self:
-        self.writer.start(None if self._is_shared else self.reader, is_dedicated=self._is_dedicated)
+        self.writer.start(is_dedicated=self._is_dedicated)
         return self
 
     async def __aexit__(

@@ -5,8 +5,7 @@ Rules (each one prevents a known way to lose data with SQLite)
     * Versions before 3.51.3, except 3.44.6 and 3.50.7, are rejected: they can lose commits when a checkpoint races with a WAL
       reset.
     * One connection per file writes, and one process checkpoints; all other connections are `query_only`.
-    * WAL with `synchronous=FULL`: a commit is visible and acknowledged only after its fsync. A writer that syncs the WAL itself
-      (`objstore.metadata.unreplicated.writer`) must ensure both.
+    * WAL with `synchronous=FULL`: a commit is visible and acknowledged only after its fsync.
     * Files left by a crashed process are synced and re-read from the drive before recovery. The page cache may show commits that
       were never synced, and bytes that the drive rejected.
     * No mmap: an I/O error would become a signal, and stray writes could reach the file.

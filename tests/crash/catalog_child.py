@@ -16,10 +16,6 @@ async def main(directory: Path, round_number: int) -> None:
     bucket = bucket_record()
     kit = CommandKit(bucket.bucket_id, at=1_000_000 + round_number)
     async with CatalogStore(directory / "catalog.sqlite", on_fatal=lambda _error: None) as store:
-        if round_number % 2:
-            # Threads commit at first; every other round is for commits that the kernel syncs.
-            while store.writer._sync is None:  # noqa: ASYNC110 - a thread sets it
-                await asyncio.sleep(0.01)
         catalog = SqlCatalog([store])
         await catalog.submit_all(bucket, OpenShard, op_id=kit.next_id(), at=kit.at)
 

@@ -13,7 +13,6 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
-#include <sys/syscall.h>
 #include <sys/types.h>
 #include <sys/uio.h>
 #include <unistd.h>
@@ -89,14 +88,3 @@ int mkdir(const char *path, mode_t mode) { return fails(path) ? -1 : REAL(mkdir)
     }
 OPEN(open)
 OPEN(open64)
-
-/* The kernel syncs the write-ahead log for whoever asks; a library asks by number. */
-long syscall(long number, ...) {
-    va_list more;
-    va_start(more, number);
-    long a = va_arg(more, long), b = va_arg(more, long), c = va_arg(more, long);
-    long d = va_arg(more, long), e = va_arg(more, long), f = va_arg(more, long);
-    va_end(more);
-    if (number == SYS_io_submit && control != NULL && fails(below)) return -1;
-    return REAL(syscall)(number, a, b, c, d, e, f);
-}

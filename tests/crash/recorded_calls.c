@@ -8,13 +8,11 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
-#include <linux/aio_abi.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
-#include <sys/syscall.h>
 #include <sys/types.h>
 #include <sys/uio.h>
 #include <unistd.h>
@@ -133,27 +131,6 @@ int posix_fallocate64(int file, off_t at, off_t size) {
     }
 SYNC(fsync)
 SYNC(fdatasync)
-
-/* The kernel syncs for whoever asks, and a library asks by number. */
-long syscall(long number, ...) {
-    va_list more;
-    va_start(more, number);
-    long a = va_arg(more, long), b = va_arg(more, long), c = va_arg(more, long);
-    long d = va_arg(more, long), e = va_arg(more, long), f = va_arg(more, long);
-    va_end(more);
-    if (number == SYS_io_submit)
-        for (long n = 0; n < b; n++) {
-            struct iocb *asked = ((struct iocb **)c)[n];
-            note_file('b', asked->aio_fildes, (long)asked, 0, 0, NULL, 0);
-        }
-    long result = REAL(syscall)(number, a, b, c, d, e, f);
-    if (number == SYS_io_getevents && getenv("RECORD_BELOW") != NULL)
-        for (long n = 0; n < result; n++) {
-            struct io_event *event = (struct io_event *)d + n;
-            if (event->res == 0) note((struct head){'e', 0, event->obj}, "", NULL, 0);
-        }
-    return result;
-}
 
 int renameat(int a, const char *from, int b, const char *to) {
     char first[PATH_MAX], second[PATH_MAX];

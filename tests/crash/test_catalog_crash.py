@@ -68,53 +68,40 @@ def size_of(file):
 
 
 @asynccontextmanager
-async def opened(path, partition, kit, *, is_shared=False, **options):
-    """Open a catalogue with one shard, whose commits the kernel syncs unless it is shared."""
+async def opened(path, partition, kit, **options):
+    """Open a catalog with one bucket partition and an idle reader."""
     writer = CatalogWriter(path, **options)
     reader = CatalogReader(path)
-    writer.start(None if is_shared else reader)
+    writer.start()
     await writer.submit(partition, kit.make(OpenShard))
-    while not is_shared and writer._sync is None:  # noqa: ASYNC110 - a thread sets it; bounded by the test's time-out
-        await asyncio.sleep(0.001)
     yield writer
     reader.close()
     await writer.close()
 
 
 @pytest.fixture
-def synced_at_once(monkeypatch):
-    """The kernel syncs from the beginning, and a slow test is no quiet moment in which the WAL is truncated."""
-    monkeypatch.setattr(log_driver, "SYNC_AFTER_S", 0.0)
+def never_idle(monkeypatch):
+    """Keep a slow test from counting as an idle period, in which the WAL is truncated."""
     monkeypatch.setattr(log_driver, "IDLE_S", 3600.0)
 
 
-class KeptSync:
-    """Keeps what a power cut would leave: the files as they are when they are synced, and nothing written later."""
-
-    def __init__(self, wal: Path) -> None:
-        self.catalogue = Path(str(wal).removesuffix("-wal"))
-        self.kept = wal.parent / "kept"
-
-    def begin(self, done):
-        self.kept.mkdir(exist_ok=True)
-        for suffix in ("", "-wal"):
-            shutil.copy(f"{self.catalogue}{suffix}", self.kept)
-        asyncio.get_running_loop().call_soon(done, None)
-
-    def close(self):
-        pass
-
-
-@pytest.mark.usefixtures("synced_at_once")
+@pytest.mark.usefixtures("never_idle")
 def test_a_power_cut_takes_nothing_that_was_answered(tmp_path):
-    """The event loop commits without a sync, and answers after one: all that it answered must be in the file by then."""
+    """The files as they were at the last sync of the WAL contain every acknowledged write."""
     bucket = bucket_record()
     kit = CommandKit(bucket.bucket_id)
     partition = partition_of(bucket.bucket_id, 1, b"k")
     path = tmp_path / "catalog.sqlite"
+    (tmp_path / "kept").mkdir()
+    vfs = FailingVfs()
+
+    def copy_files():
+        for suffix in ("", "-wal"):
+            shutil.copy(f"{path}{suffix}", tmp_path / "kept")
 
     async def scenario():
-        async with opened(path, partition, kit, on_fatal=print, open_sync=KeptSync) as writer:
+        async with opened(path, partition, kit, on_fatal=print, vfs="failing") as writer:
+            vfs.on_wal_sync = copy_files
             for number in range(30):
                 keys = [b"%d/%d" % (number, n) for n in range(4)]
                 await asyncio.gather(*(writer.submit(partition, kit.put(key)) for key in keys))
@@ -132,6 +119,7 @@ class FailingVfs(apsw.VFS):
 
     def __init__(self):
         self.is_failing = False
+        self.on_wal_sync = None
         self.wal_bytes_max = None
         self.has_quota = False
         """Whether it is a quota that is reached, which SQLite takes for an I/O error."""
@@ -160,6 +148,8 @@ class FailingFile(apsw.VFSFile):
         if self.vfs.is_failing:
             raise apsw.IOError("injected")
         super().xSync(flags)
+        if self.is_wal and self.vfs.on_wal_sync is not None:
+            self.vfs.on_wal_sync()
 
 
 def test_after_a_failed_sync_nobody_is_answered_and_recovery_decides(tmp_path):
@@ -196,18 +186,17 @@ def test_after_a_failed_sync_nobody_is_answered_and_recovery_decides(tmp_path):
     assert after is None
 
 
-@pytest.mark.parametrize("is_shared", [True, False], ids=["threads commit", "the kernel syncs"])
 @pytest.mark.parametrize("has_quota", [False, True], ids=["disk", "quota"])
-@pytest.mark.usefixtures("synced_at_once")
-def test_deletes_get_through_a_full_drive(tmp_path, is_shared, has_quota):
-    """They need a page of the WAL; a reader that is held at the state before must not keep the room from them."""
+@pytest.mark.usefixtures("never_idle")
+def test_deletes_get_through_a_full_drive(tmp_path, has_quota):
+    """A delete needs a WAL page, so the writer checkpoints and reuses the WAL."""
     vfs = FailingVfs()
     failures = []
     bucket = bucket_record()
     kit = CommandKit(bucket.bucket_id)
     partition = partition_of(bucket.bucket_id, 1, b"k")
     path = tmp_path / "catalog.sqlite"
-    options = {"on_fatal": failures.append, "vfs": "failing", "is_shared": is_shared}
+    options = {"on_fatal": failures.append, "vfs": "failing"}
 
     async def scenario():
         async with opened(path, partition, kit, **options) as writer:

@@ -45,12 +45,11 @@ SEEN = SMALL | {
 }
 """Nobody fills these drives, so that little has to be kept for when somebody does."""
 RECORDED = SEEN | {
-    "objstore.metadata.unreplicated.writer.SYNC_AFTER_S": 0.0,
     "objstore.jobs.gc._IDLE_S": 0.1,
     "objstore.jobs.repair._IDLE_S": 0.1,
     "objstore.jobs.sweep._DUTY_PERCENT": 100,
 }
-"""The kernel syncs the catalogue from the beginning, as in a server that has run for a moment, and a sweep does not rest."""
+"""Background jobs run almost without pause."""
 BUSY = ("--sweep-age-s", "1", "--sweep-every-s", "0.2", "--trash-retention-s", "0")
 UPKEEP_S = 600.0
 FAULTS = 10

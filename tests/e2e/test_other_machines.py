@@ -89,7 +89,7 @@ for name in lacking.split():
     delattr(os, name)
 os.process_cpu_count = os.cpu_count  # as Python 3.13 has it there
 del errno.EUCLEAN, mmap.MADV_HUGEPAGE, socket.TCP_KEEPIDLE, select.epoll
-sys.modules |= dict.fromkeys(("uvloop", "caio", "pyeclib"))
+sys.modules |= dict.fromkeys(("uvloop", "pyeclib"))
 
 class Library(ctypes.CDLL):
     def __getattr__(self, name):

@@ -12,7 +12,7 @@ import objstore
 from objstore.lazy_imports import LAZY_IMPORTS
 
 SERVING = ("api", "metadata", "model", "policy", "replication", "s3", "service", "storage")
-AT_THE_START = {"caio", "cffi"}
+AT_THE_START = {"cffi"}
 """Imported while the directories are opened, where they are needed at all."""
 
 

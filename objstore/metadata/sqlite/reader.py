@@ -89,18 +89,6 @@ class CatalogReader:
         with suppress(apsw.ThreadingViolationError):
             self._connection.close()
 
-    def hold(self) -> None:
-        """See what is there now until `let_go`, whatever is committed meanwhile. Who was closed sees nothing."""
-        with suppress(apsw.ConnectionClosedError):
-            self._execute("BEGIN")
-            self._execute(sql.TAKE_SNAPSHOT).get  # noqa: B018 - a transaction has no snapshot before it reads
-
-    def let_go(self) -> None:
-        """See what is committed again."""
-        with suppress(apsw.ConnectionClosedError):
-            if self._connection.in_transaction:
-                self._execute("COMMIT")
-
     def shard(self, bucket_id: BucketId, partition: PartitionId) -> BucketPartitionView:
         """Return a shard; raise `NoSuchBucket` if it is not there or closed."""
         row = self._execute(sql.READ_SHARD, (bucket_id, partition)).get

@@ -22,8 +22,6 @@ VERSION_TEXT: Final = (
 _VERSION_MARKS: Final = ",".join("?" * 14)
 _USAGE: Final = "objects, versions, delete_markers, size_bytes, uploads, part_bytes"
 
-TAKE_SNAPSHOT: Final = "SELECT 1 FROM partitions LIMIT 1"
-
 # --- partitions, shards
 
 SELECT_PARTITION: Final = (

@@ -56,30 +56,21 @@ class Transactor:
         self._unwritten: list[tuple[Applier, list[Command]]] = []
         self._answers: Sequence[Answer | None] = ()
         self._apply_s = 0.0
-        self._committing_since_s = 0.0
-        self._syncs = True
-        """Whether SQLite syncs what it commits, and shows it to nobody before."""
 
     def run(self, batch: Sequence[tuple[PartitionId, Command]]) -> list[Answer]:
         """Return the answer to each command, all durable; raise `apsw.Error` if the commit is uncertain."""
         try:
             answers = self.apply(batch)
             self.commit()
-            self.confirm()
         except MixedError as mixed:
             return self._one_by_one(batch, mixed.answers)
         return answers
 
-    def apply(
-        self, batch: Sequence[tuple[PartitionId, Command]], *, syncs: bool = True
-    ) -> list[Answer]:
-        """Apply commands in a transaction that stays open, and return what they are answered once it is durable.
-
-        Where SQLite `syncs`, it is when `commit` has returned; otherwise the caller syncs the WAL after that.
+    def apply(self, batch: Sequence[tuple[PartitionId, Command]]) -> list[Answer]:
+        """Apply commands in a transaction that stays open, and return their results, which are valid only after `commit`.
 
         Raises `apsw.Error` for faults of the file.
         """
-        self._set_syncs(syncs)
         answers: list[Answer | None] = [None] * len(batch)
         while True:
             try:
@@ -123,32 +114,20 @@ class Transactor:
         """Commit what was applied, from any thread. Raises like `write_rows`; after `apsw.Error` the outcome is unknown."""
         if self._unwritten:
             self.write_rows()
-        self._committing_since_s = perf_counter()
+        started = perf_counter()
         try:
             with self._full_as_such:
                 self._connection.execute("COMMIT")
         except apsw.Error:
             self._appliers.clear()
             raise
-
-    def confirm(self) -> None:
-        """Count the committed batch, which is now durable."""
         self._stats.count_batch(
-            len(self._answers),
-            apply_s=self._apply_s,
-            commit_s=perf_counter() - self._committing_since_s,
+            len(self._answers), apply_s=self._apply_s, commit_s=perf_counter() - started
         )
 
     def abandon(self) -> None:
         """Roll back what is open; raise `apsw.Error` if even that fails."""
         self._roll_back()
-
-    def _set_syncs(self, syncs: bool) -> None:  # noqa: FBT001 - the one thing that it sets
-        if syncs is not self._syncs:
-            # Takes effect when it is compiled, so that a cached statement would change nothing.
-            level = "FULL" if syncs else "NORMAL"
-            self._connection.execute(f"PRAGMA synchronous={level}", can_cache=False)
-            self._syncs = syncs
 
     def _one_by_one(
         self, batch: Sequence[tuple[PartitionId, Command]], known: Sequence[Answer | None]

@@ -1,17 +1,16 @@
-"""The writer of an unreplicated catalog: the event loop applies and commits batches, and the kernel syncs them.
+"""The writer of an unreplicated catalog: the event loop applies batches of commands, and a thread commits them.
 
-    submit -> commands that arrive in the same loop iteration, or during a sync, are queued
-    event loop: apply the queue, COMMIT -> kernel: sync the WAL -> event loop: respond to all, apply the next batch
+    submit -> commands that arrive in the same loop iteration, or during a commit, are queued
+    event loop: apply the queue -> thread: COMMIT, with fsync -> event loop: respond to all, apply the next batch
 
-Applying and committing take microseconds, and a thread would have to reacquire the GIL from a busy event loop many times. A
-thread is still used for work that may be slow: large batches, the first page of a WAL, a full drive, the end of a checkpoint, and
-every commit if other processes read the file or asynchronous sync is unavailable. SQLite itself syncs the commits of that thread.
-Either the event loop or the thread owns the file at any time.
+Applying takes microseconds, and a thread would have to reacquire the GIL from a busy event loop many times to do it. The thread
+does the work that waits for the drive or may be slow: commits, the end of large uploads, a full drive and the end of a
+checkpoint. Either the event loop or the thread owns the connection at any time.
 
 Guarantees
     * A single command is committed at once. Commands that arrive during a commit, or under load shortly after it
       (`CommitBatching`), share the next commit and its one fsync. The results of a batch return to the event loop in one call.
-    * A commit is neither acknowledged nor visible before it is durable: readers are held at the previous snapshot.
+    * A commit is neither acknowledged nor visible before it is durable, because SQLite syncs it before readers see it.
     * The queue is bounded in commands and bytes; beyond that it raises `SlowDown` (trap T17).
     * When SQLite reports a drive error, the outcome is unknown. All waiting and later callers get `DriveUnavailable`, `on_fatal`
       is called once, and the file is not touched again. Only WAL recovery at restart decides the outcome. A full drive is
@@ -25,11 +24,10 @@ import asyncio
 import threading
 from collections import deque
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from queue import SimpleQueue
-from typing import Final, Protocol, cast
+from typing import Final, cast
 
 import apsw
 from msgspec import Struct
@@ -49,7 +47,6 @@ from objstore.metadata.state_machine.commands import (
     weight_of,
 )
 from objstore.metadata.unreplicated.checkpointer import Checkpointer
-from objstore.metadata.unreplicated.kernel_sync import KernelSync, WalSync
 from objstore.metadata.unreplicated.transaction import Answer, MixedError, Transactor
 from objstore.model.errors import DriveUnavailable, ObjstoreError, SlowDown, StorageFull
 from objstore.model.limits import MIB
@@ -65,35 +62,9 @@ BATCH_COMMANDS_MAX: Final = 128
 BATCH_BYTES_MAX: Final = 8 * MIB
 QUEUE_COMMANDS_MAX: Final = 8_192
 QUEUE_BYTES_MAX: Final = 64 * MIB
-LOOP_COMMIT_BYTES_MAX: Final = MIB // 4
-"""Written to the WAL by the event loop itself: a fifth of a millisecond."""
 LOOP_PARTS_MAX: Final = 500
 """Parts that an upload may have whose end the event loop applies itself: some milliseconds."""
-SYNC_AFTER_S: Final = 0.5
-"""Kernel sync starts late, because importing its library would delay the start. Until then threads commit."""
 IDLE_S: Final = 0.5
-
-
-class Snapshot(Protocol):
-    """A reader on the writer's event loop, which is held at its snapshot while a commit is not yet durable."""
-
-    def hold(self) -> None:
-        """See nothing that is committed from now on."""
-        ...
-
-    def let_go(self) -> None:
-        """See everything that is committed."""
-        ...
-
-
-class _Nobody:
-    """`Snapshot` of a file whose readers are not ours to hold."""
-
-    def hold(self) -> None:
-        pass
-
-    def let_go(self) -> None:
-        pass
 
 
 def _takes_long(command: Command) -> bool:
@@ -119,7 +90,6 @@ class CatalogWriter:
         path: Path,
         *,
         on_fatal: Callable[[Exception], None],
-        open_sync: Callable[[Path], WalSync] = KernelSync,
         vfs: str | None = None,
         kept_bytes: int = 0,
         reserve_bytes: int | None = 0,
@@ -139,9 +109,6 @@ class CatalogWriter:
         self._failure: Exception | None = None
         self._is_closing = False
         self._is_dedicated = False
-        self._snapshot: Snapshot = _Nobody()
-        self._open_sync = open_sync
-        self._sync: WalSync | None = None
         self._is_free = True
         """Whether neither the event loop nor the thread works on the file, or is about to."""
         self._rested_s = 0.0
@@ -155,10 +122,8 @@ class CatalogWriter:
             target=self._run, name=f"catalog-writer {path.parent.name}", daemon=True
         )
 
-    def start(self, snapshot: Snapshot | None = None, *, is_dedicated: bool = False) -> None:
+    def start(self, *, is_dedicated: bool = False) -> None:
         """Begin to write; answers go to the running event loop.
-
-        `snapshot` is the file's only reader. Where there are others, in other processes, only threads commit.
 
         A dedicated event loop serves no S3 requests. It rarely holds the GIL, so the thread also writes the rows of a batch.
         """
@@ -166,9 +131,6 @@ class CatalogWriter:
         self._loop = asyncio.get_running_loop()
         self._thread.start()
         self._rest()  # what an earlier process left to be done
-        if snapshot is not None:
-            self._snapshot = snapshot
-            self._loop.call_later(SYNC_AFTER_S, self._jobs.put, self._prepare_sync)
 
     async def close(self) -> None:
         """Commit what waits, truncate the WAL and close the file."""
@@ -232,51 +194,18 @@ class CatalogWriter:
             self._rest()
             return
         self._batching.note_started()
-        sync = self._sync_for(batch)
         if any(_takes_long(item.command) for item in batch):
             self._jobs.put(partial(self._carry_out, batch))
             return
         try:
             commands = [(item.partition, item.command) for item in batch]
-            answers = self._transactor.apply(commands, syncs=sync is None)
+            answers = self._transactor.apply(commands)
             if not self._is_dedicated:
                 self._transactor.write_rows()
-            if sync is None:
-                self._jobs.put(partial(self._commit, batch, answers))
-                return
-            self._snapshot.hold()
-            self._transactor.commit()
-            sync.begin(partial(self._on_synced, batch, answers))
         except Exception as error:  # noqa: BLE001 - judged in the thread, which may wait for the drive
-            if isinstance(error, apsw.FullError):
-                self._snapshot.let_go()  # nothing was committed; the room that a reader holds is needed
             self._jobs.put(partial(self._settle, batch, error))
-
-    def _use_sync(self, sync: WalSync) -> None:
-        if self._is_closing or self._failure is not None:
-            sync.close()
         else:
-            self._sync = sync
-
-    def _sync_for(self, batch: Sequence[_Waiting]) -> WalSync | None:
-        """Return what makes the commit of a batch durable without a thread, unless that would hold others up."""
-        if (
-            self._sync is None
-            or self._wal.begins_anew
-            or sum(item.weight_bytes for item in batch) > LOOP_COMMIT_BYTES_MAX
-        ):
-            return None
-        return self._sync
-
-    def _on_synced(
-        self, batch: Sequence[_Waiting], answers: Sequence[Answer], error: OSError | None
-    ) -> None:
-        """Answer a batch that was committed here: it is durable."""
-        if error is not None:
-            self._hand_back(batch, self._fail(batch, error))
-            return
-        self._transactor.confirm()
-        self._hand_back(batch, answers)
+            self._jobs.put(partial(self._commit, batch, answers))
 
     def _take(self) -> list[_Waiting]:
         """Return what waits, within the bounds of a batch."""
@@ -291,7 +220,7 @@ class CatalogWriter:
 
     def _rest(self) -> None:
         if self._is_closing:
-            self._end()
+            self._jobs.put(None)
             return
         self._is_free = True
         wait_s = self._wal.wait_s
@@ -301,13 +230,6 @@ class CatalogWriter:
         if not self._is_tidying_planned:
             self._is_tidying_planned = True
             self._loop.call_later(max(wait_s, IDLE_S), self._tidy)
-
-    def _end(self) -> None:
-        """Let the thread close the file and end."""
-        sync, self._sync = self._sync, None
-        if sync is not None:
-            sync.close()
-        self._jobs.put(None)
 
     def _tidy(self) -> None:
         """Use the moment if nothing was written for a while; else look again later."""
@@ -323,8 +245,6 @@ class CatalogWriter:
         self._jobs.put(partial(self._checkpoint, self._give_back_room))
 
     def _deliver(self, batch: Sequence[_Waiting], answers: Sequence[Answer]) -> None:
-        if self._failure is None:
-            self._snapshot.let_go()
         self.stats.queue_depth -= len(batch)
         for waiting, answer in zip(batch, answers, strict=True):
             self._queued_bytes -= waiting.weight_bytes
@@ -370,7 +290,7 @@ class CatalogWriter:
         waiting = list(self._waiting)
         self._waiting.clear()
         self._deliver(waiting, [unknown] * len(waiting))
-        self._end()
+        self._jobs.put(None)
         on_fatal(failure)
 
     # --- writer thread: the file is ours until it is handed back
@@ -384,15 +304,9 @@ class CatalogWriter:
             self._connection.close()
         self._ballast.close()
 
-    def _prepare_sync(self) -> None:
-        """Find out whether the kernel syncs the WAL for us; where it does not, this thread goes on to."""
-        with suppress(Exception):
-            self._call(self._use_sync, self._open_sync(Path(f"{self._path}-wal")))
-
     def _commit(self, batch: Sequence[_Waiting], answers: Sequence[Answer]) -> None:
         try:
             self._transactor.commit()
-            self._transactor.confirm()
         except Exception as error:  # noqa: BLE001 - whatever it is, nobody may be answered "no"
             answers = self._settled(batch, error)
         self._call(self._hand_back, batch, answers)

@@ -80,7 +80,6 @@ async def open_single(
         store = CatalogStore(
             path,
             on_fatal=end_process,
-            is_shared=settings.workers > 1,
             is_dedicated=settings.workers >= DEDICATED_MAIN_FROM,
             kept_bytes=KEPT_BYTES,
             reserve_bytes=directories.reserve_bytes,

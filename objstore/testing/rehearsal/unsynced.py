@@ -7,7 +7,6 @@ before it opens anything.
 from __future__ import annotations
 
 import os
-import sys
 
 import apsw
 
@@ -23,7 +22,6 @@ def stop_syncing() -> None:
     """Let calls that sync a file return at once, for the whole process."""
     for name in ("fsync", "fdatasync"):
         setattr(os, name, _do_nothing)
-    sys.modules["caio"] = None  # type: ignore[assignment]  # how Python is told that there is no such module
     apsw.connection_hooks.append(_never_sync)
 
 

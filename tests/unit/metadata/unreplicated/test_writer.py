@@ -5,14 +5,16 @@ from __future__ import annotations
 import asyncio
 import errno
 import threading
+from queue import SimpleQueue
 from types import SimpleNamespace
 
+import apsw
 import pytest
 from msgspec.structs import replace
 
-from objstore.metadata import CatalogStore
 from objstore.metadata.partitioning import partition_of
 from objstore.metadata.sqlite import wal_limiter as wal_keeper
+from objstore.metadata.sqlite.file import open_catalog_reader
 from objstore.metadata.sqlite.reader import CatalogReader
 from objstore.metadata.state_machine.commands import Deleted, Done, OpenShard, SetTags, Written
 from objstore.metadata.unreplicated import writer as log_driver
@@ -205,8 +207,9 @@ def test_a_reader_that_stays_holds_no_write_up(tmp_path, monkeypatch):
 
     async def scenario(writer, kit):
         await writer.submit(PARTITION, kit.put(b"before"))
-        reader = CatalogReader(tmp_path / "catalog.sqlite")
-        reader.hold()
+        reader = open_catalog_reader(tmp_path / "catalog.sqlite")
+        reader.execute("BEGIN")
+        reader.execute("SELECT * FROM partitions").fetchall()
         for number in range(30):
             write = writer.submit(PARTITION, kit.put(b"%d" % number, bytes(32 * 1024)))
             assert isinstance(await asyncio.wait_for(write, 30), Written)
@@ -274,48 +277,59 @@ async def until(condition):
         await asyncio.sleep(0.001)
 
 
-class HeldSync:
-    """Syncs when the test says so, once it `is_held`."""
+class PausingVfs(apsw.VFS):
+    """The real filesystem, except that while `is_pausing` each sync waits for `finish_sync`."""
 
-    def __init__(self, _path):
-        self.is_held = False
-        self.done = None
+    def __init__(self):
+        self.is_pausing = False
+        self.is_syncing = False
+        self.outcomes = SimpleQueue()
+        super().__init__("pausing", base="")
 
-    def begin(self, done):
-        if self.is_held:
-            self.done = done
-        else:
-            asyncio.get_running_loop().call_soon(done, None)
+    def xOpen(self, name, flags):  # noqa: N802 - the name of APSW
+        return PausingFile(self, name, flags)
 
-    def close(self):
-        pass
+    def finish_sync(self, error=None):
+        self.is_syncing = False
+        self.outcomes.put(error)
 
 
-def run_without_threads(tmp_path, monkeypatch, scenario):
-    """Run a scenario on a writer whose commits are synced by a `HeldSync`, with one object in it and its only reader."""
-    monkeypatch.setattr(log_driver, "SYNC_AFTER_S", 0.0)
-    monkeypatch.setattr(
-        log_driver, "IDLE_S", 3600.0
-    )  # else a slow moment truncates the WAL, and a thread begins it
+class PausingFile(apsw.VFSFile):
+    def __init__(self, vfs, name, flags):
+        self.vfs = vfs
+        super().__init__("", name, flags)
+
+    def xSync(self, flags):  # noqa: N802 - the name of APSW
+        if self.vfs.is_pausing:
+            self.vfs.is_syncing = True
+            if error := self.vfs.outcomes.get(timeout=60):
+                raise error
+        super().xSync(flags)
+
+
+def run_with_paused_syncs(tmp_path, monkeypatch, scenario):
+    """Run a scenario on a writer that has one object and a reader, and whose syncs wait for the test."""
+    monkeypatch.setattr(log_driver, "IDLE_S", 3600.0)  # an idle checkpoint would sync, too
+    vfs = PausingVfs()
 
     async def inside():
         failures = []
         path = tmp_path / "catalog.sqlite"
-        writer = CatalogWriter(path, on_fatal=failures.append, open_sync=HeldSync)
+        writer = CatalogWriter(path, on_fatal=failures.append, vfs="pausing")
         reader = CatalogReader(path)
-        writer.start(reader)
+        writer.start()
         kit = CommandKit(BUCKET.bucket_id)
         await writer.submit(PARTITION, kit.make(OpenShard))
         await writer.submit(PARTITION, kit.put(b"k", b"old"))
-        await until(lambda: writer._sync is not None)
-        writer._sync.is_held = True
+        vfs.is_pausing = True
 
         def read():
             return reader.find(BUCKET.bucket_id, PARTITION, b"k", None)[1].body.data
 
         try:
-            await scenario(writer, kit, read)
+            await scenario(writer, kit, read, vfs)
         finally:
+            vfs.is_pausing = False
             reader.close()
             await writer.close()
         return failures
@@ -323,83 +337,51 @@ def run_without_threads(tmp_path, monkeypatch, scenario):
     return asyncio.run(inside())
 
 
-async def begun(writer):
-    """Wait until a commit is being synced, and return who wants to hear of it."""
-    await until(lambda: writer._sync.done is not None)
-    done, writer._sync.done = writer._sync.done, None
-    return done
+def test_commit_before_its_sync_is_neither_visible_nor_acknowledged(tmp_path, monkeypatch):
+    """A client must not read a value that a power failure could undo."""
 
-
-def test_nobody_sees_what_a_power_cut_could_take(tmp_path, monkeypatch):
-    """A value that was read and is gone after the next start never was: reads wait for the drive as answers do."""
-
-    async def scenario(writer, kit, read):
+    async def scenario(writer, kit, read, vfs):
         for number in range(3):
             before = read()
             write = writer.submit(PARTITION, kit.put(b"k", b"%d" % number))
-            done = await begun(writer)
+            await until(lambda: vfs.is_syncing)
             assert read() == before
             assert not write.done()
-            done(None)
+            vfs.finish_sync()
             assert isinstance(await write, Written)
             assert read() == b"%d" % number
 
-    assert run_without_threads(tmp_path, monkeypatch, scenario) == []
+    assert run_with_paused_syncs(tmp_path, monkeypatch, scenario) == []
 
 
-def test_a_reader_that_left_holds_nobody_up(tmp_path, monkeypatch):
-    """At the end readers go first; what is being synced then, and what waits, is answered all the same."""
-    monkeypatch.setattr(log_driver, "SYNC_AFTER_S", 0.0)
-    monkeypatch.setattr(log_driver, "IDLE_S", 3600.0)
-
-    async def scenario():
-        failures = []
-        store = CatalogStore(tmp_path / "catalog.sqlite", on_fatal=failures.append)
-        writer = store.writer
-        writer._open_sync = HeldSync
-        async with store:
-            kit = CommandKit(BUCKET.bucket_id)
-            await writer.submit(PARTITION, kit.make(OpenShard))
-            await until(lambda: writer._sync is not None)
-            writer._sync.is_held = True
-            first = writer.submit(PARTITION, kit.put(b"k"))
-            done = await begun(writer)
-            others = [writer.submit(PARTITION, kit.put(b"%d" % n)) for n in range(5)]
-            writer._sync.is_held = False
-            asyncio.get_running_loop().call_later(0.05, done, None)
+def test_close_during_a_sync_commits_the_queued_commands(tmp_path, monkeypatch):
+    async def scenario(writer, kit, _read, vfs):
+        first = writer.submit(PARTITION, kit.put(b"k"))
+        await until(lambda: vfs.is_syncing)
+        others = [writer.submit(PARTITION, kit.put(b"%d" % n)) for n in range(5)]
+        vfs.is_pausing = False
+        asyncio.get_running_loop().call_soon(vfs.finish_sync)
+        await writer.close()
         results = await asyncio.gather(first, *others)
         assert all(isinstance(result, Written) for result in results)
-        assert failures == []
 
-    asyncio.run(scenario())
+    assert run_with_paused_syncs(tmp_path, monkeypatch, scenario) == []
 
 
-def test_a_sync_that_failed_answers_nobody_and_shows_nothing(tmp_path, monkeypatch):
-    """Whether the row is on the drive only the next start can tell."""
+def test_failed_sync_fails_all_callers_and_stays_invisible(tmp_path, monkeypatch):
+    """Only WAL recovery at the next start can decide whether the row is on the drive."""
 
-    async def scenario(writer, kit, read):
+    async def scenario(writer, kit, read, vfs):
         write = writer.submit(PARTITION, kit.put(b"k", b"new"))
-        done = await begun(writer)
+        await until(lambda: vfs.is_syncing)
         late = writer.submit(PARTITION, kit.put(b"k", b"late"))
-        done(OSError(errno.EIO, "injected"))
+        vfs.finish_sync(apsw.IOError("injected"))
         outcomes = await asyncio.gather(write, late, return_exceptions=True)
         assert [type(outcome) for outcome in outcomes] == [DriveUnavailable] * 2
         assert read() == b"old"
 
-    [failure] = run_without_threads(tmp_path, monkeypatch, scenario)
-    assert failure.errno == errno.EIO
-
-
-def test_large_batches_are_left_to_the_thread(tmp_path, monkeypatch):
-    """The event loop would answer nobody while it copies them into the WAL."""
-
-    async def scenario(writer, kit, read):
-        large = bytes(log_driver.LOOP_COMMIT_BYTES_MAX)
-        assert isinstance(await writer.submit(PARTITION, kit.put(b"k", large)), Written)
-        assert writer._sync.done is None
-        assert read() == large
-
-    assert run_without_threads(tmp_path, monkeypatch, scenario) == []
+    [failure] = run_with_paused_syncs(tmp_path, monkeypatch, scenario)
+    assert isinstance(failure, apsw.IOError)
 
 
 def test_the_end_of_a_long_upload_holds_nobody_up(tmp_path, monkeypatch):
@@ -432,15 +414,14 @@ def test_the_end_of_a_long_upload_holds_nobody_up(tmp_path, monkeypatch):
 def test_after_a_failure_beside_the_writer_nothing_is_committed(tmp_path, monkeypatch):
     """A checkpoint may find out that the drive is gone while a write is about to begin."""
 
-    async def scenario(writer, kit, read):
+    async def scenario(writer, kit, read, _vfs):
         late = writer.submit(PARTITION, kit.put(b"k", b"late"))
         writer._on_failure(OSError(errno.EIO, "injected"))
         with pytest.raises(DriveUnavailable):
             await late
-        assert writer._sync is None
         assert read() == b"old"
 
-    [failure] = run_without_threads(tmp_path, monkeypatch, scenario)
+    [failure] = run_with_paused_syncs(tmp_path, monkeypatch, scenario)
     assert failure.errno == errno.EIO
 
 
