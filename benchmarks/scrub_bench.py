@@ -25,7 +25,8 @@ from objstore.cli.bench.signer import Credentials
 from objstore.cli.bench.target import Target
 from objstore.clock import SystemClock
 from objstore.config.settings import Secret
-from tests.kit.machines.mixed_cluster import CURRENT, ROOT_KEYS, MixedCluster, wait_until
+from tests.kit.machines.mixed_cluster import CURRENT, ROOT_KEYS, MixedCluster
+from tests.kit.waiting import wait_until
 
 SIZES = {4 << 10: 5000, 256 << 10: 1500, 8 << 20: 100}
 """The number of objects of each size."""

@@ -8,7 +8,8 @@ import shutil
 import pytest
 from botocore.exceptions import ClientError
 
-from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster, wait_until
+from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster
+from tests.kit.waiting import wait_until
 from tests.needs import require
 
 pytestmark = pytest.mark.system

@@ -15,7 +15,8 @@ import pytest
 from botocore.exceptions import ClientError
 
 from tests.kit.clients.processes import scatter
-from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster, http_get, wait_until
+from tests.kit.machines.mixed_cluster import CURRENT, MixedCluster, http_get
+from tests.kit.waiting import wait_until
 from tests.needs import require
 
 BUCKET = "upgrade"

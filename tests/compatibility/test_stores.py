@@ -16,7 +16,8 @@ import pytest
 from botocore.exceptions import ClientError
 
 from tests.compatibility.released import SAMPLES, differences
-from tests.kit.machines.mixed_cluster import CURRENT, http_get, wait_until
+from tests.kit.machines.mixed_cluster import CURRENT, http_get
+from tests.kit.waiting import wait_until
 from tests.needs import require
 from tests.samples.write_full_stores import (
     DEPLOYMENTS,

@@ -13,7 +13,8 @@ from contextlib import suppress
 import pytest
 
 from tests.compatibility.released import differences, load_sample
-from tests.kit.machines.mixed_cluster import CURRENT, wait_until
+from tests.kit.machines.mixed_cluster import CURRENT
+from tests.kit.waiting import wait_until
 from tests.needs import require
 from tests.samples import write_surface as surface
 from tests.tiers import system_rows

@@ -24,7 +24,8 @@ from tests.kit.clients.bucket_replication import (
     set_target,
     status,
 )
-from tests.kit.machines.mixed_cluster import MixedCluster, wait_until
+from tests.kit.machines.mixed_cluster import MixedCluster
+from tests.kit.waiting import wait_until
 from tests.needs import require
 
 pytestmark = pytest.mark.system

@@ -21,6 +21,7 @@ from tests.kit.clients.certificates import make_certificates
 from tests.kit.fakes.followed import following
 from tests.kit.machines.etcd_members import EtcdMembers
 from tests.kit.machines.etcd_process import EtcdProcess
+from tests.kit.waiting import until
 
 BRISK = EtcdSettings(
     endpoints=(),
@@ -54,11 +55,6 @@ async def until_served(store):
             return await store.revision()
         except Unavailable:
             await asyncio.sleep(0.02)
-
-
-async def until(holds):
-    while not holds():  # noqa: ASYNC110 - what is waited for has no event; bounded by the test's time-out
-        await asyncio.sleep(0.005)
 
 
 async def restart(server):

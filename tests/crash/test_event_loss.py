@@ -16,7 +16,8 @@ import pytest
 from tests.kit.clients.light_writer import LightWriter
 from tests.kit.clients.notifications import subscribe
 from tests.kit.machines.brokers import Nats
-from tests.kit.machines.mixed_cluster import ROOT_KEYS, MixedCluster, wait_until
+from tests.kit.machines.mixed_cluster import ROOT_KEYS, MixedCluster
+from tests.kit.waiting import wait_until
 from tests.needs import require
 
 WRITES = int(os.environ.get("OBJSTORE_EVENT_WRITES", "3000"))

@@ -22,6 +22,7 @@ from tests.http.conftest import HOST, Clock, Web, settings_for
 from tests.kit.clients.actor import S3, Actor, allow, policy
 from tests.kit.clients.minio_admin import SECRET, Admin, cheap_key
 from tests.kit.clients.reports import parse_records
+from tests.kit.waiting import until
 
 PARTITIONED = "<TargetObjectKeyFormat><PartitionedPrefix><PartitionDateSource>{}</PartitionDateSource></PartitionedPrefix></TargetObjectKeyFormat>"  # noqa: E501 - one document
 SERVICE = {"Service": "logging.s3.amazonaws.com"}
@@ -86,12 +87,6 @@ async def keys(web, bucket="logs"):
 
 def counted(web, state):
     return web.node.metrics.counts().counters["objstore_access_log_records"][state]
-
-
-async def until(condition):
-    with anyio.fail_after(60):
-        while not await condition():  # noqa: ASYNC110 - the server has no event for it
-            await anyio.sleep(0.01)
 
 
 async def records(web, bucket="logs"):

@@ -12,7 +12,8 @@ from msgspec.structs import replace
 from objstore.jobs.change_consumer import ChangeConsumer
 from objstore.model.bucket_settings import BucketSettings
 from objstore.model.errors import DriveUnavailable
-from tests.http.test_change_feed import api, send, until
+from tests.http.test_change_feed import api, send
+from tests.kit.waiting import until
 
 
 class Recorder(ChangeConsumer):

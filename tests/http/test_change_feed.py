@@ -17,6 +17,7 @@ from objstore.jobs.job import JobState
 from objstore.metadata.sqlite.state import SqlState
 from objstore.model.instant import MS_PER_DAY
 from objstore.testing import S3Server
+from tests.kit.waiting import until
 
 ENABLED = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
 TAGS = b"<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>"
@@ -30,12 +31,6 @@ EXPIRY = (
 @pytest.fixture(autouse=True)
 def fast_polls(monkeypatch):
     monkeypatch.setattr("objstore.jobs.change_log._ACTIVE_POLL_S", 0.05)
-
-
-async def until(condition):
-    with anyio.fail_after(20):
-        while not await condition():  # noqa: ASYNC110 - the server has no event for it
-            await anyio.sleep(0.01)
 
 
 async def api(web, method, path, body=None, **query):

@@ -20,9 +20,10 @@ from objstore.s3.inventory import OPTIONAL_FIELDS
 from objstore.s3.merge import merge_headers
 from objstore.service import inventory, inventory_rows
 from objstore.service.delivery import Delivery
-from tests.http.test_access_logs import keys, send, set_policy, until, user_with
+from tests.http.test_access_logs import keys, send, set_policy, user_with
 from tests.kit.clients.actor import Actor
 from tests.kit.clients.reports import csv_rows
+from tests.kit.waiting import until
 
 BUCKETS = ("box", "logs")
 SERVICE = {"Service": "s3.amazonaws.com"}

@@ -18,6 +18,7 @@ from objstore.model.errors import KmsUnavailable
 from tests.kit.clients.browser import Browser
 from tests.kit.clients.minio_admin import Admin, allow, cheap_key
 from tests.kit.fakes.memory_vault import memory_vault
+from tests.kit.waiting import until
 
 SSE = "x-amz-server-side-encryption"
 S3 = ((SSE, "AES256"),)
@@ -33,13 +34,6 @@ def _quick_jobs(monkeypatch):
     monkeypatch.setattr(rewrap, "PAGE_ITEMS", 2)
     monkeypatch.setattr(rewrap.RewrapJob, "interval_s", 0.01)
     monkeypatch.setattr(key_monitor, "_INTERVAL_S", 0.01)
-
-
-async def until(condition):
-    async with asyncio.timeout(60):
-        while not (result := await condition()):  # noqa: ASYNC110 - the node has no event for it
-            await asyncio.sleep(0.01)
-    return result
 
 
 async def api(web, method, path="", body=None):

@@ -15,6 +15,7 @@ from objstore.observability.health import Readiness
 from objstore.testing.raw_client import RawCall, RawClient
 from tests.http.conftest import Clock, Web
 from tests.kit.clients.minio_admin import Admin, allow, cheap_key, deny, policy
+from tests.kit.waiting import until
 
 USER, PASSWORD = "admin@example.com", "password"
 PUBLIC = [("x-amz-acl", "public-read")]
@@ -43,12 +44,6 @@ async def query(web, service, **parameters):
 
     web.client = ServiceClient("store.example", 80, USER, PASSWORD)
     return await web.ask("POST", "/", (), form, urlencode(parameters).encode())
-
-
-async def until(condition):
-    with anyio.fail_after(120):
-        while not await condition():  # noqa: ASYNC110 - the job has no event
-            await anyio.sleep(0.05)
 
 
 def test_cors_acls_and_default_buckets(tmp_path):

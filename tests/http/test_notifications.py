@@ -24,6 +24,7 @@ from objstore.service import notifications
 from objstore.testing.events import EventReceiver
 from tests.kit.clients.browser import Browser
 from tests.kit.clients.certificates import make_certificates
+from tests.kit.waiting import until
 
 RULES = (("notification", ""),)
 SKIP = (("x-amz-skip-destination-validation", "true"),)
@@ -54,12 +55,6 @@ def closed():
 def receiver():
     with EventReceiver() as opened:
         yield opened
-
-
-async def until(condition):
-    async with asyncio.timeout(60):
-        while not condition():  # noqa: ASYNC110 - another thread changes it
-            await asyncio.sleep(0.01)
 
 
 async def api(web, method, path, body=b"", **query):

@@ -13,7 +13,8 @@ from objstore.jobs.pitr import RestoreJob
 from objstore.model.instant import MS_PER_DAY
 from objstore.testing.events import EventReceiver
 from tests.http.conftest import Clock, open_web
-from tests.http.test_access_logs import keys, send, until
+from tests.http.test_access_logs import keys, send
+from tests.kit.waiting import until
 
 LIFECYCLE = (
     "<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter/><Expiration><Days>1</Days></Expiration></Rule>"

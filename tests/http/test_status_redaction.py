@@ -7,8 +7,9 @@ import pytest
 
 from objstore.s3.configurations import KINDS
 from tests.http.conftest import open_web
-from tests.http.test_access_logs import send, until
+from tests.http.test_access_logs import send
 from tests.kit.clients.actor import Actor, allow
+from tests.kit.waiting import until
 
 VERSIONING = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
 NOTIFICATION = (

@@ -16,7 +16,7 @@ from objstore.model.startup import StartupError
 from objstore.observability import otel
 from objstore.server.gateway.instruments import check_instruments
 from tests.kit.fakes.otlp_receiver import otlp_environment, otlp_receiver
-from tests.kit.machines.mixed_cluster import wait_until
+from tests.kit.waiting import wait_until
 
 TRACES = LogSettings(traces=True)
 TRACE, PARENT = "ab" * 16, "cd" * 8

@@ -28,7 +28,8 @@ from prometheus_client.parser import text_string_to_metric_families
 import objstore.testing
 from tests.compatibility import discovery
 from tests.compatibility.released import dump_sample
-from tests.kit.machines.mixed_cluster import ROOT_KEYS, MixedCluster, http_get, wait_until
+from tests.kit.machines.mixed_cluster import ROOT_KEYS, MixedCluster, http_get
+from tests.kit.waiting import wait_until
 
 DEPLOYMENTS = {
     "single": ({"nodes": 1}, ()),

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -17,7 +17,7 @@ from objstore.metadata.replicas.store import ReplicaStore
 from objstore.metadata.replicas.transport import LocalTransport
 from objstore.model.names import PartitionId
 
-__all__ = ["ReplicaGroup", "open_group", "until"]
+__all__ = ["ReplicaGroup", "open_group"]
 
 _RETRY_TIMEOUT_S = 600.0
 """On a busy machine every store looks slow at times. Whoever is to be refused is refused without any patience."""
@@ -93,10 +93,3 @@ async def open_group(
             await asyncio.gather(jobs, return_exceptions=True)
             for store in group.keeper.stores:
                 await store.close()
-
-
-async def until(condition: Callable[[], object]) -> None:
-    """Wait until a condition holds."""
-    async with asyncio.timeout(600):
-        while not condition():  # noqa: ASYNC110 - other threads change the conditions
-            await asyncio.sleep(0.01)

@@ -8,7 +8,8 @@ from typing import Any
 
 from objstore.testing import S3Server
 from objstore.testing.raw_client import RawCall, RawClient
-from tests.kit.machines.mixed_cluster import ROOT_KEYS, MixedCluster, wait_until
+from tests.kit.machines.mixed_cluster import ROOT_KEYS, MixedCluster
+from tests.kit.waiting import wait_until
 
 ON, OFF = {"Status": "Enabled"}, {"Status": "Disabled"}
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from tests.kit.machines.mixed_cluster import MixedCluster, wait_until
+from tests.kit.machines.mixed_cluster import MixedCluster
+from tests.kit.waiting import wait_until
 
 
 def read_feed(store: MixedCluster, node: int, bucket: str, token: str) -> tuple[list[Any], str]:

@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from objstore.testing.events import DEFAULT_EVENTS, EventReceiver
-from tests.kit.machines.mixed_cluster import MixedCluster, wait_until
+from tests.kit.machines.mixed_cluster import MixedCluster
+from tests.kit.waiting import wait_until
 
 
 def subscribe(s3: Any, bucket: str, *arns: str, **options: Any) -> None:

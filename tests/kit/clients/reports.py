@@ -8,7 +8,7 @@ import json
 import re
 from typing import Any, Final, NamedTuple
 
-from tests.kit.machines.mixed_cluster import wait_until
+from tests.kit.waiting import wait_until
 
 _FIELD: Final = re.compile(r'\[[^\]]* \+0000\]|"[^"]*"|[^ ]+')
 

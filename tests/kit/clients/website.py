@@ -8,7 +8,8 @@ from functools import partial
 from http.client import HTTPConnection, HTTPMessage
 from typing import NamedTuple
 
-from tests.kit.machines.mixed_cluster import MixedCluster, wait_until
+from tests.kit.machines.mixed_cluster import MixedCluster
+from tests.kit.waiting import wait_until
 
 DOMAIN = "web.example.test"
 

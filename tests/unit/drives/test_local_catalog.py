@@ -21,6 +21,7 @@ from objstore.model.errors import CorruptRecord, DriveUnavailable, UnknownFormat
 from objstore.model.names import DriveId, PartitionId
 from objstore.placement import Ring
 from tests.kit.catalogues.commands import CommandKit, bucket_record
+from tests.kit.waiting import until
 
 BUCKET = bucket_record()
 (PARTITION,) = partitions_of(BUCKET.bucket_id, BUCKET.spread)
@@ -54,12 +55,6 @@ async def opened(sites, *, fresh=()):
             keeping.cancel()
             await asyncio.gather(keeping, return_exceptions=True)
             await replicas.close()
-
-
-async def until(condition):
-    async with asyncio.timeout(600):
-        while not condition():  # noqa: ASYNC110 - the conditions are of several threads
-            await asyncio.sleep(0.01)
 
 
 async def write(replicas, body):

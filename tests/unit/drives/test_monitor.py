@@ -37,6 +37,7 @@ from objstore.storage import DriveIdentity, format_drive
 from objstore.storage.drive import DriveUsage
 from objstore.storage.layout import IDENTITY_NAME, renew_identity
 from tests.kit.catalogues.commands import CommandKit, bucket_record
+from tests.kit.waiting import until
 
 BUCKET = bucket_record()
 
@@ -190,12 +191,6 @@ async def open_node(base, *, count=3):
         yield Node(await open_multidrive(process, settings, sites))
 
 
-async def until(condition, *, within_s=600):
-    async with asyncio.timeout(within_s):
-        while not condition():  # noqa: ASYNC110 - the conditions are of several threads
-            await asyncio.sleep(0.01)
-
-
 @pytest.mark.system
 def test_an_error_of_one_filesystem_leaves_the_node_at_work(tmp_path, monkeypatch):
     """Its drive is out of service as long as that lasts, and then renewed: what it confirmed last may be missing."""
@@ -275,7 +270,7 @@ def test_drives_that_were_all_away_come_back(tmp_path):
                 await until(lambda site=site: site.drive is None)
             for site in sites:
                 site.directory.with_suffix(".away").rename(site.directory)
-            await until(node.is_whole, within_s=60)
+            await until(node.is_whole, timeout_s=60)
             assert await node.found(b"k") == b"1"
 
     asyncio.run(scenario())

@@ -32,6 +32,7 @@ from objstore.storage.aligned import is_aligned
 from objstore.tasks import background
 from tests.kit.fakes.peer_nodes import silent_address
 from tests.kit.machines.ports import reserved_ports
+from tests.kit.waiting import until
 
 pytestmark = pytest.mark.filterwarnings("ignore:unclosed:ResourceWarning")
 
@@ -90,12 +91,6 @@ def dns(monkeypatch):
 
     monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
     return names
-
-
-async def until(condition):
-    async with asyncio.timeout(60):
-        while not condition():  # noqa: ASYNC110 - the subjects have no events
-            await asyncio.sleep(0.01)
 
 
 def start(address, join, secret_file):

@@ -13,7 +13,7 @@ from objstore.model.startup import StartupError
 from objstore.observability import audit_writer
 from objstore.observability.audit_writer import AuditWriter
 from objstore.observability.metrics import AuditCounts
-from tests.kit.machines.mixed_cluster import wait_until
+from tests.kit.waiting import wait_until
 
 
 def test_a_renamed_file_is_replaced(tmp_path):

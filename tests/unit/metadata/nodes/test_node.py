@@ -13,6 +13,7 @@ from objstore.metadata.state_machine.commands import OpenShard
 from objstore.model.errors import NotLeader
 from tests.kit.catalogues.commands import CommandKit, bucket_record
 from tests.kit.catalogues.node_group import make_small, open_nodes
+from tests.kit.waiting import until
 
 BUCKET = bucket_record(spread=4)
 DEADLINE_S = 300.0
@@ -68,12 +69,6 @@ def test_whoever_is_asked_finds_what_any_other_was_given(tmp_path):
         ) == asked
 
     run(tmp_path, scenario)
-
-
-async def until(condition):
-    """Wait for something that happens by itself."""
-    while not condition():  # noqa: ASYNC110 - nobody tells of it
-        await asyncio.sleep(0.02)
 
 
 def test_any_node_may_end_and_comes_back_with_what_it_missed(tmp_path):

@@ -27,7 +27,8 @@ from objstore.metadata.state_machine.commands import OpenShard
 from objstore.model.errors import CorruptRecord, DriveUnavailable, StorageFull
 from objstore.model.names import PartitionId
 from tests.kit.catalogues.commands import CommandKit, bucket_record
-from tests.kit.catalogues.replica_group import open_group, until
+from tests.kit.catalogues.replica_group import open_group
+from tests.kit.waiting import until
 from tests.pauses import kept_waiting_s
 
 BUCKET = bucket_record()

@@ -11,6 +11,7 @@ import apsw
 from objstore.metadata.sqlite.file import open_catalog_reader
 from objstore.metadata.unreplicated.checkpointer import REST_PAGES, Checkpointer
 from objstore.observability.catalog_stats import CatalogStats
+from tests.kit.waiting import until
 
 PAGE_BYTES = 4096
 
@@ -19,11 +20,6 @@ def write(connection, number, pages):
     connection.execute(
         "INSERT OR REPLACE INTO inline VALUES (?,x'',zeroblob(?))", (number, pages * PAGE_BYTES)
     )
-
-
-async def until(condition):
-    while not condition():  # noqa: ASYNC110 - what is waited for has no event; bounded by the test's time-out
-        await asyncio.sleep(0.001)
 
 
 def play(path, wal, scenario):

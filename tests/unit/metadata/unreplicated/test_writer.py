@@ -30,6 +30,7 @@ from objstore.model.errors import (
 )
 from objstore.model.limits import PART_BYTES_MIN
 from tests.kit.catalogues.commands import CommandKit, bucket_record
+from tests.kit.waiting import until
 
 BUCKET = bucket_record()
 PARTITION = partition_of(BUCKET.bucket_id, 1, b"k")
@@ -270,11 +271,6 @@ def test_the_wal_is_brought_in_when_nobody_writes(tmp_path, monkeypatch):
             assert all(isinstance(result, Written) for result in await asyncio.gather(*pending))
 
     assert run(tmp_path, scenario) == []
-
-
-async def until(condition):
-    while not condition():  # noqa: ASYNC110 - what is waited for has no event; bounded by the test's time-out
-        await asyncio.sleep(0.001)
 
 
 class PausingVfs(apsw.VFS):

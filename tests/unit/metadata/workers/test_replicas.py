@@ -23,9 +23,10 @@ from objstore.metadata.workers.writer import register_replica_writer
 from objstore.model.errors import CorruptRecord, DriveUnavailable, StorageFull
 from objstore.rpc.shared_page import PageReader, SharedPage
 from tests.kit.catalogues.commands import CommandKit, bucket_record
-from tests.kit.catalogues.replica_group import open_group, until
+from tests.kit.catalogues.replica_group import open_group
 from tests.kit.fakes.framed_pair import beside
 from tests.kit.fakes.router_client import router_with
+from tests.kit.waiting import until
 
 BUCKET = bucket_record()
 (PARTITION,) = partitions_of(BUCKET.bucket_id, BUCKET.spread)

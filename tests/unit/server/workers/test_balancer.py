@@ -16,12 +16,7 @@ from objstore.config.sockets import bind
 from objstore.server.http.listener import Listener
 from objstore.server.workers.balancer import Balancer
 from objstore.server.workers.channel import ChannelReceiver, ChannelSender
-
-
-async def until(condition):
-    async with asyncio.timeout(600):
-        while not condition():  # noqa: ASYNC110 - shared counters have no event
-            await asyncio.sleep(0.001)
+from tests.kit.waiting import until
 
 
 class Server:
