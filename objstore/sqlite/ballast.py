@@ -28,9 +28,9 @@ T = TypeVar("T")
 KEPT_BYTES: Final = 8 * MIB
 
 ENDING: Final = "-room"
-"""Of the file's name, behind that of the database."""
+"""Suffix that is appended to the database's file name."""
 SMALL_DRIVE_SHARE: Final = 32
-"""A small drive gives no more than this part of itself."""
+"""The ballast takes at most 1/32 of the drive."""
 RETAKE_EVERY_S: Final = 5.0
 
 
@@ -38,7 +38,7 @@ class BallastFile:
     """The ballast file of one database. No method raises: a failing drive shows up as an error of the database."""
 
     def __init__(self, database: Path, size_bytes: int) -> None:
-        """Open the file and take room; none at all where that is to be nothing."""
+        """Open the file and allocate its space. A size of 0 disables the ballast."""
         self._file = -1
         self._size_bytes = size_bytes
         self._taken_at = -RETAKE_EVERY_S
@@ -58,13 +58,13 @@ class BallastFile:
 
     @property
     def wait_s(self) -> float | None:
-        """Seconds until it is worth trying to take room again; None if it is kept, or cannot be."""
+        """Seconds until the next allocation attempt; None if the space is allocated or the file is not open."""
         if self.is_kept or self._file < 0:
             return None
         return max(0.0, self._taken_at + RETAKE_EVERY_S - monotonic())
 
     def take_if_due(self) -> None:
-        """Take the room again where there is plenty, once in a while."""
+        """Allocate the space if the retry interval has passed and twice its size is free."""
         if self.wait_s != 0.0:
             return
         self._taken_at = monotonic()
@@ -78,7 +78,7 @@ class BallastFile:
             self._let_go()
 
     def give_up(self) -> bool:
-        """Give the room back to the filesystem, durably: only then can it be used. Tell whether there was any."""
+        """Free the space and sync, so that other files can use it. Return whether it was allocated."""
         was_kept, self.is_kept = self.is_kept, False
         if was_kept:
             self._taken_at = monotonic()
@@ -86,7 +86,7 @@ class BallastFile:
         return was_kept
 
     def close(self) -> None:
-        """Leave the file as it is."""
+        """Close the file. Its space stays allocated."""
         file, self._file = self._file, -1
         if file >= 0:
             os.close(file)
@@ -100,7 +100,7 @@ class BallastFile:
 
 
 def open_with(room: BallastFile, open_database: Callable[[], T]) -> T:
-    """Open a database, with the room that was kept for it if there is no other."""
+    """Open a database. If the drive is full, release the ballast and try once more."""
     try:
         return open_database()
     except apsw.FullError:

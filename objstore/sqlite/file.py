@@ -44,15 +44,15 @@ _BACK_PORTS: Final = ((3, 44, 6), (3, 50, 7))
 _OWNER_ONLY: Final = stat.S_IRUSR | stat.S_IWUSR
 PAGE_BYTES: Final = 4096
 INDEX_BYTES: Final = 128 * 1024
-"""Of a WAL of 64 MiB: further than it grows while no reader is in the way."""
+"""Size of the index of a 64 MiB WAL. The WAL stays smaller unless a reader blocks checkpoints."""
 STATEMENTS_KEPT: Final = 256
-"""Compiled statements of a writer: those of many rows exist for each number of rows."""
+"""Size of the writer's prepared statement cache. Multi-row statements need an entry for each row count."""
 NO_ROOM: Final = (errno.ENOSPC, errno.EDQUOT)
 _OF_SYNCS: Final = (apsw.SQLITE_IOERR_FSYNC, apsw.SQLITE_IOERR_DIR_FSYNC)
 READER_BUSY_MS: Final = 2_000
-"""Readers wait this long only while the WAL is being recovered or set up."""
+"""Busy timeout of readers. They wait only while the WAL is being recovered or initialized."""
 _OPENED: Final[set[Path]] = set()
-"""Files that this process opened at some time: where the machine does not tell what is open, they may be."""
+"""Files that this process has ever opened. They are assumed to be open if the OS cannot list open descriptors."""
 
 
 def check_library(version: str | None = None) -> None:
@@ -69,9 +69,10 @@ def check_library(version: str | None = None) -> None:
 def open_writer(
     path: Path, *, application_id: int, cache_kib: int, vfs: str | None = None
 ) -> apsw.Connection:
-    """Open, or create, the file for its one writer; raise `UnknownFormat` for somebody else's file.
+    """Open or create a database for its single writer.
 
-    Raises `apsw.FullError` where the drive has no room for the index of the WAL.
+    Raises `UnknownFormat` if the file belongs to another application, and `apsw.FullError` if there is no space for the WAL
+    index.
     """
     check_library()
     if not _has_room(path):
@@ -98,7 +99,6 @@ def open_writer(
 def _prepare(
     connection: apsw.Connection, path: Path, *, application_id: int, cache_kib: int
 ) -> None:
-    """Set what a writer needs."""
     _keep_plans(connection)
     _set(
         connection,
@@ -124,36 +124,36 @@ def _prepare(
 
 
 def _make_private(path: Path) -> bool:
-    """Make the file if there is none, for its owner alone, and tell whether there was none.
+    """Create the database file with mode 0600 if it is missing. Return whether it was created.
 
-    Objects are in it from the first moment. SQLite gives the files beside it the same mode, if it makes them after that.
+    The file holds object data, so it must be private from the start. SQLite gives new WAL and index files the same mode.
     """
     try:
         os.close(os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, _OWNER_ONLY))
     except FileExistsError:
         mode = path.stat().st_mode
         for end in ("-wal", "-shm"):
-            with suppress(OSError):  # there is none, or it is somebody else's
+            with suppress(OSError):  # missing, or owned by another user
                 beside = path.with_name(path.name + end)
                 beside.chmod(stat.S_IMODE(beside.stat().st_mode & mode))
         return False
     except OSError as error:
         if error.errno in NO_ROOM:
             raise apsw.FullError("not enough free space for a database") from error
-        return False  # SQLite meets the same fault, and tells it
+        return False  # SQLite will report the same error
     return True
 
 
 def forget_cached(path: Path) -> None:
-    """Have SQLite recover what the drive has, if there is anything to recover.
+    """If the WAL is not empty, sync the database and WAL and evict them from the page cache, so that recovery reads the drive.
 
-    Not where this process has the file open still: closing any descriptor of it would drop SQLite's locks.
+    Skipped if this process has the database open: closing any of its descriptors would drop SQLite's locks.
     """
     wal = path.with_name(f"{path.name}-wal")
     if not wal.exists() or not wal.stat().st_size or _may_be_open(path):
         return
     for file in (path, wal):
-        with suppress(OSError):  # SQLite meets the same fault, and tells it
+        with suppress(OSError):  # SQLite will report the same error
             descriptor = os.open(file, os.O_RDWR | os.O_CLOEXEC)
             try:
                 machine.sync_content(descriptor)
@@ -163,10 +163,10 @@ def forget_cached(path: Path) -> None:
 
 
 def open_reader(path: Path, *, cache_kib: int) -> apsw.Connection:
-    """Open the file for reading beside its writer, from any process of this machine.
+    """Open a query-only connection, from any process on the writer's machine.
 
-    The file is opened for writing all the same: a reader takes its place in the WAL's index, which is shared memory. Where
-    a full drive has no room for that, nobody can have the file open, and the index is memory of our own.
+    The file is still opened read-write, because readers register in the shared-memory WAL index. If a full drive has no space
+    for the index, no other connection can be open, so this one locks exclusively and keeps the index in private memory.
     """
     check_library()
     is_shared = Path(f"{path}-shm").exists() or _has_room(path)
@@ -183,18 +183,15 @@ def open_reader(path: Path, *, cache_kib: int) -> apsw.Connection:
         cache_size=-cache_kib,
         temp_store="MEMORY",
     )
-    # A reader may be the last to leave the file, when the owner's process was killed.
+    # Readers must not checkpoint. A reader can be the last to close the file if the main process was killed.
     connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
     return connection
 
 
 class FullAsSuch:
-    """Raises `apsw.FullError` for whatever found no room: nothing of it happened, and it may be tried again.
+    """Context manager that converts SQLite's other out-of-space errors to `apsw.FullError`, which is safe to retry.
 
-        with full_as_such:
-            connection.execute(...)
-
-    SQLite says so where a disk is full, and calls it an I/O error where a quota is reached, or the index cannot grow.
+    SQLite reports a full disk as such, but reports an I/O error if a quota is reached or the WAL index cannot grow.
     """
 
     def __init__(self, connection: apsw.Connection) -> None:
@@ -215,24 +212,24 @@ class FullAsSuch:
     def _is_for_room(self, error: apsw.Error) -> bool:
         kind = getattr(error, "extendedresult", 0)
         if kind in _OF_SYNCS:
-            return False  # what was written before may be lost: that is for recovery to find out
+            return False  # a failed sync may have lost earlier writes, so recovery must run
         return kind == apsw.SQLITE_IOERR_SHMSIZE or self._connection.system_errno in NO_ROOM
 
 
 def _has_room(path: Path) -> bool:
-    """Tell whether the index finds room; what is left of an old one makes some."""
+    """Return whether there is space for the WAL index. The blocks of an existing index count as free."""
     try:
         status = os.statvfs(path.parent)
         room_bytes = status.f_bavail * status.f_frsize
         with suppress(FileNotFoundError):
             room_bytes += Path(f"{path}-shm").stat().st_blocks * 512
     except OSError:
-        return True  # that will show when it is opened
+        return True  # opening the file will report the error
     return room_bytes >= INDEX_BYTES
 
 
 def descriptors_of(path: Path) -> list[int]:
-    """Return SQLite's own descriptors of a file: closing one that was opened beside them would drop all its locks."""
+    """Return this process's open descriptors of a file. Reuse them: opening and closing another would drop SQLite's locks."""
     target = os.path.realpath(path)
     return [number for number in machine.descriptors() or () if _leads_to(number, target)]
 
@@ -243,13 +240,13 @@ def _may_be_open(path: Path) -> bool:
 
 def _leads_to(descriptor: int, target: str) -> bool:
     try:
-        return os.readlink(f"/proc/self/fd/{descriptor}") == target  # noqa: PTH115 - asked for each open file
+        return os.readlink(f"/proc/self/fd/{descriptor}") == target  # noqa: PTH115 - runs for every open file
     except OSError:
-        return False  # closed meanwhile
+        return False  # closed concurrently
 
 
 def _allocate_index(path: Path) -> None:
-    """Give the index of the WAL its blocks; where it cannot be found, SQLite's own byte in 4 KiB has to do."""
+    """Preallocate the WAL index. If its descriptor cannot be found, rely on the byte that SQLite writes every 4 KiB."""
     for descriptor in descriptors_of(Path(f"{path}-shm"))[:1]:
         _allocate(descriptor)
 
@@ -263,10 +260,10 @@ def _allocate(descriptor: int) -> None:
 
 
 def _keep_plans(connection: apsw.Connection) -> None:
-    """Plan a statement once, whatever is bound to it later.
+    """Enable SQLite's query planner stability guarantee, so that each statement is planned once.
 
-    Otherwise SQLite plans joins anew for each value, in case statistics made another plan better: there are none, and it
-    costs four times the look-up itself.
+    Otherwise SQLite plans a join again for each bound value, which costs four times as much as the lookup. Without table
+    statistics, the plan never improves.
     """
     connection.config(apsw.SQLITE_DBCONFIG_ENABLE_QPSG, 1)
 
@@ -278,7 +275,7 @@ def _set(connection: apsw.Connection, **settings: int | str) -> None:
 
 
 def sync_directory(directory: Path) -> None:
-    """Make the name of a new file durable."""
+    """Fsync a directory, which makes the names of new files in it durable."""
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
         os.fsync(descriptor)

@@ -29,35 +29,35 @@ __all__ = ["FileFormat", "Step", "bring_up", "extend", "format_of"]
 _log = structlog.get_logger("objstore.format")
 
 Step = Callable[[apsw.Connection], None]
-"""Changes a file to the next format, within a transaction that it neither begins nor ends."""
+"""Migrates a database to the next format version. The caller begins and commits the transaction."""
 COPY_PAGES: Final = 4096
 _PART: Final = ".part"
-"""At the end of the name of a copy that is not whole."""
+"""Suffix of a pre-migration copy that is still incomplete."""
 
 
 class FileFormat(Struct, frozen=True):
-    """What this version makes of a file."""
+    """The format of one kind of database: its current version, its schema and its migrations."""
 
     noun: str
-    """What the file is, in a refusal."""
+    """Name of the database in error messages."""
     version: int
     create: Callable[[], str]
-    """Returns the statements of an empty file."""
+    """Returns the SQL that creates an empty database."""
     steps: Mapping[int, Step] = field(default_factory=dict)
-    """The format that a file has, and what brings it to the next one."""
+    """Migrations, by the format version that they upgrade from."""
     extensions: Mapping[int, Callable[[], str]] = field(default_factory=dict)
     """Returns the statements that create the tables of each format above `version`."""
 
     @property
     def newest(self) -> int:
-        """The highest format that can be opened."""
+        """The highest format version that this release can open."""
         return max((self.version, *self.extensions))
 
 
 def bring_up(connection: apsw.Connection, path: Path, wanted: FileFormat) -> None:
-    """Give the file of a writer the wanted format.
+    """Create the schema of a new database, or migrate an older one to the current format version.
 
-    Raises `UnknownFormat` for a newer one, `apsw.FullError` where there is no room for a copy.
+    Raises `UnknownFormat` for a newer format, and `apsw.FullError` if there is no space for the pre-migration copy.
     """
     found: int = connection.pragma("user_version")
     if found > wanted.newest:
@@ -115,7 +115,7 @@ def _remove_copies(path: Path) -> None:
 
 
 def _keep_copy(connection: apsw.Connection, path: Path, found: int) -> None:
-    """Copy the file as it is, durably, unless a start that was cut off has done so."""
+    """Make a durable pre-migration copy of the database, unless an interrupted startup already made one."""
     if all(copy.name.endswith(_PART) for copy in _copies(path)):
         _log.info("format_copied", file=str(path), format=found)
         _copy(connection, path.with_name(f"{path.name}.format-{found}"))
@@ -131,7 +131,7 @@ def _copy(connection: apsw.Connection, copy: Path) -> None:
             with target.backup("main", connection, "main") as backup:
                 while not backup.done:
                     backup.step(COPY_PAGES)
-            # One file, which can be put back by its name alone.
+            # Leave WAL mode, so that the copy is a single file that a rename can restore.
             target.pragma("journal_mode", "DELETE")
     except BaseException:
         part.unlink(missing_ok=True)

@@ -30,12 +30,12 @@ from objstore.sqlite.file import descriptors_of
 __all__ = ["FreePages"]
 
 WORTH_BYTES: Final = MIB
-"""So much must have been deleted before it is looked for."""
+"""Minimum reclaimable space for which the freelist is scanned."""
 HEADER_BYTES: Final = 100
 
 
 class _Header(NamedTuple):
-    """What the first page of a file says of the others (https://sqlite.org/fileformat2.html#the_database_header)."""
+    """Fields of the database header (https://sqlite.org/fileformat2.html#the_database_header)."""
 
     pages_count: int
     first_trunk: int
@@ -43,41 +43,41 @@ class _Header(NamedTuple):
 
 
 class FreePages:
-    """The free pages of one file. Used by its writer's thread, while its connection is open."""
+    """Reclaims the free pages of one database. Only the writer thread uses it, while its connection is open."""
 
     def __init__(self, connection: apsw.Connection, path: Path) -> None:
-        """Take note of the file; no other connection of this process may have it open yet."""
+        """No other connection of this process may have the database open yet."""
         self._connection = connection
         self._page_bytes: int = connection.pragma("page_size")
         descriptors = descriptors_of(path)
-        # SQLite's own: one that was opened beside it would drop its locks when it is closed.
+        # Reuse SQLite's descriptor: closing a second one would drop SQLite's locks.
         self._descriptor = descriptors[0] if len(descriptors) == 1 else -1
         self._seen: set[int] = set()
-        """Pages of the freelist that this round has been through."""
+        """Freelist trunk pages that the current scan has processed."""
         self._left_bytes = 0
-        """What the last round could not give back."""
+        """Space that the last scan could not reclaim."""
         self.room_bytes = 0
-        """Blocks of free pages, as far as they were still in the file at the last look."""
+        """Space still allocated to free pages at the last measurement."""
         self.is_due = self._descriptor >= 0
-        """Whether there may be something to give back that nobody has looked for."""
+        """Whether a scan is needed because pages may have been freed."""
 
     def give_back(self, is_wanted: Callable[[], bool]) -> None:
-        """Give blocks back until somebody wants to write. All of the WAL must be in the file. Raises `apsw.Error`."""
+        """Punch holes until done or until `has_writes` returns true. The WAL must be fully checkpointed. Raises `apsw.Error`."""
         if self._descriptor < 0:
             return
         try:
             self._connection.execute("BEGIN IMMEDIATE")
         except apsw.BusyError:
-            return  # somebody has the file in his hands who should not
+            return  # an unexpected connection holds the write lock
         try:
             self.is_due = not self._round(is_wanted)
         except OSError:
-            self.is_due = False  # SQLite will meet the same fault, and tell it
+            self.is_due = False  # SQLite will report the same error
         finally:
             self._connection.execute("ROLLBACK")
 
     def _round(self, is_wanted: Callable[[], bool]) -> bool:
-        """Go through the freelist, or on through it; tell whether it came to its end."""
+        """Start or resume a scan of the freelist. Return False if pending writes interrupted it."""
         header = self._header()
         if header is None:
             return True
@@ -100,18 +100,18 @@ class FreePages:
         return True
 
     def _measure(self, header: _Header) -> None:
-        """Compare the blocks of the file with what is in use of it."""
+        """Compute the reclaimable space: the allocated size of the file minus the pages in use."""
         used_bytes = (header.pages_count - header.free_count) * self._page_bytes
         self.room_bytes = max(0, os.fstat(self._descriptor).st_blocks * 512 - used_bytes)
 
     def _header(self) -> _Header | None:
-        """Read the file's own header; None where SQLite sees another state, which is in the WAL."""
+        """Read the header from the database file. Return None if the WAL holds a newer one."""
         header = _Header(*struct.unpack_from(">III", self._read(0, HEADER_BYTES), 28))
         seen = self._connection.pragma("page_count"), self._connection.pragma("freelist_count")
         return header if seen == (header.pages_count, header.free_count) else None
 
     def _freelist(self, header: _Header) -> Iterator[tuple[int, Sequence[int]]]:
-        """Yield each trunk page with its leaves; end at the first that cannot be right."""
+        """Yield each freelist trunk page with its leaf pages. Stop at the first implausible trunk."""
         trunk, left = header.first_trunk, header.free_count
         while 1 < trunk <= header.pages_count and left > 0:
             page = self._read((trunk - 1) * self._page_bytes, self._page_bytes)
@@ -125,7 +125,7 @@ class FreePages:
             trunk, left = following, left - count - 1
 
     def _release(self, pages: Sequence[int]) -> bool:
-        """Take the blocks of some pages out of the file; tell whether the filesystem can."""
+        """Punch holes for these pages. Return False if the filesystem does not support that."""
         for first, end in _runs(sorted(pages)):
             offset, size_bytes = (first - 1) * self._page_bytes, (end - first) * self._page_bytes
             if not machine.give_back(self._descriptor, offset, size_bytes):
@@ -140,7 +140,7 @@ class FreePages:
 
 
 def _runs(numbers: Sequence[int]) -> Iterator[tuple[int, int]]:
-    """Yield the first number of each run without gaps, and the one behind its last."""
+    """Yield the half-open range of each run of consecutive numbers."""
     first = end = 0
     for number in numbers:
         if number != end:
