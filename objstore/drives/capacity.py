@@ -31,7 +31,7 @@ class _Directory(Protocol):
 
 
 class _Directories(Protocol):
-    """The part of `DataDirectories` that is measured."""
+    """The part of `DataDirectories` that capacity measurement needs."""
 
     @property
     def sites(self) -> Sequence[_Directory]: ...

@@ -40,7 +40,7 @@ class CatalogDriveMonitor(Job):
         self._drive = drive
         self._others = others
         self.is_there = True
-        """Whether the directory with the catalogue could be used at the last look."""
+        """Whether the catalog's directory responded to the last ping."""
         self.others_away = 0
         self._on_fatal = on_fatal
 

@@ -1,7 +1,7 @@
 """The drives of a cluster as one node uses them: local ones directly, remote ones over RPC.
 
-Each node publishes the drives that it has in service. Those of an unreachable node fail at once, so writes use handoff drives and
-reads use other shards without waiting.
+Each node publishes the drives that it has in service. Those of an unreachable node fail immediately, so writes use handoff
+drives and reads use other shards without waiting.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ from objstore.storage.offline_drive import OfflineDrive
 __all__ = ["DIRECTORIES", "ClusterDrives", "register_drives"]
 
 DIRECTORIES: Final = Method[str, list[PublishedDirectory]]("store.sites", 5.0, request=TEXT)
-"""Returns a node's drives in the store with this ID."""
+"""RPC that lists a node's drives. The request is the store ID."""
 _LOOK_S: Final = 1.0
 """The polling interval for a node's drives."""
 _AWAY_S: Final = 0.2
-"""The interval while one of its drives is offline, because writes may need that drive as soon as it returns."""
+"""The polling interval while a node has an offline drive, because writes may need that drive as soon as it returns."""
 _HEALTH_S: Final = 0.1
 """The interval for checking the set of peers and their liveness."""
 
@@ -56,7 +56,7 @@ class _Verdicts(Protocol):
 
 
 class ClusterDrives(Mapping[DriveId, Drive]):
-    """The drives of all nodes, by slot. Current while `follow` runs."""
+    """The drives of all nodes, by ring slot. The `follow` task keeps the mapping up to date."""
 
     def __init__(
         self,
@@ -65,7 +65,7 @@ class ClusterDrives(Mapping[DriveId, Drive]):
         verdicts: _Verdicts,
         local: Mapping[DriveId, Drive],
     ) -> None:
-        """`peers` and `local` may change at any time."""
+        """The caller may modify `peers` and `local` at any time."""
         self._store = store
         self._peers = peers
         self._verdicts = verdicts
@@ -85,14 +85,14 @@ class ClusterDrives(Mapping[DriveId, Drive]):
         return sum(1 for _ in self)
 
     def distance(self, slot: DriveId) -> int:
-        """Return how far away a drive is: 0 for one of this node, most for those that are not expected to answer."""
+        """Rank a drive for reads: 0 if it is local, otherwise 1 to 4 as its node is alive, suspect, down or marked out."""
         if slot in self._local:
             return 0
         known = self._remote.get(slot)
         return _DISTANCES[Health.OUT if known is None else known[1].health]
 
     def others(self) -> list[PublishedDirectory]:
-        """Return what other nodes say of their drives, each with the address of its node before the directory."""
+        """Return the drives that other nodes have published. Each path is prefixed with its node's address."""
         return [site for node in self._nodes.values() for site in node.told()]
 
     def remote_in_service(self) -> set[DriveId]:
@@ -101,12 +101,12 @@ class ClusterDrives(Mapping[DriveId, Drive]):
         return {drive.drive_id for drive in drives if isinstance(drive, RemoteDrive)}
 
     async def look(self) -> None:
-        """Query every node once. `follow` retries those that do not respond."""
+        """Poll every node once for its drives. `follow` retries nodes that do not respond."""
         self._track_peers()
         await asyncio.gather(*map(self._refresh, self._nodes.values()))
 
     async def follow(self) -> None:
-        """Follow the drives of the current peers until cancelled."""
+        """Poll the drives of the current peers until cancelled."""
         followed: set[_Node] = set()
         async with asyncio.TaskGroup() as group:
             while True:
@@ -152,7 +152,7 @@ class ClusterDrives(Mapping[DriveId, Drive]):
 
 
 class _Node:
-    """Another node and what it says of its drives."""
+    """A remote node and the drives that it has published."""
 
     def __init__(self, store: str, peer: RemoteNode, verdicts: _Verdicts) -> None:
         self._store = store
@@ -164,26 +164,24 @@ class _Node:
 
     @property
     def is_there(self) -> bool:
-        """Whether it is worth waiting for."""
+        """Whether the node is connected, and the failure detector has not declared it down."""
         return self._peer.is_connected and self.health in {Health.ALIVE, Health.SUSPECT}
 
     @property
     def has_turned(self) -> bool:
-        """Whether it has come or gone since its drives were asked for last."""
+        """Whether the node has become reachable or unreachable since the last call of `drives`."""
         return self.is_there != self._was_there
 
     @property
     def lacks_drive(self) -> bool:
-        """Whether one of its drives is out of service."""
         return any(site.cause for site in self._sites)
 
     @property
     def health(self) -> Health:
-        """What the failure detector thinks of it."""
         return self._verdicts.health(self._peer.node_id)
 
     async def look(self) -> bool:
-        """Ask which drives it has; tell whether anything is new. A drive has another id in each life."""
+        """Fetch the node's drive list and return whether it changed. Each incarnation of a drive has a new ID."""
         sites = await DIRECTORIES.call(self._peer, self._store)
         if sites == self._sites:
             return False
@@ -198,13 +196,13 @@ class _Node:
         return True
 
     def told(self) -> Iterator[PublishedDirectory]:
-        """Yield its drives as people see them."""
+        """Yield the node's drives for display, with the node's address before each path."""
         for site in self._sites:
             where = f"{self._peer.address} {site.directory}"
             yield msgspec.structs.replace(site, directory=where)
 
     def drives(self) -> dict[DriveId, Drive]:
-        """Return its drives as they can be used now."""
+        """Return the node's drives by slot. All are offline while the node is unreachable."""
         self._was_there = self.is_there
         if self._was_there:
             return self._drives

@@ -16,11 +16,11 @@ from objstore.model.errors import ObjstoreError
 __all__ = ["FOLDER", "cluster_known_in"]
 
 FOLDER: Final = "cluster"
-"""In the first directory of the node."""
+"""Name of the mirror's folder in the node's first data directory."""
 
 
 def cluster_known_in(directory: Path) -> str:
-    """Return the id of the cluster that a node follows in a directory; empty for none."""
+    """Return the cluster ID from the control store mirror in a data directory, or "" if there is no readable mirror."""
     path = directory / FOLDER / CONTROL_FILE_NAME
     try:
         if not path.exists():

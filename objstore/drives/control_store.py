@@ -15,7 +15,7 @@ __all__ = ["open_control"]
 
 
 async def open_control(stack: AsyncExitStack, sites: DataDirectories) -> ReplicatedControlStore:
-    """Open the control store over the directories that are there; raises `StartupError`."""
+    """Open the replicated control store on the online directories. Raises `StartupError`."""
     paths = {
         str(site.drive_id): site.directory / CONTROL_FILE_NAME
         for site in sites.sites

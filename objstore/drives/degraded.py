@@ -22,13 +22,13 @@ class Availability(NamedTuple):
     directories: int
     away: int
     partitions: int = 1
-    """Parts of the catalogue; keys are spread evenly over them."""
+    """Number of catalog partitions. Keys are spread evenly over them."""
     readable: int = 1
     writable: int = 1
 
 
 def why_none(reach: Availability) -> str:
-    """Say why no object at all can be read, or stored; empty where some can."""
+    """Return why no object can be read or no object can be written, or "" if some can."""
     if not reach.readable:
         return "no catalog partition is available"
     if not reach.writable:
@@ -39,9 +39,10 @@ def why_none(reach: Availability) -> str:
 def degraded_state(
     reach: Availability, scheme: Scheme, *, inline_limit_bytes: int, is_reduced: bool = False
 ) -> str:
-    """Say what fails for some objects, or that the next loss may make it fail; empty where everything is there.
+    """Describe the offline directories and the requests that fail as a result, or return "" if everything is online.
 
-    Where new data is `is_reduced` it survives one loss, and is stored with the usual scheme meanwhile.
+    `is_reduced` means that new data uses reduced redundancy, which survives one loss. While a drive is offline, such data is
+    written with the standard scheme.
     """
     if not reach.away and reach.readable == reach.writable == reach.partitions:
         return ""

@@ -1,14 +1,15 @@
 """The data directories of a node, opened according to the `startup_plan`. With a replicated catalog, all are equal.
 
-A data directory holds one drive. Its *slot* is its permanent name in the data rings. Its drive ID changes whenever the directory
-is wiped and reformatted or is replaced, so a new drive incarnation is never mistaken for the old one (trap T2). Drives are
-recorded in the control store. Each drive is marked with the number of every startup that it takes part in, so a stale copy is
+A data directory holds one drive. Its *slot* is its permanent name in the data rings. Its drive ID changes whenever the
+directory is wiped and reformatted or is replaced, so a new drive incarnation is never mistaken for the old one (trap T2).
+Drives are recorded in the control store. Every startup writes its run number to each online drive, so a stale copy is
 detected.
 
-After a filesystem error, a directory is unused until it is remounted or a delay has passed (`failed_mount`). Its databases are
-then re-read from the drive, as after a crash, because the page cache may hold data that never reached it. The drive may still
-lack the last synced writes: ext4 on Linux can report success for a sync that the failure drops (measured in 1 of 15 failures). So
-the drive stays *suspect*, even across restarts, until it is renewed with a new identity and a new copy of the catalog.
+After a filesystem error, a directory is unused until it is remounted or a delay has passed (`failed_mount`). Its databases
+are then re-read from the drive, as after a crash, because the page cache may hold data that never reached it. The drive may
+still lack the last synced writes: ext4 on Linux can report success for a sync that the failure drops (measured in 1 of 15
+failures). So the drive stays *suspect*, even across restarts, until it is reinitialized: it keeps its shards, but gets a new
+ID and a new copy of the catalog.
 """
 
 from __future__ import annotations
@@ -78,27 +79,27 @@ class DataDirectory(Struct):
     slot: DriveId = _NO_DRIVE
     drive: PosixDrive | None = None
     cause: str = ""
-    """Why it is offline."""
+    """Why the directory is offline."""
     device: int = 0
     inode: int = 0
     replaces: DriveId = _NO_DRIVE
-    """The drive whose place this one is about to take; empty when that is done."""
+    """ID of the drive that this one is replacing; empty once the replacement is complete."""
     failed_mount: FailedMount | None = None
-    """The mount that an operation failed on, while the directory is out of service for that."""
+    """The retry state while the directory is offline because of a filesystem error."""
     failures: int = 0
-    """How often an operation failed since the start."""
+    """Number of filesystem failures since startup."""
     probe_at: float = 0.0
-    """Monotonic time at which something is written to see whether that works."""
+    """Monotonic time of the next write probe."""
     is_damaged: bool = False
-    """Its catalogue is not what was written to it."""
+    """The catalog on this drive is corrupt."""
     is_doubted: bool = False
-    """Its filesystem failed since it was formatted or renewed: what it confirmed last may be missing."""
+    """The filesystem has failed since the drive got its ID, so the last acknowledged writes may be missing."""
     databases: Sequence[str] = _KEPT_IN_DATABASES
-    """What has to be in it beside data."""
+    """Database files that must exist in the directory."""
 
     @property
     def path(self) -> str:
-        """The directory, as the control store writes it."""
+        """The absolute path, as recorded in the control store."""
         return str(self.directory.absolute())
 
 
@@ -106,7 +107,9 @@ Adopt: TypeAlias = Callable[[DataDirectory, DriveId], Awaitable[None]]
 
 
 class DataDirectories:
-    """All data directories of a node. `drives` is the live mapping that the data path uses; it follows their state."""
+    """All data directories of a node. `drives` maps ring slots to drives for the data path, and is updated as drives fail and
+    return.
+    """
 
     def __init__(
         self, opening: StartupPlan, clock: Clock, settings: DriveSettings, system: System
@@ -115,11 +118,11 @@ class DataDirectories:
         self.drives: dict[DriveId, Drive] = {}
         self.cluster_id = opening.store or os.urandom(16).hex()
         self.node_id = opening.node or NodeId(os.urandom(8).hex())
-        """Name of this machine's part of the store, made once."""
+        """ID of this node, generated at its first startup."""
         self.unnamed = dict(opening.unnamed)
-        """Drives of the store that no directory of the command holds, and where they were."""
+        """Last known paths of the store's drives that are in none of the configured directories."""
         self.is_replicated = opening.is_replicated
-        """The catalogue is; else it lies in the first directory."""
+        """Whether the catalog is replicated. If not, it is in the first directory."""
         self.is_live_copy = opening.is_live_copy
         self._opening = opening
         self._is_founding = opening.is_founding
@@ -140,14 +143,14 @@ class DataDirectories:
         wanted: str = "",
         keeps_layout: bool = False,
     ) -> Self:
-        """Look at directories and decide how they are opened; blocks. Raises `StartupError`."""
+        """Probe the directories and compute the startup plan. Blocks; raises `StartupError`."""
         seen, known = discover_directories(directories)
         plan = decide(seen, known, wanted=wanted)
         return cls(without_layout_changes(plan) if keeps_layout else plan, clock, settings, system)
 
     @property
     def away(self) -> Mapping[str, str]:
-        """What is not in service at the moment, by directory, and why."""
+        """The reason why each offline directory is offline, by path."""
         unnamed = dict.fromkeys(
             self.unnamed.values(), "belongs to the store, but was not listed at startup"
         )
@@ -155,13 +158,13 @@ class DataDirectories:
 
     @property
     def reserve_bytes(self) -> int | None:
-        """Room that each drive keeps; None for the rule of `objstore.storage.headroom`."""
+        """Free space to reserve on each drive; None for the default of `objstore.storage.headroom`."""
         return self._settings.reserve_bytes
 
-    # --- start
+    # --- startup
 
     def open(self) -> None:
-        """Open what belongs to the store; format everything that a new one begins with. Raises `StartupError`."""
+        """Open the store's existing drives, or format all drives of a new store. Raises `StartupError`."""
         for site, place in zip(self.sites, self._opening.places, strict=True):
             if place.action is Action.OPEN:
                 self._open(site)
@@ -171,10 +174,10 @@ class DataDirectories:
                 site.cause = place.cause
 
     async def settle(self, control: ControlStore, adopt: Adopt | None = None) -> set[DriveId]:
-        """Take in what is new, and record who is there; return the new drives.
+        """Initialize new and replacement drives, and record all drives in the control store. Return the IDs of the new ones.
 
-        `adopt` is called for each of them with the drive that it comes instead of, itself where it is one more: the control
-        store must know it before anything is put on it. Raises `StartupError`.
+        `adopt` is called for each new drive before anything is stored on it. It receives the ID of the replaced drive, or the
+        drive's own ID if it is an addition. Raises `StartupError`.
         """
         check_level(await control.get(LEVEL_KEY))
         records = await self._own_records(control)
@@ -197,13 +200,13 @@ class DataDirectories:
             await self.remember(control, site)
         await self.sign(control, self.sites)
         await record_capacities(control, self)
-        with suppress(StorageFull):  # then at the next start
+        with suppress(StorageFull):  # retried at the next startup
             await record_node(control, self.node_id, _serves_and_stores)
             await join_level(control, self.node_id)
         return fresh
 
     def _put_in_place(self, site: DataDirectory, known: DriveRecord | None) -> None:
-        """Give a site its slot, with its drive in it or nothing that answers."""
+        """Assign a directory its ring slot, and map the slot to its drive or to an offline placeholder."""
         if site.drive is not None:
             site.is_doubted = (
                 known is not None and known.drive_id == site.drive_id and known.is_doubted
@@ -226,7 +229,7 @@ class DataDirectories:
             if place.action is Action.FORMAT:
                 self.format(site)
                 return
-            # Opened first: what another process serves is not to be touched.
+            # Open it first to take its lock: another process may be serving this drive.
             self._open(site)
             if site.drive is not None:
                 site.drive.close()
@@ -245,14 +248,14 @@ class DataDirectories:
             ) from error
 
     async def sign(self, control: ControlStore, sites: Iterable[DataDirectory]) -> None:
-        """Note in drives, and then in the control store, that they take part in this run.
+        """Write this run's number to the given drives, then record it for them in the control store.
 
-        In this order, the first directory first: what the control store remembers of a drive is in the drive itself, too,
-        unless that is an older copy. A drive without room for it ends it; then nobody is known to have taken part.
+        The drives come first, in order, so a drive has a lower number than the control store only if it is a stale copy. If a
+        drive cannot be written, the control store is not updated.
         """
         runs = await _runs(control)
         if not self._is_signed:
-            # Above all numbers of before, also where somebody went back to an older copy of everything.
+            # Exceed all earlier run numbers. The clock ensures that even after the whole store was restored from a backup.
             self._run = max(self._opening.run, runs.last + 1, self.clock.now())
         self._is_signed = True
         there = [site for site in sites if site.drive is not None]
@@ -262,7 +265,7 @@ class DataDirectories:
             await _note_run(control, self._run, [site.drive_id for site in there])
 
     async def is_older(self, control: ControlStore, site: DataDirectory) -> bool:
-        """Tell whether what has come back may lack something that the drive confirmed: it is an older copy of it."""
+        """Return whether a returning directory is a stale copy of its drive, and so may lack acknowledged writes."""
         recorded = (await _runs(control)).of_drives.get(site.drive_id, 0)
         found = await anyio.to_thread.run_sync(read_mark, site.directory, site.drive_id)
         if found is None:
@@ -271,7 +274,7 @@ class DataDirectories:
         return mark.run < recorded or (is_copied and not mark.is_closed)
 
     def record_clean_shutdown(self) -> None:
-        """Note in all drives that the run has ended in order; nothing is written to them after that."""
+        """Record a clean shutdown on all online drives. Nothing may be written to them afterwards."""
         with suppress(OSError):
             for site in self.sites:
                 if site.drive is not None and self._is_signed:
@@ -284,7 +287,7 @@ class DataDirectories:
         write_mark(site.directory, StoreMark(site.drive_id, self._run, is_closed, paths))
 
     def end_founding(self) -> None:
-        """Note that the store exists, before anything is stored in it. Raises `StartupError`."""
+        """Remove the bootstrap marker from all drives. Call this before any data is stored. Raises `StartupError`."""
         for site in self.sites:
             try:
                 if site.drive is not None:
@@ -294,21 +297,21 @@ class DataDirectories:
         self._is_founding = False
 
     async def records(self, control: ControlStore) -> dict[DriveId, DriveRecord]:
-        """Return what the control store remembers, by drive, what was noted last at the end."""
+        """Return the drive records of the control store by drive ID, the most recently written last."""
         return records_in(await control.list(DRIVES))
 
     async def _own_records(self, control: ControlStore) -> dict[DriveId, DriveRecord]:
-        """Return the records; those of a time when there was one node only are this one's from now on."""
+        """Return the drive records, after assigning those without a node ID to this node. Such records predate clusters."""
         records = await self.records(control)
         for drive, record in records.items():
             if not record.node:
                 records[drive] = msgspec.structs.replace(record, node=self.node_id)
-                with suppress(StorageFull):  # then at the next start
+                with suppress(StorageFull):  # retried at the next startup
                     await control.put(DRIVES + drive, msgspec.json.encode(records[drive]))
         return records
 
     async def remember(self, control: ControlStore, site: DataDirectory) -> None:
-        """Record the drive of a site; those that were in its slot before are forgotten afterwards."""
+        """Write a directory's drive record to the control store, then delete the records of earlier drives in its slot."""
         record = DriveRecord(
             site.drive_id,
             site.path,
@@ -327,7 +330,6 @@ class DataDirectories:
                 await control.delete(DRIVES + other.drive_id)
 
     def close(self) -> None:
-        """Give all directories up."""
         for site in self.sites:
             if site.drive is not None:
                 site.drive.close()
@@ -335,14 +337,14 @@ class DataDirectories:
     # --- while running
 
     def take_out(self, site: DataDirectory, cause: str) -> None:
-        """Take the drive of a site out of service."""
+        """Take a directory's drive out of service and close it."""
         drive, site.drive, site.cause = site.drive, None, cause
         self.drives[site.slot] = OfflineDrive(site.slot, cause)
         if drive is not None:
             drive.close(cancels=False)
 
     def format(self, site: DataDirectory) -> None:
-        """Make a blank directory a new drive and open it; blocks. Raises `StartupError` or `DriveUnavailable`."""
+        """Format a blank directory as a new drive and open it. Blocks; raises `StartupError` or `DriveUnavailable`."""
         identity = DriveIdentity(self.cluster_id, DriveId(os.urandom(8).hex()), self.clock.now())
         format_drive(site.directory, identity, is_founding=self._is_founding)
         site.is_doubted = False
@@ -351,16 +353,16 @@ class DataDirectories:
             raise DriveUnavailable(site.cause, drive=site.path)
 
     def renew(self, site: DataDirectory) -> None:
-        """Make a drive a new one with the old shards and without a catalogue; blocks.
+        """Start a new incarnation of a drive: assign a new ID, keep the shards and discard the databases. Blocks.
 
-        A damaged catalogue is set aside for an operator. One that is only doubted is removed: the others hold all of it, and
-        a new copy may need its room.
+        A corrupt catalog is quarantined for the operator. A merely suspect one is deleted, because the other drives hold all
+        of it and the new copy may need the space.
 
-        A crash in the middle leaves a drive without a catalogue, which is renewed, or one that the control store does not
-        know, which is taken for what it is. Raises `DriveUnavailable`.
+        A crash leaves either a drive without a catalog, which is reinitialized again, or a drive that the control store does
+        not know, which is treated as new. Raises `DriveUnavailable`.
         """
         identity = DriveIdentity(self.cluster_id, DriveId(os.urandom(8).hex()), self.clock.now())
-        # A database before its log: without the file nobody takes the log for anything.
+        # Remove each database before its WAL: a WAL without its database is ignored.
         names = [name + end for name in _KEPT_IN_DATABASES for end in _ENDINGS_OF_DATABASES]
         if site.is_doubted and not site.is_damaged:
             remove_files(site.directory, names)
@@ -374,7 +376,7 @@ class DataDirectories:
         site.is_damaged = False
 
     def reopen(self, site: DataDirectory) -> None:
-        """Open a drive again that was out of service; blocks. Raises `DriveUnavailable`."""
+        """Reopen an offline drive and verify its ID. Blocks; raises `DriveUnavailable`."""
         expected = site.drive_id
         self._open(site)
         if site.drive is None or site.drive_id != expected:
@@ -383,7 +385,7 @@ class DataDirectories:
             )
 
     def put_into_service(self, site: DataDirectory) -> None:
-        """Let the data plane use the drive of a site."""
+        """Make a directory's drive available to the data path."""
         if site.drive is not None:
             self.drives[site.slot] = site.drive
 
@@ -415,7 +417,7 @@ async def _runs(control: ControlStore) -> Runs:
 
 
 async def _note_run(control: ControlStore, run: int, drives: Sequence[DriveId]) -> None:
-    """Record who takes part in a run, beside what other nodes record."""
+    """Record the run number of these drives. Uses compare-and-swap, because other nodes update the same record."""
     is_noted = False
     while not is_noted:
         item = await control.get(RUNS)

@@ -47,7 +47,7 @@ _WANTED_MOUNTS: Final = Path("/etc/fstab")
 
 
 class ControlCopy(NamedTuple):
-    """A copy of the control store, as far as a start asks."""
+    """The values that startup reads from one copy of the control store."""
 
     term: int
     revision: int
@@ -60,7 +60,7 @@ class ControlCopy(NamedTuple):
 
 
 class _Drive(NamedTuple):
-    """What is in a directory."""
+    """The identity and the control store copy found in a directory, or the reason why it is unusable."""
 
     identity: DriveIdentity | None
     cause: str
@@ -71,9 +71,9 @@ class _Drive(NamedTuple):
 def discover_directories(
     directories: Sequence[Path], elsewhere: ControlCopy | None = None, *, own: NodeId = NO_NODE
 ) -> tuple[list[DirectoryProbe], Known | None]:
-    """Return what each directory is, and what the newest control store among them says; blocks.
+    """Probe each directory, and read the store's recorded state from the newest control store copy among them. Blocks.
 
-    Where the control store is `elsewhere`, it is told what that says, and the name of its `own` node.
+    A cluster node passes the contents of the cluster's control store as `remote`, and its node ID as `local_node`.
     """
     drives = {directory: _look(directory) for directory in directories}
     copies = [drive.copy for drive in drives.values() if drive.copy is not None]
@@ -102,7 +102,7 @@ def discover_directories(
 
 
 def _own_node(drives: Mapping[Path, _Drive], newest: ControlCopy | None) -> NodeId:
-    """Return whose drives these are: as they say, or, where they came out of a backup, as the control store remembers them."""
+    """Return the node ID that the directories record. Restored backups have none, so fall back to the drive records."""
     named = most_named(_node_in(directory, drive) for directory, drive in drives.items())
     if named or newest is None:
         return named
@@ -117,7 +117,7 @@ def _node_in(directory: Path, drive: _Drive) -> NodeId:
 def _served_by(
     node: NodeId, records: Mapping[DriveId, DriveRecord]
 ) -> Mapping[DriveId, DriveRecord]:
-    """Leave out the drives of other machines: what is in their directories says nothing about those of the same name here."""
+    """Drop the records of other nodes' drives, because different machines can use the same paths."""
     return {drive: record for drive, record in records.items() if record.node in (NO_NODE, node)}
 
 
@@ -149,7 +149,7 @@ def _look(directory: Path) -> _Drive:
 
 
 def _why_not_written(directory: Path) -> str:
-    """Name the users where that is why: what a first start with sudo made, no start without can write."""
+    """Explain why a directory is not writable. A common cause is that an earlier run with sudo made root its owner."""
     owner, user = directory.stat().st_uid, os.geteuid()
     if owner == user:
         return f"its mode {directory.stat().st_mode & 0o7777:04o} does not allow its owner to write"
@@ -157,7 +157,7 @@ def _why_not_written(directory: Path) -> str:
 
 
 def _copy_in(directory: Path) -> ControlCopy | None:
-    """Read the copy of the control store in a directory; None where there is none, or none that can be read."""
+    """Read the control store copy in a directory. Return None if it is missing or unreadable."""
     path = directory / CONTROL_FILE_NAME
     if not path.exists():
         return None
@@ -169,7 +169,7 @@ def _copy_in(directory: Path) -> ControlCopy | None:
 
 
 async def read_elsewhere(control: ControlStore) -> ControlCopy:
-    """Return what the control store of another node says: none of the directories here is needed to open it."""
+    """Read the startup values from a cluster's control store, which needs no local directory."""
     runs = await control.get(RUNS)
     return ControlCopy(
         term=0,
@@ -199,7 +199,7 @@ def _read_copy(reader: ControlReader) -> ControlCopy:
 
 
 def _groups(directories: Iterable[Path]) -> frozenset[frozenset[DriveId]]:
-    """Return which drives hold a partition of the catalogue together, by the best log of each, as its leader will find them."""
+    """Return the replica sets of all catalog partitions, each taken from the partition's most up-to-date log."""
     members = PartitionMembers({})
     for directory in directories:
         path = directory / CATALOG_FILE_NAME
@@ -272,7 +272,7 @@ def _is_of_other_user(directory: Path) -> bool:
 
 
 def _exists(path: Path) -> bool:
-    """Tell whether a file is there; what cannot be asked has nothing."""
+    """Return whether a path exists; False on any I/O error."""
     try:
         return path.exists()
     except OSError:
@@ -280,7 +280,7 @@ def _exists(path: Path) -> bool:
 
 
 def _has_content(path: Path) -> bool:
-    """Tell whether there is anything in a file: to SQLite an empty one, which a failure of power can leave, is a new database."""
+    """Return whether a file is non-empty. A power failure can leave an empty file, which SQLite would treat as a new database."""
     try:
         return path.stat().st_size > 0
     except OSError:
@@ -288,7 +288,7 @@ def _has_content(path: Path) -> bool:
 
 
 def _neighbours(directories: Iterable[Path]) -> dict[Path, tuple[str, frozenset[str]]]:
-    """Return drives beside the directories: the store of each, and all the paths that it knows this to be in."""
+    """Find drives in sibling directories that are not configured. Return each one's store ID and the paths of that store."""
     named = {directory.absolute() for directory in directories}
     found = {}
     for parent in {directory.parent for directory in named}:
@@ -318,7 +318,7 @@ def _claims(directory: Path) -> tuple[str, frozenset[str]]:
 
 
 def missing_mount(directory: Path, others: Iterable[Path], *, wanted: Path = _WANTED_MOUNTS) -> str:
-    """Return why a filesystem should be mounted at, or above, a directory in which there is nothing; empty for no reason."""
+    """Return evidence that a filesystem should be mounted at or above an empty directory, or "" if there is none."""
     place = Path(os.path.realpath(directory))
     for point in _points(wanted):
         if point in (place, *place.parents) and not point.is_mount():
@@ -333,7 +333,7 @@ def missing_mount(directory: Path, others: Iterable[Path], *, wanted: Path = _WA
 
 
 def _points(table: Path) -> Iterator[Path]:
-    """Yield the places that a table of filesystems names, without the root."""
+    """Yield the mount points of an fstab file, except `/`."""
     try:
         lines = table.read_text(errors="surrogateescape").splitlines()
     except OSError:
@@ -358,7 +358,7 @@ def _is_empty(path: Path) -> bool:
 
 
 def _is_filesystem(path: str) -> bool:
-    """Tell whether a whole filesystem is mounted right here: what is below a missing mount never is one."""
+    """Return whether the root of a filesystem is mounted at this path, which rules out a missing mount."""
     try:
         lines = _MOUNTS.read_text(errors="surrogateescape").splitlines()
     except OSError:

@@ -17,11 +17,11 @@ from objstore.drives.mounts import MOUNTS, Mount, mount_of, read_mounts
 __all__ = ["ephemeral_directories"]
 
 _LAYERS: Final = frozenset({"overlay", "aufs", "fuse.fuse-overlayfs"})
-"""Filesystems that container engines make for a container."""
+"""Filesystem types of a container's writable layer."""
 _IN_MEMORY: Final = frozenset({"tmpfs", "ramfs"})
 
 _NAMELESS_VOLUME: Final = re.compile(r"/volumes/[0-9a-f]{64}/_data(/|$)")
-"""Where Docker and Podman keep what an image declares as `VOLUME` and nobody mounted anything on."""
+"""Matches the anonymous volumes that Docker and Podman create for an image's unmounted `VOLUME`."""
 
 
 def ephemeral_directories(directories: Sequence[Path], mounts: Path = MOUNTS) -> dict[Path, str]:

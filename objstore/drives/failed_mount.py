@@ -19,20 +19,20 @@ __all__ = ["FailedMount"]
 REST_S: Final = 60.0
 REST_S_MAX: Final = 3_600.0
 NEEDED_REST_S: Final = 2.0
-"""So long what was under way comes to its end."""
+"""Retry delay for a drive that a majority needs. It lets in-flight operations finish."""
 
 
 class FailedMount:
-    """What is remembered of a failure."""
+    """Records a filesystem failure and decides when the directory may be retried."""
 
     def __init__(self, directory: Path, *, failures: int) -> None:
-        """Take note of the latest of so many failures; blocks while the filesystem answers."""
+        """`failures` counts this failure too, and determines the backoff. May block on the filesystem."""
         self._mount = MountMonitor(directory)
         self._failed_at = monotonic()
         self._rest_s = min(REST_S_MAX, REST_S * 2.0 ** min(failures - 1, 10))
 
     def may_be_used(self, directory: Path, *, is_needed: bool) -> bool:
-        """Tell whether to try the directory again; blocks while the filesystem answers."""
+        """Return whether the backoff has passed or the filesystem was remounted. May block on the filesystem."""
         rested_s = monotonic() - self._failed_at
         rest_s = NEEDED_REST_S if is_needed else self._rest_s
         return rested_s >= rest_s or self._mount.is_over(directory)

@@ -19,16 +19,16 @@ from objstore.storage.posix_drive import DriveSettings
 __all__ = ["connections_that_fit", "drive_settings", "raise_file_limit"]
 
 FILES_ALONE: Final = 64
-"""What a process has open whatever it serves."""
+"""Descriptors that a process needs regardless of its connections and directories."""
 FILES_A_DIRECTORY: Final = 32
-"""Databases with their logs, the lock, and the files of all threads of a drive; 14 when idle."""
+"""Descriptors per data directory: databases, WALs, the lock and one file per I/O thread. An idle directory uses 14."""
 NO_LIMIT: Final = 1 << 20
 NO_LIMIT_ELSEWHERE: Final = 10_240
-"""A Mac names no limit, and refuses more than this."""
+"""macOS reports an unlimited hard limit, but rejects a soft limit above this value."""
 
 
 def raise_file_limit(connections_max: int, directories: int) -> None:
-    """Allow as many open files as the machine grants this process; raise `StartupError` where that is too few."""
+    """Raise the soft limit on open files to the hard limit. Raises `StartupError` if that is not enough."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     granted = _granted()
     if soft != granted:
@@ -43,7 +43,7 @@ def raise_file_limit(connections_max: int, directories: int) -> None:
 
 
 def connections_that_fit(directories: int) -> int:
-    """Return how many connections this process can take beside its directories; 0 and less where it cannot even have these."""
+    """Return how many connections fit in the open file limit; 0 or less if the directories alone use it up."""
     return _granted() - _needed(0, max(1, directories))
 
 
@@ -55,7 +55,7 @@ def _granted() -> int:
 
 
 def drive_settings(settings: Settings) -> DriveSettings:
-    """Return how drives are opened, with their share of the files that are left over."""
+    """Return the drive settings. The remaining descriptors are divided among the drives' caches of open shard files."""
     storage, directories = settings.storage, max(1, len(settings.storage.dirs))
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     granted = NO_LIMIT if soft == resource.RLIM_INFINITY else soft

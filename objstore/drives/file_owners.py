@@ -28,13 +28,13 @@ _NAMES: Final = (
 
 
 def foreign_files(directories: Sequence[Path]) -> dict[Path, str]:
-    """Return, by directory, why a file in it cannot be used. Directories that are closed themselves are not for this to tell."""
+    """Return the reason for each directory that contains an inaccessible file. Skips directories that are not writable."""
     found = {directory: _why_foreign(directory) for directory in directories}
     return {directory: cause for directory, cause in found.items() if cause}
 
 
 def require_readable(directories: Sequence[Path]) -> None:
-    """Raise `StartupError` where another user than this one has to look at a store."""
+    """Raise `StartupError` if this user cannot read a directory or its control store."""
     for directory in directories:
         for path, how in ((directory, os.R_OK | os.X_OK), (directory / CONTROL_FILE_NAME, os.R_OK)):
             if path.exists() and not _may(path, how):
@@ -46,7 +46,7 @@ def require_readable(directories: Sequence[Path]) -> None:
 
 
 def refuse_foreign(found: Mapping[Path, str]) -> StartupError:
-    """Return what to say about them."""
+    """Build the startup error for the result of `foreign_files`."""
     who = user_name(os.geteuid())
     where = shlex.join(map(str, found))
     return StartupError(
@@ -74,7 +74,7 @@ def _may(path: Path, how: int) -> bool:
 
 
 def user_name(uid: int) -> str:
-    """Return the name of a user, or the number where it has none, as in many containers."""
+    """Return a user's name, or the numeric UID if it has none, as in many containers."""
     try:
         return pwd.getpwuid(uid).pw_name
     except KeyError:

@@ -1,7 +1,7 @@
 """The replicated catalog of a standalone node with three or more directories: one replica store on each.
 
-The metadata ring assigns three drives to each partition. It changes when a drive is added or removed for good, and the local
-coordinator then moves the replicas.
+The metadata ring assigns three drives to each partition. It changes when a drive is added or permanently removed, and the
+local coordinator then moves the replicas.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _log = structlog.get_logger("objstore.replicas")
 
 
 class NodeReplicas(ReplicaStores):
-    """Opens, founds and replaces the stores of a node."""
+    """Opens, bootstraps and replaces the catalog replica stores of a standalone node."""
 
     def __init__(
         self,
@@ -46,7 +46,7 @@ class NodeReplicas(ReplicaStores):
         clock: Clock | None = None,
         keeps_ring: bool = False,
     ) -> None:
-        """Make it; `unnamed` are drives of the node that hold replicas, and that nobody has named at this start."""
+        """`unlisted` are drives of this node that hold replicas but are in none of the configured directories."""
         self._control = control
         self._node = node
         self._clock = clock
@@ -59,7 +59,7 @@ class NodeReplicas(ReplicaStores):
         super().__init__(self.coordinator, LocalTransport())
 
     async def open(self, sites: Sequence[DataDirectory], *, fresh: Collection[DriveId]) -> None:
-        """Open the stores of the sites that are in service, and name leaders; `fresh` are drives without a past."""
+        """Open the replica stores of the online directories and assign leaders. `fresh` are newly initialized drives."""
         await self.place([site.drive_id for site in sites])
         is_founded = await self._control.get(_FOUNDED) is not None
         stores = {
@@ -73,9 +73,9 @@ class NodeReplicas(ReplicaStores):
         await self.coordinator.open()
 
     async def place(self, drives: Sequence[DriveId]) -> None:
-        """Publish the ring of these drives and those of other nodes, if it is not the one that there is.
+        """Publish a metadata ring with these drives and those of other nodes, unless the current ring already matches.
 
-        Where too few are named to hold all replicas, those that are missing keep theirs.
+        If there are fewer drives than replicas, the unlisted drives stay in the ring.
         """
         if len(drives) < METADATA_WIDTH:
             drives = [*drives, *self._unnamed]
@@ -90,20 +90,21 @@ class NodeReplicas(ReplicaStores):
             store.stamp_by(self.stamp)
 
     async def can_do_without(self, drive: DriveId, *, retry_timeout_s: float) -> bool:
-        """Tell whether the others hold all that is committed; waits so long for that."""
+        """Wait up to `retry_timeout_s` for the other drives to hold all committed entries, and return whether they do."""
         return await can_do_without(
             self.coordinator, ReplicaId(drive), retry_timeout_s=retry_timeout_s
         )
 
     async def close(self) -> None:
-        """Close all stores."""
         self.catalog.close()
         await super().close()
 
     async def _found(
         self, sites: Sequence[DataDirectory], stores: dict[DriveId, ReplicaStore]
     ) -> None:
-        """Create all partitions, once. What a log of one replica left is where its partitions begin."""
+        """Bootstrap all partitions, once. A partition of a formerly unreplicated catalog starts with its drive as the only
+        voter.
+        """
         if await self._control.get(_FOUNDED) is not None:
             return
         ring = self._ring

@@ -1,21 +1,21 @@
 """Drive health monitoring. Directories are polled, because open files keep working in a directory that was wiped.
 
-Each data directory is probed twice a second on its own thread, so a hung drive does not delay the probes of the others. A fault
-takes the whole drive out of service at once: its shards, its catalog and its copy of the control store.
+Each data directory is probed twice a second on its own thread, so a hung drive does not delay the probes of the others. A
+fault takes the whole drive out of service immediately: its shards, its catalog and its copy of the control store.
 
-    identity and files present, writable      in service; a drive that was only offline returns with the same identity
-    the same directory, but blank             wiped: formatted as a new drive in the same slot; its catalog replicas are
-                                              copied according to the ring, and the shards of the slot are rebuilt
-    identity present, catalog lost or damaged renewed: the catalog is set aside, the rest is as after a wipe; a catalog
-                                              that a lookup could not read counts as damaged
-    its filesystem failed                     out of service until it is remounted, or is writable after a delay
-                                              (`failed_mount`); then suspect, and also renewed
-    anything else (missing, another directory, half empty)     out of service until it changes
+- Healthy: in service. A drive that was only offline returns with the same ID.
+- Wiped (the same directory, but blank): formatted as a new drive in the same slot. Its catalog replicas are copied according
+  to the ring, and the shards of the slot are rebuilt.
+- Catalog lost or corrupt, which includes a failed lookup: reinitialized. The catalog is quarantined, and the drive then
+  recovers as after a wipe.
+- Filesystem failed: offline until it is remounted, or is writable after a delay (`failed_mount`). It is then suspect, and is
+  also reinitialized.
+- Anything else (missing, another directory, partly deleted): offline until that changes.
 
 An existing catalog is discarded only while the other drives hold everything that is committed. Until then it keeps serving.
 
-A hung drive is suspended: requests do not wait for it, and it resumes when the hung call returns. If many drives hang at once,
-the cause is elsewhere and no drive would be left to use, so requests wait for them instead.
+A hung drive is suspended: requests do not wait for it, and it resumes when the hung call returns. If many drives hang at the
+same time, the cause is elsewhere and no drive would be left to use, so requests wait for them instead.
 """
 
 from __future__ import annotations
@@ -63,15 +63,15 @@ _Step: TypeAlias = Callable[[DataDirectory], Awaitable[None]]
 LOOK_EVERY_S: Final = 0.5
 CLOSE_LOOK_S: Final = 0.05
 CLOSE_BYTES: Final = 32 * MIB
-"""With so little room beside the reserve small objects could use it up, and much of the reserve, between two looks."""
+"""Poll faster when less than this is free above the reserve. Small objects could use it up between two normal polls."""
 CLOSE_LOOKS: Final = 100
-"""So many follow on the first one that found no room: the store is full when the next drive is."""
+"""Number of fast polls after a drive reaches its reserve, because the store becomes full when the next drive does."""
 SETTLED_LOOKS: Final = 3
-"""So often in a row a directory must be found blank, or without its catalogue, and unchanged: emptying it takes a while."""
+"""Consecutive unchanged polls before a blank or catalog-less directory is reused, because a wipe may still be running."""
 RETRY_TIMEOUT_S: Final = 12.0
-"""So long a doubted drive that is out of service waits for the others to hold everything, while they serve."""
+"""How long an offline suspect drive waits for the other drives to hold all committed entries."""
 STALLED_S: Final = 1.0
-"""A drive of which nothing has come to its end for so long hangs."""
+"""A drive counts as hung if none of its pending operations has completed for this long."""
 GUARD_EVERY_S: Final = 0.2
 PROBE_NAME: Final = "objstore-probe"
 PROBE_EVERY_S: Final = 10.0
@@ -79,7 +79,7 @@ _log = structlog.get_logger("objstore.drives")
 
 
 class DriveState(Enum):
-    """What a look at a directory finds."""
+    """The result of a health check of a data directory."""
 
     FINE = "healthy"
     BLANK = "directory was wiped"
@@ -94,10 +94,10 @@ class DriveState(Enum):
 class _Look(NamedTuple):
     state: DriveState
     changed_ns: int = 0
-    """When names in it changed last, where that tells whether somebody is still removing them."""
+    """Latest directory mtime of a blank or catalog-less drive. It shows whether files are still being deleted."""
     lacks_room: bool = False
     is_close: bool = False
-    """Whether little more is left than the reserve."""
+    """Whether free space is only slightly above the reserve."""
 
 
 _FAILED: Final = (DriveState.READ_ONLY, DriveState.FAILING)
@@ -108,19 +108,19 @@ class ControlOnDrives(ControlStore, Protocol):
 
     @property
     def has_majority(self) -> bool:
-        """Tell whether it can be changed."""
+        """Whether enough copies are online to accept writes."""
         ...
 
     def lose(self, name: str) -> None:
-        """Do without what is on a drive."""
+        """Stop using the copy on a drive."""
         ...
 
     def was_full(self, name: str) -> bool:
-        """Tell whether what is on a drive that is in service has to be given everything again."""
+        """Return whether the copy on an online drive missed writes and needs a full resync."""
         ...
 
     async def adopt(self, name: str, path: Path, *, instead_of: str) -> None:
-        """Have a copy on a drive again; raise `ObjstoreError` where that does not work at the moment."""
+        """Create or resync the copy on a drive. Raises `ObjstoreError` if that is currently impossible."""
         ...
 
 
@@ -135,11 +135,11 @@ class ReplicasOnDrives(Protocol):
     def join(self, site: DataDirectory, *, is_new: bool) -> None: ...
 
     async def place(self, drives: Sequence[DriveId]) -> None:
-        """Let these drives of the node hold the catalogue."""
+        """Assign this node's catalog replicas to these drives."""
         ...
 
     async def can_do_without(self, drive: DriveId, *, retry_timeout_s: float) -> bool:
-        """Tell whether the others hold all that is committed; waits so long for that."""
+        """Wait up to `retry_timeout_s` for the other drives to hold all committed entries, and return whether they do."""
         ...
 
 
@@ -160,12 +160,11 @@ class DriveMonitor:
         self._on_return = on_return
         self._returning = anyio.Lock()
         self._noted: set[DriveId] = set()
-        """Drives that the control store knows to be doubted."""
+        """Drives that are already recorded as suspect in the control store."""
         self._told: dict[str, str] = {}
-        """Why a directory could not come back when that was last said, by path."""
+        """The last logged recovery error of each path, to avoid repeating it."""
 
     async def run(self) -> None:
-        """Watch every site."""
         async with anyio.create_task_group() as group:
             group.start_soon(guard_drives, self._in_service, len(self._sites.sites))
             for site in self._sites.sites:
@@ -196,7 +195,7 @@ class DriveMonitor:
             thread.shutdown(wait=False)
 
     def _look(self, site: DataDirectory, growth_bytes: int) -> _Look:
-        """Look at a directory, and whether its catalogue may still grow; blocks."""
+        """Check a directory's health and whether its catalog has space to grow. Blocks."""
         state = look_at(site)
         if state is DriveState.FINE and site.drive is not None and monotonic() >= site.probe_at:
             state = _probe(site)
@@ -239,7 +238,7 @@ class DriveMonitor:
         site.failed_mount = await anyio.to_thread.run_sync(remember)
 
     async def _way_back(self, site: DataDirectory, state: DriveState, looks: int) -> _Step | None:
-        """Return what brings a site back that is out of service, if anything does by now."""
+        """Return the recovery step for an offline directory, or None if it cannot return yet."""
         if not self._replicas.has_let_go(site.drive_id):
             return None
         if state is DriveState.BLANK:
@@ -267,7 +266,7 @@ class DriveMonitor:
         self._control.lose(site.drive_id)
 
     async def _note_doubt(self, site: DataDirectory) -> None:
-        """Remember over restarts that a filesystem failed; tried again until it is noted."""
+        """Persist a drive's suspect flag so that it survives restarts. A failed write is retried at the next poll."""
         if site.is_doubted and site.drive_id not in self._noted:
             with contextlib.suppress(ObjstoreError):
                 await self._sites.remember(self._control, site)
@@ -296,7 +295,7 @@ class DriveMonitor:
         await self._return(site, instead_of=site.replaces)
 
     async def _renew_if_spared(self, site: DataDirectory) -> None:
-        """Asked once more, now that no other drive is on its way: one may have failed, or have been emptied, since."""
+        """Check again under the recovery lock that the drive is redundant: another may have failed or been wiped meanwhile."""
         if await self._can_do_without(site):
             await self._renew(site)
 
@@ -308,7 +307,7 @@ class DriveMonitor:
 
     async def _take_back(self, site: DataDirectory) -> None:
         if await self._sites.is_older(self._control, site):
-            # From now on it comes back only as a new drive, when the others can do without it.
+            # A suspect drive returns only as a new incarnation, once the other drives hold everything that is committed.
             site.is_doubted = True
             raise DriveUnavailable("directory is an outdated copy of the drive", drive=site.path)
         reopen = partial(self._prove_and, self._sites.reopen, site, is_needed=True)
@@ -316,12 +315,12 @@ class DriveMonitor:
         await self._return(site, instead_of=site.replaces or site.drive_id)
 
     async def _catch_up(self, site: DataDirectory) -> None:
-        """Give a copy of the control store again what it missed, for example while its drive was full."""
+        """Resync a control store copy that missed writes, for example while its drive was full."""
         path = site.directory / CONTROL_FILE_NAME
         await self._control.adopt(site.drive_id, path, instead_of=site.drive_id)
 
     async def _return(self, site: DataDirectory, *, instead_of: DriveId) -> None:
-        """Control store first: it must know the new drive before anything is put on it."""
+        """Put a recovered drive into service. The control store must record it before anything is stored on it."""
         control, replicas = self._control, self._replicas
         try:
             await control.adopt(
@@ -333,11 +332,12 @@ class DriveMonitor:
             await self._sites.sign(control, [site])
             await replicas.place([other.drive_id for other in self._sites.sites])
         except BaseException as error:
-            # Admitted by half it would serve nobody; out of service it is looked after, and tried again.
+            # A partly admitted drive is unusable. Take it offline, so that the monitor retries it.
             self._sites.take_out(site, str(error))
             if instead_of != site.drive_id or control.has_majority:
                 control.lose(site.drive_id)
-            # Else its copy waits for the others: where all were away, none would ever find a majority alone.
+            # Otherwise keep its control store copy open: after all drives were offline, they must rejoin one by one to reach
+            # a majority.
             raise
         replicas.join(site, is_new=instead_of != site.drive_id)
         site.replaces = DriveId("")
@@ -347,7 +347,7 @@ class DriveMonitor:
 
 
 async def guard_drives(in_service: Callable[[], Sequence[PosixDrive]], sites_count: int) -> None:
-    """Suspend drives that hang, let those go on that do no longer; until cancelled."""
+    """Suspend hung drives and resume those that have recovered. Runs until cancelled."""
     lateness = SchedulingLag()
     while True:
         drives = in_service()
@@ -365,7 +365,7 @@ async def guard_drives(in_service: Callable[[], Sequence[PosixDrive]], sites_cou
 
 
 def look_at(site: DataDirectory) -> DriveState:
-    """Return the state of a site's directory; blocks as long as the drive does."""
+    """Check the health of a data directory. Blocks if the drive hangs."""
     try:
         return _state(site)
     except (DriveUnavailable, OSError) as error:
@@ -379,7 +379,7 @@ def _state(site: DataDirectory) -> DriveState:
     is_same = same_directory(directory, site.device, site.inode)
     identity = read_identity(directory)
     if not is_same and (site.drive is not None or identity is None):
-        # Without an identity a missing mount looks like this; with it, a drive may come back in another place.
+        # A different directory without an identity suggests a missing mount. With one, an offline drive may have been remounted.
         return DriveState.ANOTHER
     if identity is None:
         return DriveState.BLANK
@@ -393,7 +393,7 @@ def _state(site: DataDirectory) -> DriveState:
 
 
 def _is_there(path: Path) -> bool:
-    """Tell whether a path leads to anything; raise `OSError` where that cannot be known, as `exists` does before Python 3.14."""
+    """Return whether a path exists. Raises `OSError` on I/O errors, which `Path.exists` hides since Python 3.14."""
     try:
         path.stat()
     except (FileNotFoundError, NotADirectoryError):
@@ -402,14 +402,14 @@ def _is_there(path: Path) -> bool:
 
 
 def _state_of(error: Exception) -> DriveState:
-    """Tell a filesystem that fails from one with something else in it."""
+    """Classify an error as a failing filesystem or as unexpected directory contents."""
     reason = error if isinstance(error, OSError) else error.__cause__
     has_failed = isinstance(reason, OSError) and reason.errno in FAILURES
     return DriveState.FAILING if has_failed else DriveState.DAMAGED
 
 
 def _last_change(directory: Path) -> int:
-    """Return when a name was made or removed in a drive's directories, in ns; raises `OSError`."""
+    """Return the latest mtime of a drive's root and shard directories, in nanoseconds. Raises `OSError`."""
     newest = directory.stat().st_mtime_ns
     for path in (directory / SHARDS_NAME, *directory.glob(f"{SHARDS_NAME}/*")):
         with contextlib.suppress(FileNotFoundError):
@@ -418,7 +418,7 @@ def _last_change(directory: Path) -> int:
 
 
 def _probe(site: DataDirectory) -> DriveState:
-    """Write something: where nobody else does, nobody would see a filesystem fail."""
+    """Run the periodic write probe, which detects filesystem failures on an idle drive."""
     site.probe_at = monotonic() + PROBE_EVERY_S
     try:
         prove(site)
@@ -429,9 +429,9 @@ def _probe(site: DataDirectory) -> DriveState:
 
 
 def prove(site: DataDirectory, *, is_needed: bool = False) -> None:
-    """Write something durably, before a directory is believed again; blocks. Raises `DriveUnavailable`.
+    """Verify that a directory is usable by writing and syncing a file. Blocks; raises `DriveUnavailable`.
 
-    A filesystem that an error made read-only does not always say so.
+    A filesystem that became read-only after an error does not always show that in its mount flags.
     """
     failed = site.failed_mount
     if failed is not None and not failed.may_be_used(site.directory, is_needed=is_needed):

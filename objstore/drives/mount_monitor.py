@@ -17,9 +17,9 @@ from typing import Final
 __all__ = ["MountMonitor"]
 
 _EVENT: Final = struct.Struct("iIII")
-"""Watch, what happened, a number for renames, length of the name that follows."""
+"""`struct inotify_event`: watch descriptor, mask, cookie and name length."""
 _DELETE_SELF: Final = 0x400
-"""Asked for because something has to be; the end of a filesystem is always told."""
+"""A watch needs at least one event in its mask. `IN_UNMOUNT` is always delivered."""
 _UNMOUNT: Final = 0x2000
 _EVENTS_BYTES: Final = 4096
 
@@ -28,7 +28,7 @@ class MountMonitor:
     """Watches for the unmount of the filesystem that currently holds a directory. The constructor blocks."""
 
     def __init__(self, directory: Path) -> None:
-        """Begin; where the machine cannot watch, the end of the filesystem is never heard."""
+        """Without inotify, only a change of the device number is detected."""
         self._is_over = False
         self._device = _device_of(directory)
         library = ctypes.CDLL(None, use_errno=True)
@@ -43,12 +43,12 @@ class MountMonitor:
             os.close(self._descriptor)
 
     def is_over(self, directory: Path) -> bool:
-        """Tell whether the filesystem is gone, or the directory lies on another one by now; blocks."""
+        """Return whether the filesystem was unmounted, or the directory is now on another device. Blocks."""
         self._is_over = self._is_over or self._has_heard() or _device_of(directory) != self._device
         return self._is_over
 
     def _has_heard(self) -> bool:
-        with suppress(OSError):  # nothing has happened, or nothing can be heard
+        with suppress(OSError):  # no events, or no inotify
             while events := os.read(self._descriptor, _EVENTS_BYTES):
                 if any(event[1] & _UNMOUNT for event in _EVENT.iter_unpack(events)):
                     return True
@@ -56,7 +56,7 @@ class MountMonitor:
 
 
 def _device_of(directory: Path) -> int | None:
-    """Return the device, or None from a filesystem that answers nothing but errors: once it answers, it is another."""
+    """Return a directory's device number, or None if `stat` fails. Recovery from such a failure thus counts as a remount."""
     try:
         return directory.stat().st_dev
     except OSError:

@@ -14,12 +14,12 @@ _ESCAPED: Final = re.compile(r"\\([0-7]{3})")
 
 
 class Mount(NamedTuple):
-    """One line of the table."""
+    """One entry of the mount table."""
 
     point: Path
     kind: str = ""
     source: str = ""
-    """The directory of the filesystem that is mounted."""
+    """The directory within the filesystem that is the root of this mount."""
     device: str = ""
     """`major:minor`. Unlike `st_dev`, it is the same for all subvolumes of a btrfs filesystem."""
 

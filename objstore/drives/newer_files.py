@@ -26,13 +26,13 @@ CACHE_KIB: Final = 64
 
 
 class _Formatted(msgspec.Struct):
-    """What every JSON file of a directory says first, in whatever format it is."""
+    """The version field that every JSON file in a data directory has, in all format versions."""
 
     format_version: int
 
 
 def newer_file(directory: Path) -> str:
-    """Return the name of a file that a newer version wrote; empty for none. What cannot be read is not for this to tell."""
+    """Return the name of a file in a newer format, or "" if there is none. Unreadable files are ignored."""
     for name in (IDENTITY_NAME, MARK_NAME, NODE_NAME):
         with suppress(OSError, msgspec.DecodeError):
             record = msgspec.json.decode((directory / name).read_bytes(), type=_Formatted)

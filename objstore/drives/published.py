@@ -17,13 +17,13 @@ OFFLINE: Final = "offline"
 
 
 class PublishedDirectory(msgspec.Struct, frozen=True, array_like=True):
-    """A slot of the data rings and the drive in it, as the main process has them."""
+    """A ring slot and its current drive, as published by the node's main process."""
 
     slot: DriveId
     drive_id: DriveId
     directory: str
     cause: str
-    """Why it is offline; empty for a drive in service."""
+    """Why the drive is offline; empty if it is in service."""
 
 
 def published_directories(directories: DataDirectories) -> list[PublishedDirectory]:

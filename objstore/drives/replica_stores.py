@@ -1,4 +1,4 @@
-"""The catalog replica stores on a node's drives: opened under their identity, and released before their files are reused."""
+"""The catalog replica stores on a node's drives. Each is opened under its drive's ID, and closed before its files are reused."""
 
 from __future__ import annotations
 
@@ -27,22 +27,23 @@ class ReplicaStores:
     """The replica stores that `DriveMonitor` takes out of service and back."""
 
     def __init__(self, host: ReplicaHost, transport: LocalTransport) -> None:
-        """No store is open at first."""
         self.stamp: Clock | None = None
-        """Whose time entries have, where gateways are on other machines, too."""
+        """The clock with which leaders timestamp log entries. Set only if other nodes also run gateways."""
         self._host = host
         self._transport = transport
         self._unusable: dict[DriveId, Exception] = {}
         self._left: dict[DriveId, ReplicaStore] = {}
 
     def join(self, site: DataDirectory, *, is_new: bool) -> None:
-        """Take the store of a drive into the group; what it lacks of what the ring gives it, it copies."""
+        """Open a drive's replica store and add it to the host. It then copies any missing partitions that the ring assigns to
+        it.
+        """
         store = self.open_store(site, is_new=is_new)
         if store is not None:
             self._host.add(store)
 
     def leave(self, drive: DriveId, cause: Exception) -> None:
-        """Take the store of a drive out of service at once."""
+        """Take a drive's replica store out of service immediately."""
         self._unusable.pop(drive, None)
         store = self._host.remove(ReplicaId(drive))
         if store is not None:
@@ -50,7 +51,7 @@ class ReplicaStores:
             self._left[drive] = store
 
     def has_let_go(self, drive: DriveId) -> bool:
-        """Tell whether nothing of a store that left is at work in its file any more."""
+        """Return whether a removed replica store has finished all I/O on its file."""
         store = self._left.get(drive)
         if store is None or store.is_over:
             self._left.pop(drive, None)
@@ -58,28 +59,27 @@ class ReplicaStores:
         return False
 
     def growth_bytes(self, drive: DriveId) -> int:
-        """Return what the catalogue of a drive takes of it by itself; below zero where it has room for more."""
+        """Return how much more space a drive's catalog will take without new writes; negative if it has reusable space."""
         stores = (store for store in self._host.stores if store.replica == ReplicaId(drive))
         return sum(store.growth_bytes for store in stores)
 
     def limit(self, drive: DriveId, *, lacks_room: bool) -> None:
-        """Take note whether a drive has reached its reserve."""
+        """Record whether a drive has reached its free-space reserve."""
         self._host.limit(ReplicaId(drive), lacks_room=lacks_room)
 
     def fault_of(self, drive: DriveId) -> Exception | None:
-        """Return what is wrong with the store of a drive that is in service."""
+        """Return the error of an online drive's replica store, if it has one."""
         return self._unusable.get(drive) or self._host.fault_of(ReplicaId(drive))
 
     async def close(self) -> None:
-        """Close all stores."""
         for store in self._host.stores:
             await store.close()
 
     def open_store(self, site: DataDirectory, *, is_new: bool) -> ReplicaStore | None:
-        """Open the store of a site; None where it cannot be used.
+        """Open a directory's replica store, or return None if it is unusable.
 
-        A drive that had a catalogue and has none any more, or an empty file, must not begin again under its name (trap T2); the
-        watch renews it. A file of a newer version, or one that cannot be opened for any other reason, stays as it is.
+        A drive whose catalog file has disappeared or is empty must not restart under the same ID (trap T2), so the monitor
+        reinitializes it. A file in a newer format, or one that fails to open for another reason, is left unchanged.
         """
         path = site.directory / CATALOG_FILE_NAME
         if site.drive is None:

@@ -43,14 +43,14 @@ __all__ = [
 NO_DRIVE: Final = DriveId("")
 NO_NODE: Final = NodeId("")
 REPLICATED_MIN: Final = 3
-"""From so many directories on a catalogue is replicated."""
+"""Minimum number of directories for a replicated catalog."""
 
 
 _MISSING = "its drive is missing: is it mounted? To replace a lost drive, mount an empty filesystem here or list another path"
 
 
 class Age(Enum):
-    """What a drive's mark says, compared with the others and with what the store remembers of it."""
+    """Whether a drive is up to date, according to its run number, the other drives and the control store."""
 
     CURRENT = "up to date"
     UNCLEAR = "a copy that was made while the server was running"
@@ -62,108 +62,108 @@ class DirectoryProbe(Struct, frozen=True, kw_only=True):
 
     path: str
     real: str
-    """The same, without links."""
+    """The path with symbolic links resolved."""
     cause: str = ""
-    """Why nothing can be done with it; empty otherwise."""
+    """Why the directory is unusable; empty if it is usable."""
     newer: str = ""
-    """A file in it that a newer version of the program wrote; empty for none."""
+    """Name of a file that a newer release wrote; empty if there is none."""
     store: str = ""
-    """The store that it belongs to; empty where there is nothing in it."""
+    """ID of the store that the directory belongs to; empty for a blank directory."""
     drive: DriveId = NO_DRIVE
     node: NodeId = NO_NODE
-    """The node that served it last."""
+    """The node that last served the drive."""
     run: int = 0
-    """The last start that it took part in; 0 where it has no mark."""
+    """The run number of the drive's last startup; 0 if it has none."""
     is_closed: bool = True
-    """It was there when that run ended in order: nothing came after."""
+    """The drive recorded a clean shutdown of that run."""
     is_copied: bool = False
-    """Its files are not those that were served."""
+    """The directory is a copy: its files have different inodes than when they were served."""
     has_control: bool = False
-    """It holds a copy of the control store that can be read."""
+    """The directory holds a readable copy of the control store."""
     has_catalogue: bool = False
     is_founding: bool = False
-    """It was made by a first start that has not come to its end."""
+    """The drive was formatted by a bootstrap that did not finish."""
     is_of_other_user: bool = False
-    """It cannot be used because it or its identity file belongs to another user."""
+    """The directory is unusable because it or its identity file belongs to another user."""
     is_prepared: bool = False
-    """There is nothing in it, and that is no accident: it is the very directory that was served, or a filesystem of its own."""
+    """The directory is blank, but not because of a missing mount: it has the old drive's inode, or is a filesystem's root."""
     doubt: str = ""
-    """Why there should be something in it, although there is nothing."""
+    """Evidence that a blank directory should hold a drive; empty if there is none."""
     company: tuple[str, ...] = ()
-    """Other directories of its store, as far as it, or its surroundings, can tell."""
+    """Paths of the store's other directories, according to this drive and its sibling directories."""
     cluster: str = ""
-    """The cluster that is followed in it; empty for none."""
+    """The cluster ID in the directory's control store mirror; empty if there is none."""
 
 
 class Known(Struct, frozen=True, kw_only=True):
-    """What the newest copy of the control store says."""
+    """The store's layout as recorded in the newest copy of the control store."""
 
     node: NodeId = NO_NODE
-    """The one that the directories belong to."""
+    """The node that the directories belong to."""
     is_replicated: bool
     members: Mapping[DriveId, str]
-    """The path at which each drive of this node was served last."""
+    """The last known path of each drive of this node."""
     control: frozenset[DriveId] = frozenset()
-    """Drives whose copies of the control store count."""
+    """Drives whose control store copies count toward a majority."""
     groups: frozenset[frozenset[DriveId]] = frozenset()
-    """Drives that hold a part of the catalogue together."""
+    """The replica sets of the catalog partitions."""
     is_complete: bool = True
-    """Its first start came to its end: there is a catalogue."""
+    """Bootstrap has finished, so a catalog exists."""
     run: int = 0
-    """The last start that it knows of."""
+    """The highest recorded run number."""
     runs: Mapping[DriveId, int] = field(default_factory=dict)
-    """The last start that each drive took part in."""
+    """The run number of each drive's last startup."""
     cluster: str = ""
-    """The cluster that the store has become a part of; empty while it is alone."""
+    """ID of the cluster that the store has joined; empty for a standalone store."""
 
 
 class Action(Enum):
-    """What becomes of a directory."""
+    """What startup does with a directory."""
 
     OPEN = "open"
     FORMAT = "format"
     RENEW = "renew"
-    """Open it as a new drive with the old shards: its catalogue is not believed."""
+    """Start a new drive incarnation: keep the shards, but discard the untrusted catalog."""
     AWAY = "away"
 
 
 class Place(Struct, frozen=True, kw_only=True):
-    """One directory, and what becomes of it."""
+    """The planned action for one directory."""
 
     path: str
     action: Action
     drive: DriveId = NO_DRIVE
-    """The drive that is in it, or should be."""
+    """The drive that is in the directory, or is expected there."""
     replaces: DriveId = NO_DRIVE
-    """The drive whose shards this one is to hold from now on."""
+    """The drive whose ring slot and shards this one takes over."""
     cause: str = ""
-    """Why it is away."""
+    """Why the directory is offline."""
 
 
 class StartupPlan(Struct, frozen=True, kw_only=True):
     """The plan for opening a store, with an action for each directory."""
 
     store: str = ""
-    """Its id; empty where it has none yet."""
+    """The store ID; empty for a new store."""
     node: NodeId = NO_NODE
-    """The name of this machine's part of it; empty where it has none yet."""
+    """This node's ID; empty if it has none yet."""
     run: int = 1
-    """The number of this start, at least."""
+    """Lower bound for the run number of this startup."""
     is_founding: bool = False
-    """Nothing was ever stored in it."""
+    """The store is being bootstrapped and has never held data."""
     is_replicated: bool
     places: tuple[Place, ...]
-    """The directories of the command; a catalogue that lies in one of them is in the first."""
+    """One entry for each configured directory. An unreplicated catalog is in the first."""
     unnamed: Mapping[DriveId, str] = field(default_factory=dict)
-    """Drives of the store that no directory of the command holds, and where they were."""
+    """Last known paths of the store's drives that are in none of the configured directories."""
     is_live_copy: bool = False
-    """All that is left are copies that were made while the store was running: they may lack objects."""
+    """All drives are copies that were made while the store was running, so objects may be missing."""
 
 
 def decide(seen: Sequence[DirectoryProbe], known: Known | None, *, wanted: str = "") -> StartupPlan:
-    """Return how to open directories; `known` is None where none has a control store, `wanted` the only store to accept.
+    """Compute the startup plan, or raise `StartupError`.
 
-    Raises `StartupError`.
+    `known` is None if no directory has a control store. If `wanted` is set, only the store with that ID is accepted.
     """
     _refuse_newer(seen)
     _refuse_overlaps(seen)
@@ -190,7 +190,7 @@ def decide(seen: Sequence[DirectoryProbe], known: Known | None, *, wanted: str =
 
 
 def without_layout_changes(plan: StartupPlan) -> StartupPlan:
-    """Return the plan for an admin command, which never adds, formats or renews a drive. Raises `StartupError`."""
+    """Restrict a plan for an admin command, which never adds, formats or reinitializes a drive. Raises `StartupError`."""
     if new := [place.path for place in plan.places if plan.is_founding or not place.replaces]:
         raise StartupError(
             f"{_list(new)}: not part of the store, and only a server adds directories",
@@ -208,16 +208,16 @@ def without_layout_changes(plan: StartupPlan) -> StartupPlan:
 
 
 def most_named(nodes: Iterable[NodeId]) -> NodeId:
-    """Return the node that most directories name, of equals the first: a drive that came from another node is this one's now."""
+    """Return the most frequent node ID, or the first in a tie. A drive moved from another node thus joins this one."""
     counts = Counter(node for node in nodes if node)
     return max(counts, key=counts.__getitem__, default=NO_NODE)
 
 
-# --- which store
+# --- store identity
 
 
 def _refuse_newer(seen: Iterable[DirectoryProbe]) -> None:
-    """Refuse to open what a newer version has changed: it says more than this one understands."""
+    """Reject directories that contain files in a newer format."""
     for s in seen:
         if s.newer:
             raise StartupError(
@@ -227,7 +227,7 @@ def _refuse_newer(seen: Iterable[DirectoryProbe]) -> None:
 
 
 def _refuse_overlaps(seen: Sequence[DirectoryProbe]) -> None:
-    """Refuse directories that are one and the same, or new ones that lie within each other."""
+    """Reject duplicate directories, and nested ones unless both are already drives."""
     for one, other in combinations(seen, 2):
         if one.real == other.real:
             raise StartupError(
@@ -243,7 +243,7 @@ def _refuse_overlaps(seen: Sequence[DirectoryProbe]) -> None:
 
 
 def _one_store(seen: Sequence[DirectoryProbe], wanted: str) -> str:
-    """Return the store that the directories belong to, empty for none."""
+    """Return the ID of the one store that the directories belong to, or "" if all are blank."""
     for drive, count in Counter(s.drive for s in seen if s.drive).items():
         if count > 1:
             raise StartupError(
@@ -268,7 +268,7 @@ def _one_store(seen: Sequence[DirectoryProbe], wanted: str) -> str:
 
 
 def _found(seen: Sequence[DirectoryProbe], store: str, known: Known | None) -> StartupPlan:
-    """Found a store, or go on where a first start was cut off before anything could be stored."""
+    """Plan the bootstrap of a new store, or resume one that was interrupted before any data was stored."""
     _refuse_unusable(seen)
     if known is None:
         _refuse_remains(seen)
@@ -284,7 +284,7 @@ def _found(seen: Sequence[DirectoryProbe], store: str, known: Known | None) -> S
 
 
 def _refuse_remains(seen: Sequence[DirectoryProbe]) -> None:
-    """Refuse drives of a store whose catalogue is not there."""
+    """Reject drives of an existing store whose control store is in none of the directories."""
     lost = [s for s in seen if s.drive and not s.is_founding]
     if not lost:
         return
@@ -315,7 +315,7 @@ def _refuse_remains(seen: Sequence[DirectoryProbe]) -> None:
 
 
 def _shared(seen: Iterable[DirectoryProbe]) -> StartupError:
-    """Return what to say where a node of a cluster is started as if it were alone."""
+    """Build the error for a cluster node that was started as a standalone server."""
     return StartupError(
         f"{_list(s.path for s in seen)}: part of a cluster",
         next_step="start this node with --join, like the other nodes",
@@ -337,7 +337,7 @@ def _remedy(s: DirectoryProbe) -> str:
 
 
 def _refuse_doubtful(seen: Iterable[DirectoryProbe]) -> None:
-    """Refuse to make a drive where one should be."""
+    """Reject blank directories that probably have a missing mount, instead of formatting them."""
     for s in seen:
         if s.doubt and not s.drive:
             raise StartupError(
@@ -347,13 +347,13 @@ def _refuse_doubtful(seen: Iterable[DirectoryProbe]) -> None:
             )
 
 
-# --- who is where
+# --- matching directories to drives
 
 
 def _assign(
     seen: Sequence[DirectoryProbe], known: Known
 ) -> tuple[tuple[Place, ...], dict[DriveId, str]]:
-    """Find the place of each directory; return with them the drives that are in none."""
+    """Return the action for each directory, and the recorded drives that match no directory."""
     present = {s.drive for s in seen}
     missing = {drive: path for drive, path in known.members.items() if drive not in present}
     places: dict[str, Place] = {}
@@ -379,7 +379,7 @@ def _assign(
 def _missing_at(
     path: str, seen: Sequence[DirectoryProbe], known: Known, missing: Mapping[DriveId, str]
 ) -> DriveId | None:
-    """Return the drive that should be at a path; where another one of the store was, drives have changed places."""
+    """Return the missing drive that is expected at a path. If the path's own drive has moved, any missing drive may be meant."""
     for drive, was_at in missing.items():
         if was_at == path:
             return drive
@@ -397,10 +397,10 @@ def _of_member(s: DirectoryProbe, seen: Sequence[DirectoryProbe], known: Known) 
 
 
 def _age(s: DirectoryProbe, seen: Sequence[DirectoryProbe], known: Known) -> Age:
-    """Tell whether a drive has all that it ever confirmed.
+    """Determine whether a drive has all writes that it acknowledged.
 
-    A copy that was made while the store was running may lack the end of that run, unless all the others are such copies, too:
-    then the store as a whole is what is left of a crash.
+    A copy of a running drive may lack the last writes of that run. If all drives are such copies, they are accepted, and the
+    store is treated as if it had crashed.
     """
     if s.run < known.runs.get(s.drive, 0):
         return Age.OLDER
@@ -415,7 +415,7 @@ def _is_unclear(s: DirectoryProbe) -> bool:
 
 
 def _in_its_place(s: DirectoryProbe, was_here: DriveId) -> Place:
-    """Decide about a directory in which a drive of the store was, and is not."""
+    """Plan a directory whose recorded drive is missing: either a replacement, or offline."""
     if s.drive or s.is_prepared:
         return _taken_in(s, was_here)
     cause = s.cause or _MISSING
@@ -423,18 +423,18 @@ def _in_its_place(s: DirectoryProbe, was_here: DriveId) -> Place:
 
 
 def _taken_in(s: DirectoryProbe, heir_of: DriveId) -> Place:
-    """Make a directory a new drive; one that was replaced, or was cut off on its way in, keeps its shards."""
+    """Plan a new drive. A directory with a formerly replaced or partly added drive keeps its shards."""
     action = Action.FORMAT
     if s.drive:
         action = Action.RENEW if s.has_catalogue else Action.OPEN
     return Place(path=s.path, action=action, drive=s.drive, replaces=heir_of)
 
 
-# --- is everything there
+# --- completeness checks
 
 
 def _with_home(seen: Sequence[DirectoryProbe], known: Known, opening: StartupPlan) -> StartupPlan:
-    """Open a store whose catalogue lies in one directory; from three on it is replicated from now on."""
+    """Plan a store with an unreplicated catalog. With three or more directories, the catalog becomes replicated."""
     homes = [s for s in seen if s.has_control]
     if len(homes) > 1:
         raise StartupError(
@@ -452,7 +452,7 @@ def _with_home(seen: Sequence[DirectoryProbe], known: Known, opening: StartupPla
     is_older = newest > (max(home.run, known.run), home.is_closed)
     if not is_older and 0 < home.run < known.runs.get(
         home.drive, 0
-    ):  # without a mark its control store is believed
+    ):  # a drive without a run number is trusted
         raise _mixed([home])
     if is_older:
         raise StartupError(
@@ -475,7 +475,7 @@ def _with_home(seen: Sequence[DirectoryProbe], known: Known, opening: StartupPla
 def _require_majorities(
     seen: Sequence[DirectoryProbe], known: Known, places: Sequence[Place]
 ) -> None:
-    """Refuse where something that was acknowledged may be on missing drives only."""
+    """Raise `StartupError` if acknowledged writes might exist only on missing drives."""
     believed = {place.drive for place in places if place.action is Action.OPEN}
     controls = {s.drive for s in seen if s.has_control} & believed
     catalogues = {s.drive for s in seen if s.has_catalogue} & believed
@@ -499,7 +499,7 @@ def _require_majorities(
 
 
 def _mixed(seen: Iterable[DirectoryProbe]) -> StartupError:
-    """Return what to say of files that no run left like this: a copy was put over a newer state."""
+    """Build the error for files from different points in time, as when a backup is copied over a newer store."""
     return StartupError(
         f"{_list(s.path for s in seen)}: files from different points in time, for "
         "example from a backup that was copied over a store",

@@ -1,8 +1,8 @@
 """The store key, which seals the secrets of access keys: finds the right copy, and repairs the others from it.
 
-Each data directory has a copy in the file `store-key`. The control store holds the key's fingerprint. Where no copy matches it,
-as in a store of an earlier version, a copy is recognized by the secrets that it opens. A new key is made only if nothing is
-sealed, or if the operator has declared the old one lost. A copy that is replaced goes to the directory's quarantine.
+Each data directory has a copy in the file `store-key`. The control store holds the key's fingerprint. If no copy matches it,
+as in a store of an earlier version, the right copy is the one that decrypts the secrets. A new key is generated only if
+nothing is sealed, or if the operator has declared the old one lost. A replaced copy goes to the directory's quarantine.
 
 See `docs/formats/store-key.md`.
 """
@@ -67,7 +67,7 @@ _CODECS: Final[dict[Kind | None, RecordCodec[Any]]] = {
     Kind.SHARE: SHARES,
     Kind.SERVICE_ACCOUNT: SERVICE_ACCOUNTS,
 }
-"""The records that have access keys."""
+"""Codecs of the IAM records that contain access keys."""
 
 _log = structlog.get_logger("objstore.keys")
 
@@ -78,7 +78,7 @@ class _Copy(NamedTuple):
     path: Path
     key: bytes | None
     problem: str = "does not hold the key of this store"
-    """What to report unless it holds the store key."""
+    """The message to report if this file does not hold the store key."""
     is_unreadable: bool = False
 
     def __repr__(self) -> str:
@@ -109,7 +109,7 @@ async def open_store_key(control: ControlStore, directories: Sequence[Path]) -> 
 
 
 async def find_store_key(control: ControlStore, directories: Sequence[Path]) -> Secret:
-    """Return the key that the directories hold for a control store, or a new one where that is safe; writes no file.
+    """Find the store key in the directories, or generate one if that is safe. Writes no file.
 
     Raises `StartupError` if the key is lost and no reset is requested.
     """
@@ -167,7 +167,7 @@ def is_reset_requested(directories: Iterable[Path]) -> bool:
 
 
 def inspect_store_key(control_file: Path, directories: Sequence[Path]) -> KeyReport:
-    """Report what the next start would find, and change nothing; blocks."""
+    """Report the key file problems that the next startup would find. Read-only; blocks."""
     try:
         with closing(ControlReader(control_file)) as reader:
             recorded = reader.get(FINGERPRINT_KEY)
@@ -258,7 +258,7 @@ def _repair(copy: _Copy, key: bytes) -> bool:
 def _records(items: Iterable[Item]) -> Iterator[tuple[Item, RecordCodec[Any], Any]]:
     for item in items:
         if codec := _CODECS.get(kind_of(item.key)[1]):
-            with suppress(Corrupt):  # no key opens it
+            with suppress(Corrupt):  # skip corrupt records
                 yield item, codec, codec.decode(item.value)
 
 

@@ -23,7 +23,7 @@ _CACHE_KIB: Final = 64
 
 
 def write_fence(directories: Iterable[Path], now: Instant) -> Instant:
-    """Return the newest fence of the catalogues in these directories, at least the present time. Blocks."""
+    """Return the latest write fence of the catalogs in these directories, or `now` if that is later. Blocks."""
     found = [now]
     for directory in directories:
         path = directory / CATALOG_FILE_NAME
