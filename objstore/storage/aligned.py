@@ -1,8 +1,8 @@
 """A pool of page-aligned buffers, so that drives can write and read bodies without intermediate copies.
 
-Buffers are slices of one memory mapping, the *arena*. Reusing it avoids fresh pages, which the kernel clears on first access and
-a virtual machine's host faults in again. The arena uses huge pages, which halves the CPU time of a direct transfer. Allocation is
-first fit, so only as much of it becomes resident as was ever in use at once. A buffer that does not fit gets its own mapping.
+Buffers are slices of one memory mapping, the *arena*. Reusing it avoids fresh pages, which the kernel clears on first access
+and a virtual machine's host faults in again. The arena uses huge pages, which halves the CPU time of a direct transfer.
+Allocation is first fit, so only its peak usage becomes resident. A buffer that does not fit gets its own mapping.
 
 A buffer belongs to a *lease*. Every view of the buffer keeps the lease alive, including slices, read-only views, data that a
 transport has not sent yet, and hung drive writes. The memory returns to the pool when the last view is released.
@@ -25,13 +25,13 @@ from objstore.storage.format import Buffer
 __all__ = ["ALIGNMENT_BYTES", "BUFFERS", "AlignedBuffers", "is_aligned"]
 
 ALIGNMENT_BYTES: Final = 4 * KIB
-"""Address, offset and length of a direct transfer are multiples of this."""
+"""Direct I/O requires addresses, offsets and lengths that are multiples of this."""
 _UNIT_BYTES: Final = 64 * KIB
-"""The arena is allocated in multiples of this."""
+"""Allocation granularity within the arena."""
 
 
 class AlignedBuffers:
-    """Lends buffers from an arena of `kept_bytes_max`."""
+    """Allocates aligned buffers from a fixed-size arena."""
 
     def __init__(self, *, kept_bytes_max: int) -> None:
         self._arena = _map(kept_bytes_max)
@@ -68,7 +68,7 @@ class _Lease:
 
 
 def is_aligned(buffer: Buffer) -> bool:
-    """Tell whether a drive can write from this memory directly; only known for writable views."""
+    """Return whether a buffer is aligned for direct I/O. Always False for read-only buffers, whose address is unknown."""
     if not isinstance(buffer, memoryview) or buffer.readonly or len(buffer) < ALIGNMENT_BYTES:
         return False
     address = ctypes.addressof(ctypes.c_char.from_buffer(buffer))

@@ -27,7 +27,7 @@ __all__ = ["Drive", "DriveIdentity", "DriveUsage", "TrashReport"]
 
 
 class DriveIdentity(msgspec.Struct, frozen=True):
-    """Which drive of which cluster a directory is; written once, when it is formatted."""
+    """The cluster ID and drive ID of a data directory, written when it is formatted."""
 
     cluster_id: str
     drive_id: DriveId
@@ -35,31 +35,31 @@ class DriveIdentity(msgspec.Struct, frozen=True):
 
 
 class DriveUsage(msgspec.Struct, frozen=True):
-    """Room on a drive. The reserve is kept free for deletes, the catalogue and repairs."""
+    """Space and inode usage of a drive. The reserve stays free for deletes, the catalog and repairs."""
 
     total_bytes: int
     free_bytes: int
     reserve_bytes: int
     total_files: int
-    """0 where the filesystem does not limit them."""
+    """Number of inodes; 0 if the filesystem has no limit."""
     free_files: int
     reserve_files: int
     errors_count: int = 0
-    """What went wrong on it since it was opened: calls that failed, and shards that were not what had been written."""
+    """Number of failed system calls and corrupt shards since the drive was opened."""
 
     def takes(self, size_bytes: int) -> bool:
-        """Tell whether new shards of that size leave the reserve alone."""
+        """Return whether new shards of this size fit without using the reserved space or inodes."""
         return self.takes_bytes(size_bytes) and (
             self.total_files == 0 or self.free_files > self.reserve_files
         )
 
     def takes_bytes(self, size_bytes: int) -> bool:
-        """Tell whether files that are there may grow by so much."""
+        """Return whether this many bytes fit without using the reserved space. Ignores inodes."""
         return self.free_bytes - size_bytes >= self.reserve_bytes
 
 
 class TrashReport(msgspec.Struct, frozen=True):
-    """What a purge removed."""
+    """The number and total size of the shards that a trash purge removed."""
 
     shards_count: int
     size_bytes: int
@@ -70,63 +70,61 @@ class Drive(Protocol):
 
     @property
     def drive_id(self) -> DriveId:
-        """The id that rings and extents name it by."""
+        """The ID by which rings and extents refer to the drive."""
         ...
 
     async def ping(self) -> None:
-        """Return when the drive is in service: identity intact, not failed, answering."""
+        """Health check: return only if the drive responds, has its identity file and has not failed."""
         ...
 
     async def usage(self) -> DriveUsage:
-        """Return the room that is left."""
+        """Return the drive's free space and inodes."""
         ...
 
     async def write(self, shards: Sequence[NewShard]) -> None:
-        """Make shards durable and visible; one directory sync serves all of one directory.
+        """Store shards durably and make them visible. Each directory is synced once per batch.
 
-        Writing a shard that is there already in the same form succeeds; a damaged one under the
-        name goes to quarantine and is replaced. Raises `StorageFull` before anything is kept, and
-        `CorruptShard` when an intact but different shard has the name. After an error, shards of
-        the batch may or may not be there.
+        Writing an identical shard again succeeds. A corrupt shard of the same name is quarantined and replaced. Raises
+        `StorageFull` before anything is stored, and `CorruptShard` if an intact but different shard has the name. After an
+        error, any shard of the batch may or may not exist.
         """
         ...
 
     async def read(self, shard_id: ShardId, *, start: int, length: int) -> Buffer:
         """Return `length` verified bytes of the payload from `start`.
 
-        Raises `ShardMissing` when there is no such shard, `CorruptShard` when the bytes, the ids or
-        the length do not fit, `UnknownFormat` for a shard of a newer version, and `DriveUnavailable` if the
-        drive has not responded after about 30 seconds.
+        Raises `ShardMissing` if the shard does not exist, `CorruptShard` if its checksums, IDs or length are wrong,
+        `UnknownFormat` for a newer format, and `DriveUnavailable` if the drive has not responded after about 30 seconds.
         """
         ...
 
     def read_cached(self, shard_id: ShardId, *, start: int, length: int) -> Buffer | None:
-        """Return what `read` would, where that needs no wait; None where it might, or where anything is in doubt.
+        """Non-blocking fast path of `read` for short ranges in the page cache. Returns None on a miss or on any error.
 
-        Only short ranges are. Called on the event loop, which it holds up for less than a hop into a thread would cost.
+        It runs on the event loop, and takes about as long as a thread handoff would.
         """
         ...
 
     async def stat(self, shard_id: ShardId) -> ShardHeader:
-        """Return the verified header of a shard that is not deleted; errors as `read`."""
+        """Return the verified header of a shard, ignoring the trash. Raises the same errors as `read`."""
         ...
 
     async def verify(self, shard_id: ShardId) -> ShardHeader:
-        """Read and verify every byte of a shard that is not deleted; errors as `read`.
+        """Verify every byte of a shard, ignoring the trash. Raises the same errors as `read`.
 
-        The bytes come from the drive where the filesystem allows it, and the page cache is left as it is.
+        Bypasses the page cache if the filesystem supports direct I/O.
         """
         ...
 
     async def delete(self, shard_ids: Sequence[ShardId], *, at_once: bool = False) -> int:
-        """Move shards to the trash and return how many were there.
+        """Move shards to the trash and return how many existed. Works on a full drive.
 
-        `at_once` skips the trash, for shards that nobody can have seen. Works on a full drive.
+        `at_once` skips the trash; use it for shards that were never visible to readers.
         """
         ...
 
     async def purge_trash(self, deleted_before: Instant) -> TrashReport:
-        """Remove for good what was deleted before that time."""
+        """Permanently remove the shards that were moved to the trash before the given time."""
         ...
 
     async def trash_bytes(self) -> int:
@@ -134,8 +132,8 @@ class Drive(Protocol):
         ...
 
     async def list_names(self, directory: int) -> tuple[str, ...]:
-        """Return the file names of one of the `DIRECTORIES_COUNT` directories, sorted.
+        """Return the sorted file names in one of the drive's fan-out directories.
 
-        Names that are no shard's are listed too: a checker reports them.
+        Invalid shard names are included, so that the consistency check can report them.
         """
         ...

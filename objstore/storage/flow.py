@@ -10,26 +10,26 @@ __all__ = ["Flow"]
 
 
 class Flow:
-    """Operations of one kind. Times are monotonic seconds."""
+    """Tracks the in-flight operations of one kind, reads or writes. Times are monotonic seconds."""
 
     __slots__ = ("_since", "pending")
 
     def __init__(self) -> None:
         self.pending = 0
-        """Operations under way."""
+        """Number of operations in flight."""
         self._since = 0.0
 
     def begin(self, now_s: float) -> None:
-        """One more is under way."""
+        """Record the start of an operation."""
         if not self.pending:
             self._since = now_s
         self.pending += 1
 
     def end(self, now_s: float) -> None:
-        """One has ended, well or not."""
+        """Record that an operation has completed or failed."""
         self.pending -= 1
         self._since = now_s
 
     def stalled_s(self, now_s: float) -> float:
-        """Return for how long nothing has ended; 0 while nothing is under way."""
+        """Return the seconds without progress, or 0 if nothing is in flight."""
         return now_s - self._since if self.pending else 0.0

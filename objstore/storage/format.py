@@ -48,13 +48,11 @@ __all__ = [
 Buffer: TypeAlias = bytes | bytearray | memoryview
 
 CHUNK_BYTES: Final = 64 * KIB
-"""Unit of verification: large enough that hashing runs at memory speed, small enough for cheap
-range reads.
-"""
+"""Bytes per checksum: large enough to hash at memory speed, small enough for cheap range reads."""
 PREFIX_BYTES: Final = 4 * KIB
-"""Header and table; one page, so that the payload is page-aligned."""
+"""Size of the header plus the checksum table. It is one page, so that the payload is page-aligned."""
 SHARD_PAYLOAD_BYTES_MAX: Final = 31 * MIB
-"""What a table of 496 checksums covers."""
+"""The checksum table has space for 496 chunks."""
 DIRECTORIES_COUNT: Final = 256
 
 _MAGIC: Final = b"\x89SHARD\r\n"
@@ -81,7 +79,7 @@ check(
 
 
 class ShardId(msgspec.Struct, frozen=True, array_like=True):
-    """Which shard: unique for ever, because a data id names the bytes of exactly one write."""
+    """The ID of a shard. It is never reused, because each write has its own data ID."""
 
     data_id: DataId
     part: int
@@ -90,12 +88,12 @@ class ShardId(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def name(self) -> str:
-        """File name on a drive; made of ids alone, never of anything that a client chose."""
+        """The shard's file name. It consists only of IDs, never of client input."""
         return f"{self.data_id.hex()}-{self.part}-{self.block}-{self.shard}"
 
 
 class ShardHeader(msgspec.Struct, frozen=True, array_like=True):
-    """What a shard says about itself and about the block that it belongs to."""
+    """The header of a shard file, which describes the shard and its block."""
 
     shard_id: ShardId
     scheme: Scheme
@@ -104,43 +102,40 @@ class ShardHeader(msgspec.Struct, frozen=True, array_like=True):
     payload_bytes: int
     """Length of this shard: `ceil(block_bytes / k)`."""
     block_checksum: bytes = _NO_CHECKSUM
-    """xxh3-64 of the whole block where it is coded; zeros for copies, whose payload is the block.
-    """
+    """xxh3-64 of the whole block if it is erasure-coded; zeros for a full copy."""
 
 
 class NewShard(msgspec.Struct, frozen=True):
-    """A shard to be written. The payload is borrowed until the write returns and must not change
-    meanwhile.
-    """
+    """A shard to be written. The caller must not modify the payload until the write returns."""
 
     header: ShardHeader
     payload: Buffer
 
 
 class ShardPrefix(msgspec.Struct, frozen=True):
-    """A decoded prefix: the header, and the checksums of the chunks one after the other."""
+    """The decoded start of a shard file: its header and the concatenated chunk checksums."""
 
     header: ShardHeader
     checksums: bytes
 
     @property
     def file_bytes(self) -> int:
-        """Exact length of the file."""
+        """The expected size of the shard file."""
         return PREFIX_BYTES + self.header.payload_bytes
 
 
 def extent_hash(data_id: DataId, part: int) -> int:
-    """Return 64 bits that stand for an extent; its fan-out directory is the lowest byte."""
+    """Return the 64-bit hash of an extent. Its lowest byte selects the fan-out directory."""
     return xxhash.xxh3_64_intdigest(data_id + part.to_bytes(4, "big"))
 
 
 def directory_name(shard_id: ShardId) -> str:
-    """Return the fan-out directory: all shards of one extent share it, and so its fsync."""
+    """Return a shard's fan-out directory. All shards of an extent share it, so one fsync covers them."""
     return f"{extent_hash(shard_id.data_id, shard_id.part) % DIRECTORIES_COUNT:02x}"
 
 
 def parse_name(name: str) -> ShardId | None:
-    """Return the id that a file name stands for, or None when it is no shard's name."""
+    """Parse a shard file name. Return None if it is not valid."""
     match = _NAME.fullmatch(name)
     if match is None:
         return None
@@ -151,7 +146,7 @@ def parse_name(name: str) -> ShardId | None:
 
 
 def encode_prefix(shard: NewShard) -> bytes:
-    """Return the first `PREFIX_BYTES` of the file; hashes the whole payload."""
+    """Encode the header and checksum table of a shard file. Hashes the whole payload."""
     header, payload = shard.header, memoryview(shard.payload)
     check(len(payload) == header.payload_bytes, "payload and header disagree about the length")
     check(0 < len(payload) <= SHARD_PAYLOAD_BYTES_MAX, "payload is empty or too large for a shard")
@@ -179,10 +174,10 @@ def encode_prefix(shard: NewShard) -> bytes:
 
 
 def decode_prefix(data: Buffer) -> ShardPrefix:
-    """Return what the first `PREFIX_BYTES` of a file say.
+    """Decode and verify the header and checksum table of a shard file.
 
-    Raises `CorruptShard` for damage and `UnknownFormat` for a newer version. Magic, version, flags
-    and the place of the header checksum stay where they are in every version.
+    Raises `CorruptShard` if they are damaged and `UnknownFormat` for a newer version. The magic number, version, flags and
+    header checksum have the same offsets in every version.
     """
     view = memoryview(data)
     if len(view) < PREFIX_BYTES:
@@ -206,9 +201,9 @@ def decode_prefix(data: Buffer) -> ShardPrefix:
 
 
 def check_identity(prefix: ShardPrefix, expected: ShardId, file_bytes: int) -> None:
-    """Raise `CorruptShard` unless this is the shard that was asked for, in its full length.
+    """Raise `CorruptShard` unless the file has the expected shard ID and size.
 
-    Catches writes that went to another file and files that were cut or grew.
+    This detects misdirected writes, and files that were truncated or extended.
     """
     if prefix.header.shard_id != expected:
         raise CorruptShard(
@@ -226,7 +221,7 @@ def check_identity(prefix: ShardPrefix, expected: ShardId, file_bytes: int) -> N
 
 
 def check_chunks(prefix: ShardPrefix, *, first_chunk: int, data: Buffer) -> None:
-    """Raise `CorruptShard` unless `data`, whole chunks from `first_chunk` on, matches the table."""
+    """Raise `CorruptShard` unless `data`, which holds whole chunks starting at `first_chunk`, matches its checksums."""
     digests = _digests(memoryview(data))
     start = first_chunk * _CHECKSUM_BYTES
     if prefix.checksums[start : start + len(digests)] != digests:
@@ -239,7 +234,7 @@ def check_chunks(prefix: ShardPrefix, *, first_chunk: int, data: Buffer) -> None
 
 
 def _digests(data: memoryview) -> bytes:
-    """Checksums of the chunks of `data`, one after the other."""
+    """Return the concatenated checksums of the chunks of `data`."""
     return b"".join(
         [_digest(data[start : start + CHUNK_BYTES]) for start in range(0, len(data), CHUNK_BYTES)]
     )

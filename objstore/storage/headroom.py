@@ -1,8 +1,8 @@
-"""The free-space reserve of a drive, kept for deletes, the catalog and repairs.
+"""The free-space reserve of a drive, which is left for deletes, the catalog and repairs.
 
-A store that fills its filesystem completely cannot record a delete, so new shards are rejected while space remains. The reserve
-is 2% of the capacity or 1 GiB, whichever is more, but at most 10% of a small filesystem. 1% of the inodes is reserved too,
-because many small objects exhaust those first.
+A store that fills its filesystem completely cannot record a delete, so new shards are rejected while space remains. The
+reserve is 2% of the capacity or 1 GiB, whichever is more, but at most 10% of a small filesystem. 1% of the inodes is reserved
+too, because many small objects exhaust those first.
 """
 
 from __future__ import annotations
@@ -21,12 +21,11 @@ _FILES_PER_RESERVED_FILE: Final = 100
 
 
 def default_reserve_bytes(total_bytes: int) -> int:
-    """Return the bytes kept free on a filesystem of that size."""
     return min(max(total_bytes // 50, _RESERVE_BYTES_MIN), total_bytes // 10)
 
 
 def usage_of(directory: Path, reserve_bytes: int | None) -> DriveUsage:
-    """Return the room on the filesystem of a directory; raises `OSError`."""
+    """Return the space and inode usage of a directory's filesystem. Raises `OSError`."""
     status = os.statvfs(directory)
     total_bytes = status.f_blocks * status.f_frsize
     return DriveUsage(

@@ -65,12 +65,12 @@ QUARANTINE_NAME: Final = "quarantine"
 _FORMAT_VERSION: Final = 1
 _FAN_OUT: Final = tuple(f"{number:02x}" for number in range(DIRECTORIES_COUNT))
 _OWN_DIRECTORIES: Final = (SHARDS_NAME, TMP_NAME, TRASH_NAME, QUARANTINE_NAME)
-# A node that runs may write the last two into a directory that was emptied a moment ago.
+# A running node may write the two mark files into a directory that was just wiped.
 _FILES_WITHOUT_DATA: Final = (IDENTITY_NAME, FOUNDING_NAME, MARK_NAME, NODE_NAME)
 _PLACEHOLDERS: Final = (".gitkeep", ".keep", ".gitignore", ".DS_Store")
-"""Files that keep an empty directory in a repository, or that a file manager adds."""
+"""Placeholder files of version control systems and file managers."""
 _IGNORED_NAMES: Final = (
-    "lost+found",  # as the next ones made by filesystems and machines, unasked, and again when removed
+    "lost+found",  # filesystems and NAS devices create these, and re-create them if removed
     ".snapshot",
     ".snapshots",
     "#snapshot",
@@ -82,7 +82,7 @@ _IGNORED_NAMES: Final = (
     *_FILES_WITHOUT_DATA[1:],
     CLUSTER_SECRET_NAME,
     f".{CLUSTER_SECRET_NAME}.tmp",
-    "cluster",  # what a node knows of the others, which it has to ask before it formats anything
+    "cluster",  # the control store mirror, which a cluster node fills before it formats any drive
 )
 
 
@@ -92,19 +92,17 @@ class _IdentityFile(msgspec.Struct, frozen=True):
     drive_id: str
     created: int
     checksum: str
-    """xxh3-64, in hex, of the four values before, each on a line."""
+    """Hexadecimal xxh3-64 of the four preceding fields, one per line."""
 
 
 def shard_path(directory: Path, shard_id: ShardId) -> Path:
-    """Return where the file of a shard is in a drive's directory."""
     return directory / SHARDS_NAME / directory_name(shard_id) / shard_id.name
 
 
 def read_identity(directory: Path) -> DriveIdentity | None:
-    """Return whose drive a directory is, or None when it is empty, absent or half formatted.
+    """Read a directory's drive identity. Return None if the directory is empty, missing or partly formatted.
 
-    Raises `DriveUnavailable` when it holds anything else, or an identity that is damaged or of a
-    newer version.
+    Raises `DriveUnavailable` if it holds other files, or an identity file that is corrupt or in a newer format.
     """
     try:
         data = (directory / IDENTITY_NAME).read_bytes()
@@ -123,10 +121,10 @@ def format_drive(
     *,
     is_founding: bool = False,
 ) -> None:
-    """Make a blank directory a drive, durably; creates it where it is absent.
+    """Format a blank directory as a drive, durably. Creates the directory if necessary.
 
-    `is_founding` notes that its store is made only now: a start that is cut off can go on then, where the drive of a store
-    that exists would miss its catalogue. Raises `DriveUnavailable` when the directory is not blank or cannot be written.
+    With `is_bootstrap`, a marker file records that the store is new, so that an interrupted first startup can resume instead
+    of reporting a lost catalog. Raises `DriveUnavailable` if the directory is not blank or not writable.
     """
     directory = directory.absolute()
     try:
@@ -142,10 +140,7 @@ def format_drive(
 
 
 def complete_drive(directory: Path, system: System = SYSTEM) -> None:
-    """Make the directories of a formatted drive that are not there: many a copy of files leaves the empty ones out.
-
-    Raises `DriveUnavailable`.
-    """
+    """Create any missing subdirectories of a drive, since copy tools often skip empty ones. Raises `DriveUnavailable`."""
     try:
         if not _has_directories(directory):
             _create_directories(directory, system)
@@ -154,9 +149,9 @@ def complete_drive(directory: Path, system: System = SYSTEM) -> None:
 
 
 def set_aside(directory: Path, names: Iterable[str], *, mark: str, system: System = SYSTEM) -> None:
-    """Move files of a drive into its quarantine in this order, durably; what is not there is left out.
+    """Move files into the drive's quarantine, in order and durably. Missing files are skipped.
 
-    `mark` tells them from what was set aside before. Raises `DriveUnavailable`.
+    `mark` is prefixed to their names to make them unique. Raises `DriveUnavailable`.
     """
     quarantine = directory / QUARANTINE_NAME
     try:
@@ -171,7 +166,7 @@ def set_aside(directory: Path, names: Iterable[str], *, mark: str, system: Syste
 
 
 def remove_files(directory: Path, names: Iterable[str], system: System = SYSTEM) -> None:
-    """Remove files of a drive in this order, durably; what is not there is left out. Raises `DriveUnavailable`."""
+    """Remove files from a drive, in order and durably. Missing files are skipped. Raises `DriveUnavailable`."""
     try:
         there = [name for name in names if (directory / name).exists()]
         for name in there:
@@ -183,7 +178,7 @@ def remove_files(directory: Path, names: Iterable[str], system: System = SYSTEM)
 
 
 def renew_identity(directory: Path, identity: DriveIdentity, system: System = SYSTEM) -> None:
-    """Make a formatted drive another one that holds the same shards, durably. Raises `DriveUnavailable`."""
+    """Durably replace a drive's identity file. Its shards stay. Raises `DriveUnavailable`."""
     try:
         replace_file(directory / IDENTITY_NAME, _encode_identity(identity), system)
     except OSError as error:
@@ -224,7 +219,7 @@ def _check_blank(directory: Path) -> None:
 
 
 def _foreign_names(directory: Path) -> Iterable[str]:
-    """Everything that an interrupted formatting cannot have left."""
+    """Yield the entries that prevent formatting: those that an interrupted format cannot have left."""
     for entry in directory.iterdir():
         if entry.name in _IGNORED_NAMES:
             continue
@@ -244,7 +239,7 @@ def foreign_directories(directory: Path) -> dict[Path, bool]:
 
 
 def _has_files(path: Path) -> bool:
-    """Return False only for a readable tree of directories without files or links, placeholders aside."""
+    """Return whether a tree contains files or links other than placeholders. An unreadable tree counts as non-empty."""
     if path.name in _PLACEHOLDERS:
         return False
     try:

@@ -27,11 +27,11 @@ class _NodeFile(msgspec.Struct, frozen=True):
     cluster_id: str
     node_id: NodeId
     checksum: str
-    """xxh3-64, in hex, of the three values before, each on a line."""
+    """Hexadecimal xxh3-64 of the three preceding fields, one per line."""
 
 
 def read_node(directory: Path, cluster_id: str) -> NodeId:
-    """Return the node that serves a drive of a store; an empty name where there is nothing to believe."""
+    """Return the node ID in a directory's node mark, or "" if the mark is missing, corrupt or from another store."""
     try:
         record = msgspec.json.decode((directory / NODE_NAME).read_bytes(), type=_NodeFile)
     except (OSError, msgspec.DecodeError):
@@ -40,7 +40,7 @@ def read_node(directory: Path, cluster_id: str) -> NodeId:
 
 
 def write_node(directory: Path, cluster_id: str, node_id: NodeId, system: System = SYSTEM) -> None:
-    """Note durably which node serves a drive. Raises `OSError`."""
+    """Durably record which node serves a drive. Raises `OSError`."""
     data = msgspec.json.format(msgspec.json.encode(_record(cluster_id, node_id)), indent=2)
     replace_file(directory / NODE_NAME, data + b"\n", system)
 

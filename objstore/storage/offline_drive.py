@@ -14,7 +14,7 @@ __all__ = ["OfflineDrive"]
 
 
 class OfflineDrive:
-    """Satisfies `Drive` by refusing."""
+    """A `Drive` whose operations all raise `DriveUnavailable`."""
 
     def __init__(self, drive_id: DriveId, cause: str) -> None:
         self.drive_id = drive_id
@@ -26,17 +26,16 @@ class OfflineDrive:
     async def usage(self) -> DriveUsage:
         raise self._refusal()
 
-    async def write(self, shards: Sequence[NewShard]) -> None:  # noqa: ARG002 - the shape of the port
+    async def write(self, shards: Sequence[NewShard]) -> None:  # noqa: ARG002 - required by the interface
         raise self._refusal()
 
     async def read(self, shard_id: ShardId, *, start: int, length: int) -> Buffer:  # noqa: ARG002
         raise self._refusal()
 
     def read_cached(self, shard_id: ShardId, *, start: int, length: int) -> Buffer | None:  # noqa: ARG002
-        """Have nothing at hand; `read` refuses."""
         return None
 
-    async def stat(self, shard_id: ShardId) -> ShardHeader:  # noqa: ARG002 - the shape of the port
+    async def stat(self, shard_id: ShardId) -> ShardHeader:  # noqa: ARG002 - required by the interface
         raise self._refusal()
 
     async def verify(self, shard_id: ShardId) -> ShardHeader:  # noqa: ARG002

@@ -1,12 +1,14 @@
 """Verified reads of shard files, and a cache of open files with their decoded prefixes.
 
 Reading a few chunks costs less than finding, opening and validating their file. Shards are immutable, so a descriptor can be
-reused while its file is unchanged: link count, size and modification time are compared before each use. A file that was removed,
-truncated or overwritten is dropped and looked up by name again. A shard in the trash stays readable, as it does by name.
+reused while its file is unchanged: link count, size and modification time are compared before each use. A file that was
+removed, truncated or overwritten is dropped and looked up by name again. A shard in the trash stays readable, as it does by
+name.
 
-A descriptor is closed when its last reference goes, never while a thread reads from it. The cache holds at most two generations
-of `GENERATION_MAX` entries, and evicts those that went unused for a generation. `forget_idle` starts a new generation. The owner
-must call it periodically, because a file that another process removed occupies space until its descriptor is closed. Thread-safe.
+A descriptor is closed when its last reference goes, never while a thread reads from it. The cache holds at most two
+generations of `GENERATION_MAX` entries, and evicts those that went unused for a generation. `evict_idle` starts a new
+generation. The drive must call it periodically, because a file that another process removed occupies space until its
+descriptor is closed. Thread-safe.
 """
 
 from __future__ import annotations
@@ -34,7 +36,7 @@ from objstore.storage.format import (
 __all__ = ["GENERATION_MAX", "OpenShard", "OpenShards", "read_once"]
 
 GENERATION_MAX: Final = 256
-"""Two generations are 512 files a drive, at most."""
+"""Files per cache generation. With two generations, a drive keeps at most 512 files open."""
 _GAP_BYTES_MAX: Final = 512 * KIB
 """Reading this much between the prefix and a range costs less than a second direct read."""
 
@@ -70,12 +72,12 @@ class OpenShard:
 
     @property
     def is_current(self) -> bool:
-        """Tell whether the file is still linked, and as it was when its prefix was read; raises `OSError`."""
+        """Whether the file is still linked and unchanged since its header was read. Raises `OSError`."""
         status = os.fstat(self._fd)
         return status.st_nlink > 0 and (status.st_size, status.st_mtime_ns) == self._stamp
 
     def read(self, shard_id: ShardId, start: int, stop: int, flags: int = 0) -> memoryview:
-        """Return a verified range of the payload. `flags` are those of `os.preadv`; errors as `read_once`."""
+        """Return a verified range of the payload. `flags` go to `os.preadv`. Raises the same errors as `read_once`."""
         prefix = self._prefix or self._read_prefix(shard_id)
         begin, end = _file_range(start, stop)
         return _verified(prefix, _pread(self._fd, end - begin, begin, flags), start, stop)
@@ -121,7 +123,7 @@ def _verified(prefix: ShardPrefix, chunks: memoryview, start: int, stop: int) ->
 
 
 class OpenShards:
-    """The open files of one drive, by shard."""
+    """The cache of open shard files of one drive."""
 
     def __init__(self, generation_max: int = GENERATION_MAX) -> None:
         self._generation_max = generation_max
@@ -133,7 +135,7 @@ class OpenShards:
         return len(self._recent) + len(self._older)
 
     def get(self, shard_id: ShardId) -> OpenShard | None:
-        """Return the open file of a shard if there is one and it is current."""
+        """Return a shard's cached open file, or None if there is none or the file has changed."""
         with self._lock:
             found = self._recent.get(shard_id)
             if found is None:
@@ -150,7 +152,7 @@ class OpenShards:
         return None
 
     def keep(self, shard_id: ShardId, opened: OpenShard) -> None:
-        """Remember an open file that has been read from."""
+        """Add an open file to the cache. Its header must already have been read."""
         forgotten: dict[ShardId, OpenShard] = {}
         with self._lock:
             self._recent[shard_id] = opened
@@ -159,22 +161,21 @@ class OpenShards:
         forgotten.clear()
 
     def drop(self, shard_ids: Iterable[ShardId]) -> None:
-        """Let go of files that are gone, or not to be trusted any more."""
+        """Evict files that were deleted or failed a read."""
         dropped = []
         with self._lock:
             for shard_id in shard_ids:
                 dropped.append(self._recent.pop(shard_id, None))
                 dropped.append(self._older.pop(shard_id, None))
-        dropped.clear()  # closing, outside of the lock
+        dropped.clear()  # closes the files outside the lock
 
     def forget_idle(self) -> None:
-        """Begin a generation. Closing may block."""
+        """Evict the older generation and start a new one. Closing its files may block."""
         with self._lock:
             forgotten = self._turn()
         forgotten.clear()
 
     def forget_all(self) -> None:
-        """Let go of all files."""
         self.forget_idle()
         self.forget_idle()
 

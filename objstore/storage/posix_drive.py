@@ -1,11 +1,11 @@
 """The drive implementation for a directory on a local filesystem.
 
-Each drive has its own small, bounded thread pool, so a hung drive does not block others. Each operation is one hop into a thread,
-where `ShardDirectory` does the work. A hung drive can be suspended: waiting and new callers are told that it is offline until the
-hung call returns.
+Each drive has its own small, bounded thread pool, so a hung drive does not block others. Each operation is one handoff to a
+thread, where `ShardDirectory` does the work. A hung drive can be suspended: waiting and new calls fail with
+`DriveUnavailable` until the hung call returns.
 
-A lock on the identity file prevents two nodes from serving one directory. Other processes of the node that holds the lock `join`
-the drive. They need no coordination, because shards are immutable and are published atomically under unique names.
+A lock on the identity file prevents two nodes from serving one directory. Other processes of the node that holds the lock
+`join` the drive. They need no coordination, because shards are immutable and are published atomically under unique names.
 """
 
 from __future__ import annotations
@@ -43,23 +43,22 @@ _THREADS_DEFAULT: Final = 8
 _IDLE_S: Final = 5.0
 """The interval at which a drive closes idle files and fails overdue reads. A file stays open for one to two intervals."""
 _READ_INTERVALS_MAX: Final = 6
-"""The deadline of a read. A timer for each read would add 5% to the CPU time of a 300 KiB download."""
+"""The read timeout, in maintenance intervals. A timer for each read would add 5% to the CPU time of a 300 KiB download."""
 
 
 class DriveSettings(msgspec.Struct, frozen=True):
-    """What an operator may tune of a drive."""
+    """Tunable parameters of a drive."""
 
     threads: int = _THREADS_DEFAULT
-    """Operations at work at one time; more only help drives that answer many at once."""
+    """Maximum number of concurrent operations. More threads help only devices with deep queues."""
     reserve_bytes: int | None = None
-    """Room kept free; None takes the rule of `objstore.storage.headroom`. Too little, and a full
-    drive can no longer record deletes."""
+    """The free-space reserve; None for the default of `objstore.storage.headroom`. If it is too small, deletes can fail."""
     kept_shards: int = GENERATION_MAX
-    """Files of a generation that stay open between reads (`objstore.storage.open_shards`)."""
+    """Size of one generation of the open file cache (`objstore.storage.open_shards`)."""
 
 
 class PosixDrive:
-    """Serves one formatted directory. Open with `PosixDrive.open`, end with `close`."""
+    """A `Drive` in a formatted local directory. Create it with `open` or `join`, and release it with `close`."""
 
     def __init__(
         self,
@@ -81,7 +80,7 @@ class PosixDrive:
         self._reads, self._writes = Flow(), Flow()
         self._waiting: dict[ThreadCall[Any], Flow] = {}
         self._read_intervals: dict[ThreadCall[Any], int] = {}
-        """For how many intervals each unfinished read has waited."""
+        """The number of maintenance intervals for which each pending read has waited."""
         self._tend_timer: asyncio.TimerHandle | None = None
 
     @classmethod
@@ -94,10 +93,9 @@ class PosixDrive:
         settings: DriveSettings,
         system: System = SYSTEM,
     ) -> PosixDrive:
-        """Take a formatted directory into service; blocks for a moment.
+        """Lock a formatted directory and open it as a drive. Blocks briefly.
 
-        Raises `DriveUnavailable` when it has no identity, another cluster's, or another process
-        serves it.
+        Raises `DriveUnavailable` if it is not formatted, belongs to another cluster or is locked by another process.
         """
         directory = directory.absolute()
         identity = _identity_within(directory, cluster_id)
@@ -121,9 +119,9 @@ class PosixDrive:
         settings: DriveSettings,
         system: System = SYSTEM,
     ) -> PosixDrive:
-        """Use a directory that another process of this node has in service; blocks for a moment.
+        """Open a drive that another process of this node has locked. Blocks briefly.
 
-        Raises `DriveUnavailable` when it has no identity, another cluster's, or nobody serves it.
+        Raises `DriveUnavailable` if it is not formatted, belongs to another cluster or is not locked.
         """
         directory = directory.absolute()
         identity = _identity_within(directory, cluster_id)
@@ -133,9 +131,9 @@ class PosixDrive:
         return cls(identity, shards, clock=clock, lock_fd=-1, threads=settings.threads)
 
     def close(self, *, cancels: bool = True) -> None:
-        """Give the directory up, once. Work that hangs in a thread is left to itself.
+        """Close the drive and release its lock, without waiting for hung threads.
 
-        Without `cancels` what is queued still runs: those who wait for it are told, not cancelled.
+        With `cancels=False`, queued operations still run, so their callers get a result or an error instead of a cancellation.
         """
         self._is_closed = True
         if self._tend_timer is not None and not self._reads.pending:
@@ -148,33 +146,33 @@ class PosixDrive:
 
     @property
     def failure(self) -> str:
-        """What the drive failed at when it wrote; empty for one that did not."""
+        """The write error that the drive has had, or "" if there was none."""
         return self._shards.failure
 
     @property
     def has_given_up(self) -> bool:
-        """Tell whether it answers nothing any more, whatever becomes of the directory."""
+        """Whether a failed fsync has disabled the drive until it is reopened."""
         return self._shards.has_given_up
 
     def retire(self, cause: str) -> None:
-        """Take it out of service here, because it failed in another process."""
+        """Disable the drive in this process because it failed in another one."""
         self._shards.give_up(cause)
 
     @property
     def stalled_s(self) -> float:
-        """For how long reads, or writes, have been under way without a single one coming to its end."""
+        """Seconds for which pending reads, or pending writes, have made no progress."""
         now = monotonic()
         return max(self._reads.stalled_s(now), self._writes.stalled_s(now))
 
     @property
     def is_suspended(self) -> bool:
-        """Tell whether it answers nobody because it hangs."""
+        """Whether calls fail immediately because the drive hangs."""
         return bool(self._suspension)
 
     def suspend(self, cause: str) -> None:
-        """Answer nobody, and tell those who wait, that the drive is away.
+        """Fail all waiting and new calls with `DriveUnavailable`.
 
-        What hangs is left to itself; shards that it stores in the end are taken back.
+        Hung system calls keep running. If a hung write completes during the suspension, its shards are deleted.
         """
         self._suspension = cause
         self._suspensions_count += 1
@@ -183,67 +181,55 @@ class PosixDrive:
                 call.future.set_exception(DriveUnavailable(cause, drive=self.drive_id))
 
     def resume(self, *, waits: bool = False) -> bool:
-        """Answer again if nothing hangs any more, or in any case where it is to be waited for; tell whether it does."""
+        """End the suspension if no call is still hung, or unconditionally with `waits`. Return whether it has ended."""
         if waits or (not self._reads.pending and not self._writes.pending):
             self._suspension = ""
         return not self._suspension
 
     @property
     def drive_id(self) -> DriveId:
-        """The id that rings and extents name it by."""
         return self._identity.drive_id
 
     @property
     def identity(self) -> DriveIdentity:
-        """Whose drive it is."""
         return self._identity
 
     async def ping(self) -> None:
-        """See `Drive.ping`."""
         await self._run(self._shards.check_in_service)
 
     async def usage(self) -> DriveUsage:
-        """See `Drive.usage`."""
         return await self._run(self._shards.usage)
 
     async def write(self, shards: Sequence[NewShard]) -> None:
-        """See `Drive.write`."""
         work = partial(self._write, shards, self._suspensions_count)
         with tracing.span("disk write", drive=self.drive_id):
             await self._follow(self._writes, work)
 
     async def read(self, shard_id: ShardId, *, start: int, length: int) -> Buffer:
-        """See `Drive.read`."""
         self._tend_later()
         work = partial(self._shards.read, shard_id, start=start, length=length)
         with tracing.span("disk read", drive=self.drive_id):
             return await self._follow(self._reads, work)
 
     def read_cached(self, shard_id: ShardId, *, start: int, length: int) -> Buffer | None:
-        """See `Drive.read_cached`."""
         if self._is_closed or self._suspension:
             return None
         return self._shards.read_cached(shard_id, start=start, length=length)
 
     async def stat(self, shard_id: ShardId) -> ShardHeader:
-        """See `Drive.stat`."""
         return await self._follow(self._reads, partial(self._shards.stat, shard_id))
 
     async def verify(self, shard_id: ShardId) -> ShardHeader:
-        """See `Drive.verify`."""
         return await self._run(partial(self._shards.verify, shard_id))
 
     async def delete(self, shard_ids: Sequence[ShardId], *, at_once: bool = False) -> int:
-        """See `Drive.delete`."""
         now = self._clock.now()
         return await self._run(partial(self._shards.delete, shard_ids, at_once=at_once, now=now))
 
     async def purge_trash(self, deleted_before: Instant) -> TrashReport:
-        """See `Drive.purge_trash`."""
         return await self._run(partial(self._purge_trash, deleted_before, self._clock.now()))
 
     async def trash_bytes(self) -> int:
-        """See `Drive.trash_bytes`."""
         return await self._run(self._shards.trash_bytes)
 
     def _purge_trash(self, deleted_before: Instant, now: Instant) -> TrashReport:
@@ -253,13 +239,13 @@ class PosixDrive:
             return self._shards.purge_trash(deleted_before, now=now)
 
     async def list_names(self, directory: int) -> tuple[str, ...]:
-        """See `Drive.list_names`."""
         return await self._run(partial(self._shards.list_names, directory))
 
     def _write(self, shards: Sequence[NewShard], suspensions_count: int) -> None:
-        """Write, in a thread; take back what was told as failed meanwhile, because nobody will look for it.
+        """Write shards on a drive thread. If a suspension has failed the call meanwhile, delete them, as nothing refers to
+        them.
 
-        Not once the drive answers again: by then the same shards may have come in another write.
+        After the drive has resumed they stay, because a retry may have written the same shards.
         """
         self._shards.write(shards)
         if self._suspension and self._suspensions_count == suspensions_count + 1:
@@ -350,7 +336,7 @@ def _is_locked(directory: Path) -> bool:
 
 
 def is_served(directory: Path) -> bool:
-    """Tell whether another process has a directory open as its drive."""
+    """Return whether a server holds the lock on a data directory."""
     try:
         os.close(_lock(directory))
     except DriveUnavailable:
@@ -359,11 +345,11 @@ def is_served(directory: Path) -> bool:
 
 
 def _lock(directory: Path) -> int:
-    """Take a directory for this process; raise `DriveUnavailable` where that cannot be."""
+    """Lock a directory's identity file and return the descriptor. Raises `DriveUnavailable`."""
     for access in (
         os.O_RDONLY,
         os.O_RDWR,
-    ):  # network filesystems lock only what is open for writing
+    ):  # network filesystems need write access for an exclusive lock
         fd = os.open(directory / IDENTITY_NAME, access | os.O_CLOEXEC)
         try:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -18,7 +18,7 @@ __all__ = ["create_directory", "create_file", "replace_file", "sync_directory"]
 
 
 def sync_directory(directory: Path, system: System = SYSTEM) -> None:
-    """Make the names in a directory durable."""
+    """Fsync a directory, which makes its entries durable."""
     fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         system.sync(fd)
@@ -27,14 +27,14 @@ def sync_directory(directory: Path, system: System = SYSTEM) -> None:
 
 
 def replace_file(path: Path, data: bytes, system: System = SYSTEM) -> None:
-    """Make `data` the durable content of a file that may exist; mode 0600. Raises `OSError`."""
+    """Atomically and durably create or replace a file, with mode 0600. Raises `OSError`."""
     temporary = _write_temporary(path, data, system)
     system.rename(temporary, path)
     sync_directory(path.parent, system)
 
 
 def create_file(path: Path, data: bytes, system: System = SYSTEM) -> None:
-    """Make `data` the durable content of a new file; raises `FileExistsError` if it exists."""
+    """Atomically and durably create a file. Raises `FileExistsError` if it exists."""
     temporary = _write_temporary(path, data, system)
     try:
         system.link(temporary, path)

@@ -27,7 +27,7 @@ class ReadHistory:
         self._counts = bytearray(_SLOTS_COUNT)
 
     def admits(self, shard_id: ShardId, start: int) -> bool:
-        """Record a read, and tell whether it should fill the page cache. Reads that begin in the same MiB count together."""
+        """Record a read, and return whether it should fill the page cache. Reads that begin in the same MiB count together."""
         rest, slot = divmod(hash((shard_id, start // MIB)), _SLOTS_COUNT)
         fingerprint = rest & 0xFFFF
         count = self._counts[slot] if self._fingerprints[slot] == fingerprint else 0

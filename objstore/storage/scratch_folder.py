@@ -18,10 +18,10 @@ _PREFIX = "objstore-scratch-"
 
 
 class ScratchFolder:
-    """A new folder, private to this user, until `close`."""
+    """A temporary folder that only this user can access. It exists until `close`."""
 
     def __init__(self) -> None:
-        """Blocks."""
+        """Remove the folders of dead processes, then create a new one. Blocks."""
         for left in Path(tempfile.gettempdir()).glob(f"{_PREFIX}*"):
             with suppress(OSError):
                 if left.lstat().st_uid == os.geteuid():
@@ -29,19 +29,20 @@ class ScratchFolder:
         self.path, self._lock = _make()
 
     def close(self) -> None:
-        """Remove it with all that is in it."""
+        """Remove the folder and its contents."""
         _remove(self.path, self._lock)
 
 
 def _make() -> tuple[Path, int]:
     while True:
         path = Path(tempfile.mkdtemp(prefix=_PREFIX))
-        with suppress(BlockingIOError, FileNotFoundError):  # somebody took it for left behind
+        with suppress(BlockingIOError, FileNotFoundError):
+            # Another process removed it as abandoned.
             return path, _held(path)
 
 
 def _held(path: Path) -> int:
-    """Return a descriptor that holds a folder; raise `OSError` where somebody else does, or it is gone."""
+    """Lock a folder and return the descriptor. Raises `OSError` if it is already locked or no longer exists."""
     folder = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
     try:
         fcntl.flock(folder, fcntl.LOCK_EX | fcntl.LOCK_NB)

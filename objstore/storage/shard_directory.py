@@ -1,16 +1,16 @@
 """Blocking shard I/O in a data directory, which runs on the threads of a drive.
 
-Order of a write: check identity and free space -> unnamed file -> write -> sync file -> link -> (all shards of the
-batch) -> sync each directory -> return. After a crash at any point, each name holds a whole shard or does not exist; the unnamed
-file disappears by itself. On an error, the names that the call created are removed.
+Order of a write: check identity and free space -> unnamed file -> write -> sync file -> link -> (all shards of the batch) ->
+sync each directory -> return. After a crash at any point, each name holds a whole shard or does not exist; the unnamed file
+disappears by itself. On an error, the names that the call created are removed.
 
 A failed sync takes the drive out of service until the process exits. The kernel may have dropped the dirty pages and report
 success for the next sync, so nothing written since the last good sync can be trusted.
 
-Every system call gives up the GIL, and winning it back from the event loop costs more than most calls. So their number matters.
+Every system call releases the GIL, and reacquiring it from the event loop costs more than most calls. So their number matters.
 
-Methods may run concurrently in several threads. Names are unique, so they never work on the same file, except for repeated writes
-of one shard, where the link decides.
+Methods may run concurrently in several threads. Names are unique, so they never work on the same file, except for repeated
+writes of one shard, where the first link wins.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 from threading import Lock
-from time import monotonic, time  # noqa: TID251 - only compared with the times of folders
+from time import monotonic, time  # noqa: TID251 - only compared with directory mtimes
 from typing import Final
 
 import msgspec
@@ -80,19 +80,19 @@ _NO_READS_AT_ONCE: Final = (errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS)
 _NO_MORE_FILES: Final = (errno.EMFILE, errno.ENFILE)
 _VERIFY_BYTES: Final = 1 * MIB
 _AT_ONCE_BYTES_MAX: Final = 1 * MIB
-"""What is copied out of the page cache and verified without a hop into a thread: 1 MiB takes 150 microseconds, a hop 100."""
+"""Largest read served on the event loop. Copying and verifying 1 MiB takes 150 microseconds, a thread handoff 100."""
 _VOUCHED_S: Final = 0.1
-"""For how long reads trust that the identity of the drive was there."""
+"""How long reads rely on the last check of the drive's identity file."""
 _AMPLE_BYTES: Final = 8 * GIB
 _AMPLE_FILES: Final = 100_000
 _AMPLE_S: Final = 0.1
-"""A drive with this much space and this many inodes above its reserve cannot reach it within this time."""
+"""Free-space checks are skipped for this long while a drive has `_AMPLE_BYTES` and `_AMPLE_FILES` above its reserve."""
 _SETTLED_S: Final = 1.0
 _NS_PER_MS: Final = 1_000_000
 
 
 class ShardDirectory:
-    """The blocking half of `PosixDrive`; raises errors of the store, never `OSError`."""
+    """The blocking file operations behind `PosixDrive`. They raise `ObjstoreError`, never `OSError`."""
 
     def __init__(
         self,
@@ -127,25 +127,23 @@ class ShardDirectory:
 
     @property
     def failure(self) -> str:
-        """What the drive failed at when it wrote, if it did: somebody should look after it.
+        """The write error that the drive has had, or "" if there was none. The drive monitor acts on it.
 
-        After a failed sync nothing is answered any more; else what is there can still be read.
+        After a failed fsync, all operations fail. After any other write error, reads still work.
         """
         return self._failure or self._refusal
 
     @property
     def has_given_up(self) -> bool:
-        """Tell whether nothing is answered any more until the directory is opened anew."""
+        """Whether all operations fail until the directory is reopened."""
         return bool(self._failure)
 
     def give_up(self, cause: str) -> None:
-        """Answer nothing any more: another process that uses the drive saw it fail."""
+        """Fail all further operations, because another process saw the drive fail."""
         self._failure = self._failure or cause
 
     def check_in_service(self) -> None:
-        """Raise `DriveUnavailable` unless the identity is the one that was opened and no sync
-        failed.
-        """
+        """Raise `DriveUnavailable` if an fsync has failed, or the identity file is missing or has changed."""
         if self._failure:
             raise DriveUnavailable(self._failure, drive=self._drive_id)
         try:
@@ -158,7 +156,6 @@ class ShardDirectory:
             raise DriveUnavailable("drive identity file has changed", drive=self._drive_id)
 
     def usage(self) -> DriveUsage:
-        """Return the room that is left."""
         self.check_in_service()
         try:
             usage = usage_of(self._root, self._reserve_bytes)
@@ -167,7 +164,6 @@ class ShardDirectory:
         return msgspec.structs.replace(usage, errors_count=self._errors_count)
 
     def write(self, shards: Sequence[NewShard]) -> None:
-        """Make the shards durable; see `Drive.write`."""
         self._check_room(sum(len(shard.payload) + PREFIX_BYTES for shard in shards))
         try:
             self._write(shards)
@@ -179,9 +175,10 @@ class ShardDirectory:
                 raise self._translated(error) from error
 
     def _restore_folders(self) -> None:
-        """Create the folders again that were removed from a drive whose identity is intact.
+        """Re-create subdirectories that were removed from a drive whose identity file is intact.
 
-        This waits until the removal has ended. If the whole drive is being wiped, new files would keep it from being formatted.
+        Does nothing within a second of the last removal: if the whole drive is being wiped, new files would prevent its
+        reformat.
         """
         with self._completing:
             self.check_in_service()
@@ -192,7 +189,7 @@ class ShardDirectory:
             complete_drive(self._root, self._system)
 
     def _write(self, shards: Sequence[NewShard]) -> None:
-        """Raises `FileNotFoundError` if a folder is missing."""
+        """Write and link all shards, then sync their directories. Raises `FileNotFoundError` if a directory is missing."""
         linked: list[Path] = []
         changed: dict[Path, None] = {}
         try:
@@ -213,7 +210,7 @@ class ShardDirectory:
             raise
 
     def read(self, shard_id: ShardId, *, start: int, length: int) -> Buffer:
-        """Return verified bytes of a shard, deleted or not; see `Drive.read`."""
+        """Return a verified range of a shard, which may be in the trash."""
         self._vouch()
         stop = start + length
         opened = self._open_shards.get(shard_id)
@@ -238,7 +235,7 @@ class ShardDirectory:
         return data
 
     def _read_directly(self, shard_id: ShardId, start: int, stop: int) -> Buffer | None:
-        """Read past the page cache, or return None if the filesystem cannot."""
+        """Read with direct I/O, or return None if the filesystem does not support it."""
         if not self._reads_directly or machine.DIRECT is None:
             return None
         try:
@@ -254,10 +251,9 @@ class ShardDirectory:
             return None
 
     def read_cached(self, shard_id: ShardId, *, start: int, length: int) -> Buffer | None:
-        """Return verified bytes that need no wait; see `Drive.read_cached`. Blocks nobody.
+        """Return a verified range from the page cache without blocking, or None if the caller must use `read`.
 
-        Whatever is in doubt is left to `read`. So is one read of each `_VOUCHED_S`, which looks whether the drive is still
-        there: open files go on working in a directory that was taken away.
+        Also returns None when the identity check is due, because open files keep working after their directory is removed.
         """
         if not self._reads_at_once or self._failure or length > _AT_ONCE_BYTES_MAX:
             return None
@@ -269,7 +265,7 @@ class ShardDirectory:
         try:
             return opened.read_cached(shard_id, start, start + length)
         except OSError as error:
-            # Network filesystems have no such way; asking them, for the file or its size, could wait for the network.
+            # Network filesystems reject non-blocking reads. Stop trying, because even `fstat` can wait for the network there.
             self._reads_at_once = error.errno not in _NO_READS_AT_ONCE
             return None
         except Corrupt:
@@ -277,19 +273,18 @@ class ShardDirectory:
 
     @property
     def open_files_count(self) -> int:
-        """How many files are open for the next read."""
+        """Number of files in the open file cache."""
         return len(self._open_shards)
 
     def close_idle(self) -> None:
-        """Close files that were not read of late."""
+        """Close cached files that have not been read since the previous call."""
         self._open_shards.forget_idle()
 
     def close_files(self) -> None:
-        """Close all files that nothing reads from at this moment."""
+        """Empty the open file cache. A file that is being read closes when that read ends."""
         self._open_shards.forget_all()
 
     def stat(self, shard_id: ShardId) -> ShardHeader:
-        """Return the verified header; see `Drive.stat`."""
         fd = self._open(shard_id, with_trash=False)
         try:
             return _read_prefix(fd, shard_id).header
@@ -299,7 +294,6 @@ class ShardDirectory:
             os.close(fd)
 
     def verify(self, shard_id: ShardId) -> ShardHeader:
-        """Verify every byte; see `Drive.verify`."""
         fd = self._open(shard_id, with_trash=False)
         try:
             return self._verify(fd, shard_id)
@@ -309,7 +303,7 @@ class ShardDirectory:
             os.close(fd)
 
     def _verify(self, fd: int, shard_id: ShardId) -> ShardHeader:
-        """Use direct I/O: the page cache can hide damage on the drive, and a scrub must not evict what clients read."""
+        """Verify with direct I/O, because the page cache can hide corruption and a scrub must not evict hot data."""
         if self._reads_directly and machine.DIRECT is not None:
             flags = fcntl.fcntl(fd, fcntl.F_GETFL)
             try:
@@ -323,7 +317,6 @@ class ShardDirectory:
         return _verify_all(fd, shard_id)
 
     def delete(self, shard_ids: Sequence[ShardId], *, at_once: bool, now: Instant) -> int:
-        """Move shards to the trash, or remove them; see `Drive.delete`."""
         self.check_in_service()
         count = 0
         for shard_id in shard_ids:
@@ -345,9 +338,9 @@ class ShardDirectory:
     def purge_trash(
         self, deleted_before: Instant | None, *, now: Instant | None = None
     ) -> TrashReport:
-        """Remove what was deleted before that time; everything for None.
+        """Remove the shards that were deleted before the given time, or all of them for None.
 
-        What a clock that was ahead has dated later than `now` counts as deleted now, or it would stay until then.
+        Deletion times later than `now`, from a clock that ran ahead, are reset to `now` so that those shards still expire.
         """
         self.check_in_service()
         count = size = 0
@@ -356,7 +349,7 @@ class ShardDirectory:
                 for entry in entries:
                     if (
                         entry.is_dir()
-                    ):  # those of others, as the index that a NAS puts into each folder
+                    ):  # not ours: a NAS may put an index folder into every directory
                         continue
                     status = entry.stat()
                     if deleted_before is None or status.st_mtime_ns < deleted_before * _NS_PER_MS:
@@ -393,7 +386,7 @@ class ShardDirectory:
             raise self._translated(error) from error
 
     def empty_work_directory(self) -> None:
-        """Remove what an interrupted process left under `tmp/`."""
+        """Remove the temporary files that a crashed process left in `tmp/`."""
         try:
             for entry in (self._root / TMP_NAME).iterdir():
                 if not entry.is_dir():
@@ -402,7 +395,7 @@ class ShardDirectory:
             raise self._translated(error) from error
 
     def _directory(self, shard_id: ShardId) -> Path:
-        """Return the fan-out directory of a shard. Building a `Path` costs as much as a system call, so all 256 are kept."""
+        """Return a shard's fan-out directory. All 256 are cached, because building a `Path` costs as much as a system call."""
         name = directory_name(shard_id)
         return self._fan_out.get(name) or self._fan_out.setdefault(name, self._shards / name)
 
@@ -410,7 +403,7 @@ class ShardDirectory:
         return self._directory(shard_id) / shard_id.name
 
     def _check_room(self, size_bytes: int) -> None:
-        """Raise `StorageFull` when the write would touch the reserve, after emptying the trash."""
+        """Raise `StorageFull` if a write would use the reserve even after the trash is emptied."""
         now_s = monotonic()
         if now_s < self._ample_until_s:
             self.check_in_service()
@@ -440,7 +433,7 @@ class ShardDirectory:
         )
 
     def _publish(self, shard: NewShard, parent: Path) -> Path | None:
-        """Write one shard and name it; return the new name, or None when it was there already."""
+        """Write, sync and link one shard. Return its path, or None if an identical shard already existed."""
         prefix = encode_prefix(shard)
         path = parent / shard.header.shard_id.name
         temporary, fd = self._open_new(parent, path)
@@ -454,9 +447,9 @@ class ShardDirectory:
                 self._system.unlink(temporary)
 
     def _fill(self, fd: int, prefix: bytes, payload: Buffer) -> None:
-        """Write the bytes: past the page cache where memory and filesystem allow it.
+        """Write a shard file's contents, with direct I/O if the buffer is aligned and the filesystem supports it.
 
-        Copying a large payload into the cache costs more than all the rest of the write.
+        Copying a large payload into the page cache costs more than the rest of the write.
         """
         if self._writes_directly and isinstance(payload, memoryview) and is_aligned(payload):
             pieces = _aligned_pieces(prefix, payload)
@@ -486,7 +479,7 @@ class ShardDirectory:
         return temporary, self._system.open_named(temporary)
 
     def _name(self, fd: int, temporary: Path | None, shard: NewShard, path: Path) -> bool:
-        """Link the written file; False when an intact equal shard has the name."""
+        """Link a written file under the shard's name, quarantining a corrupt one. Return False if an identical shard exists."""
         try:
             self._link(fd, temporary, path)
         except FileExistsError:
@@ -504,7 +497,7 @@ class ShardDirectory:
             self._system.link(temporary, path)
 
     def _holds_already(self, shard: NewShard) -> bool:
-        """Tell whether the shard on disk is the same; False when it is damaged."""
+        """Return True if the stored shard is identical, and False if it is corrupt. Raises if it is intact but different."""
         shard_id = shard.header.shard_id
         try:
             self.verify(shard_id)
@@ -519,7 +512,7 @@ class ShardDirectory:
                 drive=self._drive_id,
                 shard=shard_id.name,
             )
-        # Whoever wrote it may not have come to its directory sync.
+        # The earlier write may have been interrupted before its directory sync.
         self._sync_directory(self._directory(shard_id))
         return True
 
@@ -552,7 +545,7 @@ class ShardDirectory:
                 return
 
     def _vouch(self) -> None:
-        """Look whether the drive is still itself, unless that was done just now; raises `DriveUnavailable`."""
+        """Check the drive's identity, at most every 0.1 seconds. Raises `DriveUnavailable`."""
         if self._failure or (now_s := monotonic()) > self._vouched_until_s:
             self.check_in_service()
             self._vouched_until_s = now_s + _VOUCHED_S
@@ -580,7 +573,7 @@ class ShardDirectory:
         raise ShardMissing("shard is missing from its drive", drive=self._drive_id, shard=name)
 
     def _open_file(self, path: str, flags: int) -> int:
-        """Open a file, if need be instead of those that are open for the next read."""
+        """Open a file. If the process is out of descriptors, empty the open file cache and retry."""
         try:
             return os.open(path, flags)
         except OSError as error:
@@ -590,10 +583,7 @@ class ShardDirectory:
             return os.open(path, flags)
 
     def _damaged(self, shard_id: ShardId, error: OSError | Corrupt) -> ObjstoreError:
-        """Say whose fault a failed read is.
-
-        The drive's when its identity is gone, else the shard's.
-        """
+        """Return the error for a failed read: `DriveUnavailable` if the drive has lost its identity, otherwise a shard error."""
         try:
             self.check_in_service()
         except DriveUnavailable as unavailable:
@@ -624,13 +614,13 @@ class ShardDirectory:
 
 
 def _stamp(path: Path) -> tuple[int, int, int, int]:
-    """What tells one identity file from another without reading it."""
+    """Return the `stat` fields that reveal a replaced or modified identity file."""
     status = path.stat()
     return status.st_dev, status.st_ino, status.st_size, status.st_mtime_ns
 
 
 def _aligned_pieces(prefix: bytes, payload: memoryview) -> list[memoryview]:
-    """Return the file as aligned pieces; its end is filled up with zeros, for the caller to cut off."""
+    """Return a shard file's contents as aligned buffers. The last one is zero-padded, so the caller must truncate the file."""
     room = BUFFERS.take(len(prefix) + ALIGNMENT_BYTES)
     head, last = room[: len(prefix)], room[len(prefix) :]
     head[:] = prefix
@@ -643,7 +633,7 @@ def _aligned_pieces(prefix: bytes, payload: memoryview) -> list[memoryview]:
 
 
 def _read_aligned(fd: int, size: int, offset: int) -> memoryview:
-    """Read up to `size` bytes in a way that also works with direct I/O."""
+    """Read up to `size` bytes into an aligned buffer, as direct I/O requires."""
     room = BUFFERS.take(-(-size // ALIGNMENT_BYTES) * ALIGNMENT_BYTES)
     return room[: min(size, os.preadv(fd, [room], offset))]
 
@@ -655,7 +645,7 @@ def _read_prefix(fd: int, shard_id: ShardId) -> ShardPrefix:
 
 
 def verify_file(path: Path, shard_id: ShardId) -> int:
-    """Verify every byte of a shard wherever its file lies, and return how many there are. Raises `OSError` or `Corrupt`."""
+    """Verify every byte of a shard file at any path, and return its payload size. Raises `OSError` or `Corrupt`."""
     fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         return _verify_all(fd, shard_id).payload_bytes

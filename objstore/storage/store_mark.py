@@ -1,7 +1,7 @@
-"""The store mark: a file in each data directory that records the drives it was last served with, and when.
+"""The store mark: a file in each data directory that records the last server run and the store's directories at that time.
 
-The control store has the same information, but not every directory has a copy of it, and a file-level copy cannot tell that it is
-stale. So each startup records its number in every participating directory (`run`), and a clean shutdown updates the mark again
+The control store has the same information, but not every directory has a copy of it, and a file-level copy cannot detect that
+it is stale. So each startup records its number in every online directory (`run`), and a clean shutdown updates the mark again
 (`is_closed`). The mark is a separate file because the identity file is locked and never changes.
 
 A mark that is missing, damaged or from another drive is ignored, because stores from older versions have none.
@@ -26,28 +26,28 @@ _FORMAT_VERSION: Final = 1
 
 
 class StoreMark(msgspec.Struct, frozen=True):
-    """The last run of its store that a drive took part in."""
+    """A drive's record of the last server run in which it was online."""
 
     drive_id: DriveId
     run: int
-    """Number of the start; 0 while the store is being founded."""
+    """The run number, which increases with each startup; 0 during bootstrap."""
     is_closed: bool
-    """That run has ended in order, and the drive was there."""
+    """The run ended with a clean shutdown while the drive was online."""
     directories: tuple[str, ...]
-    """All directories of the store, as they were served; first the one with the catalogue, where it is in one."""
+    """Paths of all the store's directories in that run. The one with an unreplicated catalog comes first."""
 
 
 class _MarkFile(msgspec.Struct, frozen=True):
     format_version: int
     inode: int
-    """Of the identity file: another one says that the files were copied."""
+    """Inode of the identity file. If the current inode differs, the directory was copied."""
     mark: StoreMark
     checksum: str
-    """xxh3-64, in hex, of the mark as it is encoded, and the inode before it on a line."""
+    """Hexadecimal xxh3-64 of the inode, a newline and the JSON-encoded mark."""
 
 
 def read_mark(directory: Path, drive: DriveId) -> tuple[StoreMark, bool] | None:
-    """Return the mark of a drive, and whether its files were copied since; None where there is nothing to believe."""
+    """Return a drive's store mark and whether the directory has been copied since, or None if it has no valid mark."""
     try:
         record = msgspec.json.decode((directory / MARK_NAME).read_bytes(), type=_MarkFile)
         inode = (directory / IDENTITY_NAME).stat().st_ino
@@ -60,7 +60,7 @@ def read_mark(directory: Path, drive: DriveId) -> tuple[StoreMark, bool] | None:
 
 
 def write_mark(directory: Path, mark: StoreMark, system: System = SYSTEM) -> None:
-    """Write the mark of a formatted drive, durably. Raises `OSError`."""
+    """Durably write a drive's store mark. Raises `OSError`."""
     inode = (directory / IDENTITY_NAME).stat().st_ino
     record = _MarkFile(_FORMAT_VERSION, inode, mark, _checksum(mark, inode))
     data = msgspec.json.format(msgspec.json.encode(record), indent=2) + b"\n"

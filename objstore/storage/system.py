@@ -19,34 +19,34 @@ from objstore.storage.format import Buffer
 __all__ = ["FAILURES", "SYSTEM", "System"]
 
 FAILURES: Final = (errno.EROFS, errno.EIO, getattr(errno, "EUCLEAN", errno.EIO))
-"""What a filesystem answers that has failed."""
+"""Error numbers that indicate a failed filesystem."""
 
 _NO_LINKS: Final = (errno.EPERM, errno.EOPNOTSUPP)
-"""What a second name for a file of one's own is refused with on exFAT, and on many network shares."""
+"""Error numbers of `link` on filesystems without hard links, such as exFAT and many network shares."""
 _FILE_MODE: Final = 0o600
 _DIRECTORY_MODE: Final = 0o700
 
 
 class System:
-    """Calls of the operating system; each raises `OSError` as the call does."""
+    """Thin wrappers of system calls. All raise `OSError`."""
 
     def open_unnamed(self, directory: Path) -> int:
-        """Open a new file without a name in a directory, for writing; raises `EOPNOTSUPP` where there is no such thing."""
+        """Create an unnamed file (`O_TMPFILE`) in a directory, for writing. Raises `EOPNOTSUPP` if that is unsupported."""
         if machine.UNNAMED is None:
             raise _missing()
         return os.open(directory, machine.UNNAMED | os.O_WRONLY | os.O_CLOEXEC, _FILE_MODE)
 
     def open_named(self, path: Path) -> int:
-        """Create a file that must not exist, for writing."""
+        """Create a file exclusively and open it for writing."""
         flags = os.O_CREAT | os.O_EXCL | os.O_WRONLY | os.O_CLOEXEC
         return os.open(path, flags, _FILE_MODE)
 
     def allocate(self, fd: int, size_bytes: int) -> None:
-        """Reserve room, so that a full disk shows before the write, where that can be known."""
+        """Preallocate space if the filesystem can, so that a full disk is detected before the write."""
         machine.reserve(fd, size_bytes)
 
     def write(self, fd: int, buffers: Sequence[Buffer]) -> None:
-        """Write all buffers, one after the other."""
+        """Write all buffers in order, continuing after short writes."""
         rest = [memoryview(buffer) for buffer in buffers]
         while rest:
             written = os.writev(fd, rest)
@@ -56,10 +56,10 @@ class System:
                 rest[0] = rest[0][written:]
 
     def write_direct(self, fd: int, buffers: Sequence[memoryview]) -> None:
-        """Write all buffers from the start of a file, past the page cache.
+        """Write all buffers from offset 0 with direct I/O.
 
-        Addresses and lengths are multiples of what the filesystem takes; it raises `EINVAL` where
-        they are not, or where it has no such way. The file is then as if this had not been called, but for its bytes.
+        Raises `EINVAL` if a buffer is misaligned or the filesystem lacks direct I/O. After an error, the descriptor is back
+        in buffered mode at offset 0, but the file may be partly written.
         """
         if machine.DIRECT is None:
             raise _missing()
@@ -79,22 +79,21 @@ class System:
             raise
 
     def truncate(self, fd: int, size_bytes: int) -> None:
-        """Cut a file to its length."""
         os.ftruncate(fd, size_bytes)
 
     def sync(self, fd: int) -> None:
-        """Bring a file or a directory to stable storage."""
+        """Fsync a file or directory."""
         os.fsync(fd)
 
     def link_unnamed(self, fd: int, path: Path) -> None:
-        """Give an unnamed file its name; raises `FileExistsError` instead of replacing."""
-        # CPython calls linkat() with AT_SYMLINK_FOLLOW only when a dir_fd is given; both paths are
-        # absolute, so that the descriptor (here the file itself) is never looked at.
+        """Link an unnamed file into a directory. Raises `FileExistsError` instead of replacing a file."""
+        # CPython calls linkat() with AT_SYMLINK_FOLLOW only if a dir_fd is given. Both paths are absolute, so the descriptor
+        # that is passed as dir_fd is ignored.
         source = f"/proc/self/fd/{fd}"
         os.link(source, path, src_dir_fd=fd, dst_dir_fd=fd, follow_symlinks=True)
 
     def link(self, source: Path, path: Path) -> None:
-        """Give a file a second name; raises `FileExistsError` instead of replacing."""
+        """Create a hard link. Raises `FileExistsError` instead of replacing a file."""
         try:
             os.link(source, path)
         except OSError as error:
@@ -104,19 +103,16 @@ class System:
             raise
 
     def rename(self, source: Path, path: Path) -> None:
-        """Move a file, replacing what has the name."""
         os.rename(source, path)  # noqa: PTH104 -- one call, no Path object for its result
 
     def unlink(self, path: Path) -> None:
-        """Remove a name."""
-        os.unlink(path)  # noqa: PTH108 -- as its neighbours
+        os.unlink(path)  # noqa: PTH108 -- consistent with `rename`
 
     def make_directory(self, path: Path) -> None:
-        """Create a directory that only its owner may enter."""
-        os.mkdir(path, _DIRECTORY_MODE)  # noqa: PTH102 -- as its neighbours
+        """Create a directory with mode 0700."""
+        os.mkdir(path, _DIRECTORY_MODE)  # noqa: PTH102 -- consistent with `rename`
 
     def close(self, fd: int) -> None:
-        """Close a descriptor."""
         os.close(fd)
 
 

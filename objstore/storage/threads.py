@@ -34,7 +34,7 @@ class ThreadCall(Generic[T]):
         self._on_end = on_end
 
     def run(self) -> None:
-        """Do the work in the current thread."""
+        """Execute the call on the current thread."""
         if self.future.done():
             self.skip()
             return
@@ -47,7 +47,7 @@ class ThreadCall(Generic[T]):
             self._report(self.future.set_result, result)
 
     def skip(self) -> None:
-        """End the call without doing the work."""
+        """Cancel the call without executing it."""
         self._report(self.future.cancel, None)
 
     def _report(self, settle: Callable[[Any], object], outcome: object) -> None:

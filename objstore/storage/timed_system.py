@@ -12,14 +12,13 @@ __all__ = ["TimedSystem"]
 
 
 class TimedSystem(System):
-    """The real calls; every sync is timed. Drives of one node share it, so adding is locked."""
+    """A `System` that records the latency of every fsync. A node's drives share it, so the histogram is locked."""
 
     def __init__(self, syncs: Histogram) -> None:
         self._syncs = syncs
         self._lock = threading.Lock()
 
     def sync(self, fd: int) -> None:
-        """Bring a file or a directory to stable storage, and note the time it took."""
         begun = perf_counter()
         super().sync(fd)
         elapsed_s = perf_counter() - begun

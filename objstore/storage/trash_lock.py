@@ -16,12 +16,12 @@ __all__ = ["lock_for_purge", "suspend_purge"]
 
 
 def suspend_purge(trash: Path) -> AbstractContextManager[bool]:
-    """Wait for a running purge of a trash directory to end, and keep further ones out during the block."""
+    """Wait for a running purge of a trash directory, and block further purges inside the `with` block."""
     return _locked(trash, fcntl.LOCK_SH)
 
 
 def lock_for_purge(trash: Path) -> AbstractContextManager[bool]:
-    """Lock a trash directory; the block gets False if purging is suspended."""
+    """Lock a trash directory for a purge. The context manager yields False if purging is suspended."""
     return _locked(trash, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
 
