@@ -1,11 +1,11 @@
 """The partition log: one replica's state machine for a replicated log, without any I/O.
 
-The inputs are messages, proposals and timers, with the time as an argument. The output is a `Ready` with everything to persist,
-send and apply. See `objstore.consensus.ready` for the contract, and `objstore/consensus/DESIGN.md` for the rules and why they
-hold.
+The inputs are messages, proposals and timers, with the time as an argument. The output is a `Ready` with everything to
+persist, send and apply. See `objstore.consensus.ready` for the contract, and `objstore/consensus/DESIGN.md` for the rules and
+why they hold.
 
-Guarantee: an entry that was ever in `Ready.committed` on any replica stays at its index on all replicas, provided that fewer than
-a majority of the stores are lost and every driver keeps the order of the contract. No guarantee depends on a clock: `now` only
+Guarantee: an entry that was ever in `Ready.committed` on any replica stays at its index on all replicas, provided that fewer
+than a majority of the stores are lost and every driver follows the contract. No guarantee depends on a clock: `now` only
 schedules retransmissions. It must be monotonic.
 
 The log does not choose leaders (the control store assigns them), detect failures, encode or persist.
@@ -50,7 +50,7 @@ __all__ = ["PartitionLog"]
 _NO_EPOCH = Epoch(0)
 
 _ANSWERS = frozenset((PromiseReply, FetchReply, AppendReply, EpochRefused, StateHash))
-"""Never refused by epoch: a late answer is dropped by whoever does not wait for it."""
+"""Responses are never rejected for a stale epoch. Their handlers ignore those that arrive late."""
 
 _HANDLERS: dict[type[object], str] = {
     PromiseRequest: "_on_promise_request",
@@ -61,14 +61,14 @@ _HANDLERS: dict[type[object], str] = {
     EpochRefused: "_on_epoch_refused",
     StateHash: "_on_state_hash",
 }
-"""Which method takes which message; names, because a table of bound methods would be a cycle in every replica.
+"""Handler method names by message type. Bound methods would create a reference cycle in every replica.
 
-Appends and their answers, which are nearly all messages, need no table.
+Append requests and replies, which are nearly all messages, are dispatched without this table.
 """
 
 
 class PartitionLog(TakingOver):
-    """One replica of the log of one partition."""
+    """One replica of a partition's replicated log, comparable to `RawNode` in etcd's Raft library."""
 
     __slots__ = ("_compacted_to", "_held_max", "_out", "_out_leads")
 
@@ -79,13 +79,13 @@ class PartitionLog(TakingOver):
         self._compacted_to = self._log.compacted_index
         self._held_max = config.retained_entries * 5 // 4
 
-    # --- in -------------------------------------------------------------------------------------------
+    # --- input
 
     def receive(self, message: Message, now: Instant) -> None:
-        """Take a message from a peer; whatever it says, a peer's mistake never raises.
+        """Process a message from a peer. Stale and duplicate messages are harmless.
 
-        Raises `InvariantError` where the histories of two replicas contradict each other: this replica must then
-        be taken out of service.
+        Raises `InvariantError` if the logs of two replicas contradict each other. This replica must then be taken out of
+        service.
         """
         if message.target != self.replica:
             raise InvariantError("a message reached a replica that it was not meant for")
@@ -101,21 +101,21 @@ class PartitionLog(TakingOver):
             getattr(self, _HANDLERS[kind])(message, now)
 
     def observe_leader(self, epoch: Epoch, leader: ReplicaId) -> None:
-        """Take a hint that the control store named a leader; it ends a leadership, it promises nothing."""
+        """Step down if the control store has assigned a higher epoch to another replica. This does not promise that epoch."""
         if epoch > self._epoch and leader != self.replica:
             self._hint = (epoch, leader)
             self._become_follower("another leader was assigned")
 
-    # --- time -----------------------------------------------------------------------------------------
+    # --- timers
 
     def next_deadline(self) -> Instant | None:
-        """Return when `handle_timer` is due; nothing while nothing is open."""
+        """Return when `handle_timer` is next due, or None if no response is outstanding."""
         if self._role is CANDIDATE:
             return self._retry_at
         return self._resend_at
 
     def handle_timer(self, now: Instant) -> None:
-        """Send again what nobody answered; harmless when early."""
+        """Retransmit unacknowledged messages. Does nothing before the deadline."""
         deadline = self.next_deadline()
         if deadline is None or now < deadline:
             return
@@ -124,17 +124,17 @@ class PartitionLog(TakingOver):
         else:
             self._resend(now)
 
-    # --- out ------------------------------------------------------------------------------------------
+    # --- output
 
     @property
     def has_ready(self) -> bool:
-        """Tell whether `take_ready` would carry anything; never while a Ready is out."""
+        """Whether `take_ready` would return any work. False while a Ready is outstanding."""
         if self._out is not None:
             return False
         return self._has_effects() or (self._role is LEADER and self._has_something_to_send())
 
     def _has_effects(self) -> bool:
-        """Tell whether anything is pending, but for what a leader puts into messages when a Ready is taken."""
+        """Return whether any output is pending, apart from the appends that a leader builds when a Ready is taken."""
         if (
             self._messages
             or self._commit > self._applying
@@ -146,7 +146,7 @@ class PartitionLog(TakingOver):
         return self._may_have_news and self._has_news()
 
     def _has_news(self) -> bool:
-        """Tell whether anything is pending that most Readies do not have."""
+        """Return whether any of the rare outputs is pending, such as a state change, a snapshot or a trace event."""
         if (
             self._hard_state_changed
             or self._traces
@@ -160,7 +160,7 @@ class PartitionLog(TakingOver):
         return self._has_new_soft_state()
 
     def next_ready(self) -> Ready | None:
-        """Return what `take_ready` does, or nothing where `has_ready` is not true: for whoever asks after every event."""
+        """Return the next Ready, or None if there is no work. Cheaper than `has_ready` followed by `take_ready`."""
         if self._out is not None:
             return None
         if self._may_send and self._role is LEADER:
@@ -168,7 +168,7 @@ class PartitionLog(TakingOver):
         return self._hand_out() if self._has_effects() else None
 
     def take_ready(self) -> Ready:
-        """Return all pending effects; `advance` must follow before the next one is taken."""
+        """Return all pending output as a Ready. The driver must call `advance` before it takes the next one."""
         if self._out is not None:
             raise InvariantError("a Ready is out: advance over it first")
         if self._role is LEADER:
@@ -222,7 +222,7 @@ class PartitionLog(TakingOver):
         self._may_have_news = False
 
     def advance(self, ready: Ready) -> None:
-        """Take note that everything in the Ready is durable, sent and applied."""
+        """Acknowledge that the driver has persisted, sent and applied everything in the Ready."""
         if ready is not self._out:
             raise InvariantError("only the Ready that is out can be advanced over")
         self._out = None
@@ -253,7 +253,7 @@ class PartitionLog(TakingOver):
                 self._announce_handover()
             self._arm_timer()
 
-    # --- the parts of a Ready -------------------------------------------------------------------------
+    # --- building a Ready
 
     def _prepare_to_lead(self) -> None:
         self._may_send = False
@@ -262,8 +262,8 @@ class PartitionLog(TakingOver):
                 self._open_round()
             self._fill_appends()
         if self._is_alone:
-            # After the appends: a driver may send those while it persists, and a learner must not be told to apply what the
-            # only voter is about to write.
+            # Commit only after building the appends. The driver may send those before its fsync, and they must not tell a
+            # learner to apply entries that the only voter has yet to persist.
             self._durable = self._log.last_index
             self._try_commit()
             self._confirm_reads_alone()
@@ -280,7 +280,9 @@ class PartitionLog(TakingOver):
         return self._soft_state
 
     def _take_committed(self, entries: Sequence[Entry]) -> Sequence[Entry]:
-        """Rule 5: hand out committed entries only, in order, each once; alone it is the same list."""
+        """Return the next committed entries to apply, in order and exactly once (rule 5). Reuses `entries` if they are the
+        same.
+        """
         after, upto = self._applying, self._commit
         if self._is_replicated:
             bound = after + self.config.apply_entries_max
@@ -295,16 +297,16 @@ class PartitionLog(TakingOver):
         self._compacted_to = point = self._log.compacted_index
         return 0 if self._snapshot is not None else point
 
-    # --- bounds ---------------------------------------------------------------------------------------
+    # --- compaction
 
     def _forget_old_memberships(self) -> None:
-        """Keep the one that is in force at the apply cursor, and what follows."""
+        """Drop the memberships that were superseded at or before the applied index."""
         memberships = self._memberships
         while len(memberships) > 1 and memberships[1][0] <= self._applied:
             del memberships[0]
 
     def _compact(self) -> None:
-        """Keep what live followers still need, up to the bound on bytes in flight; in steps, not one by one."""
+        """Drop applied entries from memory, but keep those that live followers need unless they exceed the in-flight limit."""
         config = self.config
         upto = self._applied
         if self._log.size_bytes <= config.inflight_bytes_max:

@@ -31,11 +31,11 @@ from objstore.model.instant import Instant
 __all__ = ["Following"]
 
 STATE_HASHES_KEPT = 8
-"""Own digests kept for comparison with those of the leader, which may be ahead or behind."""
+"""Number of local state digests to retain for comparison with the leader's, which may be ahead or behind."""
 
 
 class Following(ReplicaState):
-    """The obedient half of a replica."""
+    """The follower side of a replica: handles promise, append, fetch and snapshot requests."""
 
     __slots__ = ("_may_be_stale", "_state_hashes", "is_diverged")
 
@@ -45,15 +45,15 @@ class Following(ReplicaState):
         self._may_be_stale = config.expects_rollback and state.hard_state.epoch > 0
         """Set from a restart until this replica has caught up with a leader: it may have been rolled back."""
         self.is_diverged = False
-        """Whether a digest of applied state differed from another replica's: an operator's case."""
+        """Whether this replica's state digest has differed from a peer's. An operator must investigate."""
 
-    # --- rule 1: promise ------------------------------------------------------------------------------
+    # --- rule 1: promise
 
     def _may_promise(self) -> bool:
-        """Trap T2: a store that knows of no membership is empty, and an empty store makes no promises."""
+        """A replica without a membership has an empty store. It may have forgotten promises, so it must not vote (trap T2)."""
         return self.membership != NO_MEMBERSHIP
 
-    def _on_promise_request(self, message: PromiseRequest, now: Instant) -> None:  # noqa: ARG002 one shape of handlers
+    def _on_promise_request(self, message: PromiseRequest, now: Instant) -> None:  # noqa: ARG002 common handler signature
         granted = self._may_promise() and self._obey(message)
         head = (self.replica, message.source, message.epoch)
         end = (self._log.last_epoch, self._log.last_index)
@@ -63,10 +63,10 @@ class Following(ReplicaState):
         self._send(PromiseReply(*head, granted, *end))
 
     def _obey(self, message: Addressed) -> bool:
-        """Promise the message's epoch to its source, or tell whether that was done before.
+        """Accept the sender as leader of the message's epoch, promising that epoch if it is new.
 
-        Two sources in one epoch cannot be: the control store hands out each epoch once. Should it fail to, the
-        second is not obeyed, and safety still rests on the majority's promise.
+        Returns False if the epoch is already promised to another replica. That happens only if the control store assigns an
+        epoch twice, and the majority's promise keeps even that case safe.
         """
         if message.epoch == self._epoch:
             if self._leader == message.source:
@@ -80,12 +80,12 @@ class Following(ReplicaState):
         return True
 
     def _refuse(self, message: Addressed) -> None:
-        """Tell the source of a lower epoch what is promised here."""
+        """Reply to a message from a stale epoch with the promised epoch and its leader."""
         self._send(EpochRefused(self.replica, message.source, self._epoch, self._leader))
 
-    # --- rule 4: append -------------------------------------------------------------------------------
+    # --- rule 4: append
 
-    def _on_append_request(self, message: AppendRequest, now: Instant) -> None:  # noqa: ARG002 one shape of handlers
+    def _on_append_request(self, message: AppendRequest, now: Instant) -> None:  # noqa: ARG002 common handler signature
         if not self._obey(message):
             return
         previous, entries = message.previous_index, message.entries
@@ -99,7 +99,7 @@ class Following(ReplicaState):
             self._answer_conflict(message)
 
     def _append_overlapping(self, message: AppendRequest) -> None:
-        """A message from the past, or a leader that does not know our commit index: what is committed agrees."""
+        """Handle an append that starts below the local commit index. Committed entries must match; the rest is appended."""
         for entry in message.entries:
             held = self._log.epoch_at(entry.index) if entry.index <= self._commit else None
             check(held in {None, entry.epoch}, "a leader contradicts a committed entry")
@@ -109,11 +109,11 @@ class Following(ReplicaState):
         self._acknowledge(message, max(self._commit, message.previous_index + len(message.entries)))
 
     def _joins(self, index: int, epoch: int) -> bool:
-        """Rule 4: entries are appended only behind an entry that leader and follower share."""
+        """Log matching check (rule 4): return whether the local entry at `index` has this epoch."""
         return self._log.epoch_at(index) == epoch
 
     def _accept_entries(self, entries: Sequence[Entry]) -> None:
-        """Skip what is held already, cut a divergent tail off by epoch, append the rest."""
+        """Skip entries that are already in the log, truncate it at the first conflict, and append the rest."""
         last_index = self._log.last_index
         for position, entry in enumerate(entries):
             if entry.index > last_index or not self._holds(entry):
@@ -123,11 +123,11 @@ class Following(ReplicaState):
                 return
 
     def _holds(self, entry: Entry) -> bool:
-        """Rule 4: the same epoch at the same index is the same entry, another epoch is another history."""
+        """Return whether the log already has this entry. Entries with the same index and epoch are identical (rule 4)."""
         return self._log.epoch_at(entry.index) == entry.epoch
 
     def _acknowledge(self, message: AppendRequest, index: int) -> None:
-        """Confirm what agrees with the leader's log, and learn what of that is committed."""
+        """Acknowledge that the log matches the leader's up to `index`, and update the commit index."""
         self._learn_commit(message.commit, agreed=index)
         if self._may_be_stale and index >= message.commit:
             self._may_be_stale = False
@@ -145,7 +145,7 @@ class Following(ReplicaState):
         )
 
     def _learn_commit(self, commit: int, *, agreed: int) -> None:
-        """Rule 5: only what is known to agree with the leader's log is committed here."""
+        """Adopt the leader's commit index, but only as far as the local log is known to match the leader's (rule 5)."""
         self._commit_to(commit if commit < agreed else agreed)  # noqa: FURB136 the hot path
 
     def _answer_conflict(self, message: AppendRequest) -> None:
@@ -164,16 +164,16 @@ class Following(ReplicaState):
         )
 
     def _agreeing_before(self, index: int, epoch: int) -> tuple[int, int]:
-        """Return where this log and a better one may agree at the latest; what is committed always does."""
+        """Return the last (index, epoch) at which this log may match the peer's. It is never below the commit index."""
         found = self._log.find_conflict(index=index, epoch=epoch)
         if found is None or found[0] < self._commit:
             return self._commit, self._log.epoch_at(self._commit) or 0
         return found
 
-    # --- rule 7: snapshots ----------------------------------------------------------------------------
+    # --- rule 7: snapshots
 
-    def _on_install_snapshot(self, message: InstallSnapshot, now: Instant) -> None:  # noqa: ARG002 one shape of handlers
-        """Take it from the leader; in an own takeover it answers a fetch, and may come too late to matter."""
+    def _on_install_snapshot(self, message: InstallSnapshot, now: Instant) -> None:  # noqa: ARG002 common handler signature
+        """Install a snapshot from the leader, or from the replica that this candidate fetches from. A late one is ignored."""
         snapshot = message.snapshot
         if message.epoch == self._epoch and self._leader == self.replica:
             if self._role is CANDIDATE:
@@ -204,10 +204,10 @@ class Following(ReplicaState):
         else:
             self._restore(snapshot)
 
-    # --- takeover, the answering side -----------------------------------------------------------------
+    # --- serving fetches during a takeover
 
-    def _on_fetch_request(self, message: FetchRequest, now: Instant) -> None:  # noqa: ARG002 one shape of handlers
-        """Serve the log to the leader of the promised epoch; it cannot change meanwhile."""
+    def _on_fetch_request(self, message: FetchRequest, now: Instant) -> None:  # noqa: ARG002 common handler signature
+        """Send log entries to the candidate of the promised epoch. The promise keeps the log from changing meanwhile."""
         if message.epoch != self._epoch or message.source != self._leader:
             return
         index, epoch = message.previous_index, message.previous_epoch
@@ -228,15 +228,15 @@ class Following(ReplicaState):
         self._may_have_news = True
         self._send(FetchReply(*reply_to, False, index, epoch, snapshot_follows=True))
 
-    # --- comparing state ------------------------------------------------------------------------------
+    # --- state digests
 
     def _keep_state_hash(self, index: int, digest: bytes) -> None:
         self._state_hashes[index] = digest
         while len(self._state_hashes) > STATE_HASHES_KEPT:
             del self._state_hashes[min(self._state_hashes)]
 
-    def _on_state_hash(self, message: StateHash, now: Instant) -> None:  # noqa: ARG002 one shape of handlers
-        """Compare if this replica has been there; the leader learns of a difference by an answer."""
+    def _on_state_hash(self, message: StateHash, now: Instant) -> None:  # noqa: ARG002 common handler signature
+        """Compare a peer's state digest with the local one for that index. A follower reports a mismatch to its leader."""
         own = self._state_hashes.get(message.index)
         if own is None or own == message.digest:
             return

@@ -1,8 +1,8 @@
 """The leader role: propose, replicate, commit, confirm reads, change membership and transfer leadership.
 
-Entries are packed into messages when a Ready is taken, so all proposals between two Readies are sent as one batch. A read round
-is one empty append to every follower, shared by all pending reads. When every follower is up to date and knows it, the log sends
-nothing and has no timer.
+Entries are packed into messages when a Ready is taken, so all proposals between two Readies are sent as one batch. A read
+round is one empty append to every follower, shared by all pending reads, like ReadIndex in Raft. When every follower has all
+entries and the commit index, the log sends nothing and has no timer.
 """
 
 from __future__ import annotations
@@ -46,11 +46,11 @@ from objstore.model.instant import Instant
 __all__ = ["Leading", "Rejection"]
 
 Rejection = NotLeader | SlowDown | OperationAborted
-"""Why a proposal was not taken, as a value; nothing of it happened, so it may be raised and retried."""
+"""The reason why a proposal was rejected. It is returned, not raised. The proposal had no effect, so a retry is safe."""
 
 
 class Leading(Following):
-    """The half of a replica that acts while it leads."""
+    """The leader side of a replica: replication, commit, linearizable reads and membership changes."""
 
     __slots__ = (
         "_durable",
@@ -76,7 +76,7 @@ class Leading(Following):
         self._progress: dict[ReplicaId, Progress] = {}
         self._inflight_bytes = 0
         self._may_send = False
-        """Whether anything came in since messages to the followers were last made: if not, there are none to make."""
+        """Whether any input has arrived since the last appends were built. If not, there is nothing to send."""
         self._round = 0
         self._reads_waiting: list[object] = []
         self._rounds: deque[tuple[int, int, list[object]]] = deque()
@@ -88,20 +88,20 @@ class Leading(Following):
         self._now = Instant(0)
 
     def followers(self) -> Iterable[tuple[ReplicaId, Progress]]:
-        """Return what a leader believes about the others, in order of name; for drawings and metrics."""
+        """Return the replication progress of each follower, sorted by replica ID."""
         return sorted(self._progress.items())
 
     def known_durable(self, replica: ReplicaId) -> int:
-        """Return up to where a replica's log is known to be durable and equal to the leader's."""
+        """Return the highest index up to which a replica's log is known to be durable and to match the leader's."""
         return self._match_of(replica)
 
-    # --- proposing ------------------------------------------------------------------------------------
+    # --- proposing
 
     def propose(self, payloads: Sequence[object], now: Instant) -> int | Rejection:
-        """Append payloads to the log and return the index of the first, or tell why not.
+        """Append payloads to the log. Return the index of the first, or the reason for rejecting them.
 
-        The outcome of entry `index` is known when an entry of this epoch at that index is applied. If leadership
-        is lost before, it is unknown (trap T7).
+        A proposal has succeeded once an entry of this epoch is applied at its index. If leadership is lost before that, the
+        outcome is unknown (trap T7).
         """
         if self._role is not LEADER or self._handover_target:
             return self._not_leader()
@@ -129,17 +129,17 @@ class Leading(Following):
         return NotLeader(leader=self.leader)
 
     def _is_overloaded(self, entries: int, size_bytes: int) -> bool:
-        """Trap T17: what waits is bounded in entries and bytes; one batch alone always fits the latter."""
+        """Return whether a proposal would exceed the in-flight limits (trap T17). A lone batch may exceed the byte limit."""
         waiting = self._log.last_index - self._applied
         return waiting + entries > self.config.inflight_entries_max or (
             self._inflight_bytes > 0
             and self._inflight_bytes + size_bytes > self.config.inflight_bytes_max
         )
 
-    # --- rule 5: commit -------------------------------------------------------------------------------
+    # --- rule 5: commit
 
     def _match_of(self, replica: ReplicaId) -> int:
-        """Return what is known to be durable on a replica."""
+        """Return a replica's match index. For the leader itself, that is its last durable index."""
         if replica == self.replica:
             return self._durable
         progress = self._progress.get(replica)
@@ -151,18 +151,18 @@ class Leading(Following):
             self._commit_to(index)
 
     def _may_commit(self, index: int) -> bool:
-        """Rule 5: only an entry of the own epoch is committed by counting; older ones follow with it."""
+        """Only entries of the current epoch are committed by counting replicas. Older ones commit indirectly (rule 5)."""
         return self._log.epoch_at(index) == self._epoch
 
     @property
     def _has_opened(self) -> bool:
-        """Tell whether the no-op of the own epoch is committed (rule 3)."""
+        """Whether this leader has committed the no-op entry of its epoch (rule 3)."""
         return self._role is LEADER and self._commit >= self._opening_index
 
-    # --- replication ----------------------------------------------------------------------------------
+    # --- replication
 
     def _reset_progress(self, *, probe_next: int) -> None:
-        """Follow the membership in force: new peers are probed from there, others keep their progress."""
+        """Track the peers of the current membership. Existing peers keep their progress; new ones are probed at `probe_next`."""
         peers = self.membership.peers_of(self.replica)
         self._progress = {
             peer: self._progress.get(peer) or Progress(next_index=probe_next) for peer in peers
@@ -178,14 +178,14 @@ class Leading(Following):
         return False
 
     def _fill_appends(self) -> None:
-        """Put everything that may be sent into messages."""
+        """Build append requests for all followers that have entries, a read round or a heartbeat due."""
         last, current = self._log.last_index, self._round
         for peer, progress in self._progress.items():
             if progress.next <= last or progress.round_sent < current or progress.must_hear:
                 self._fill_append(peer, progress)
 
     def _needed_after(self) -> int:
-        """Return up to where all followers that live on what is held have everything that is applied here."""
+        """Return the highest applied index that all followers replicating from memory already have."""
         needed, held = self._applied, self._log.compacted_index
         for progress in self._progress.values():
             if progress.state is REPLICATE and held <= progress.match < needed:
@@ -206,7 +206,7 @@ class Leading(Following):
             self._send_append(peer, progress, 0)
 
     def _send_append(self, peer: ReplicaId, progress: Progress, entries_max: int) -> None:
-        """Send entries, or an empty append where `entries_max` is 0."""
+        """Send up to `entries_max` entries to a follower. With 0, the append is a heartbeat."""
         log, config = self._log, self.config
         previous = progress.next - 1
         if previous < log.compacted_index:  # noqa: PLR1730 the hot path
@@ -264,9 +264,10 @@ class Leading(Following):
             self._try_commit()
 
     def _on_conflict(self, message: AppendReply, progress: Progress) -> None:
-        """Probe where the logs may agree; below the first entry held that means entries of before, or a snapshot.
+        """Handle a rejected append by moving the follower's next index back to where the logs may match.
 
-        There the epochs are not at hand to compare. What the follower has committed agrees, and its tail may be another one.
+        If that is before the first entry in memory, epochs cannot be compared. Resume after the follower's commit index if
+        the driver has older entries, and otherwise fall back to a snapshot.
         """
         found = self._log.find_conflict(index=message.index, epoch=message.hint_epoch)
         if found is not None:
@@ -278,39 +279,39 @@ class Leading(Following):
         progress.refused(probe_next=probe_next)
 
     def peer_restarted(self, peer: ReplicaId, now: Instant) -> None:
-        """Forget what a follower said, because it began anew, and find out where it is.
+        """Reset the progress of a follower that has restarted, and probe it again.
 
-        It may have less than it confirmed: a filesystem that fails can answer yes to its last sync and lose it. Nothing that is
-        committed is taken back. Call it behind everything that the follower's earlier life sent.
+        It may have lost acknowledged entries, because a failing filesystem can report success for its last sync. The commit
+        index does not move back. Call this after delivering all messages that the follower sent before its restart.
         """
         if peer in self._progress:
             progress = self._progress[peer] = Progress(next_index=self._log.last_index + 1)
             progress.must_hear = True
             self._wake(now)
 
-    def _on_epoch_refused(self, message: EpochRefused, now: Instant) -> None:  # noqa: ARG002 one shape of handlers
-        """Somebody promised a higher epoch: this one is over (rule 1)."""
+    def _on_epoch_refused(self, message: EpochRefused, now: Instant) -> None:  # noqa: ARG002 common handler signature
+        """Step down because a peer has promised a higher epoch (rule 1)."""
         if message.epoch > self._epoch and self._role is not FOLLOWER:
             self._hint = (message.epoch, message.leader)
             self._become_follower("a replica has promised a higher epoch")
 
-    # --- timers ---------------------------------------------------------------------------------------
+    # --- timers
 
     def _wake(self, now: Instant) -> None:
-        """Look after the followers again, and have the timer right."""
+        """Mark that appends may be due, and update the retransmission timer."""
         self._now = now
         self._may_send = True
         self._arm_timer()
 
     def _arm_timer(self) -> None:
-        """Arm the timer if anything is open, and let it rest otherwise; only a leader keeps progress of others."""
+        """Run the retransmission timer only while a follower's response is outstanding."""
         if not self._is_unsettled():
             self._resend_at = None
         elif self._resend_at is None:
             self._resend_at = Instant(self._now + self.config.resend_ms)
 
     def _open_work(self, now: Instant) -> None:
-        """Arm the timer for what was just opened and needs a follower's answer."""
+        """Mark that appends are due, and start the retransmission timer. A cheaper `_wake` for new proposals and reads."""
         self._now = now
         self._may_send = True
         if self._resend_at is None and self._progress:
@@ -328,13 +329,13 @@ class Leading(Following):
         return False
 
     def _resend(self, now: Instant) -> None:
-        """Nothing was heard for a while: probe whoever is behind, repeat rounds, end what takes too long."""
+        """Handle the retransmission timer: probe lagging followers, repeat read rounds, and expire snapshots and transfers."""
         armed_at = (self._resend_at or now) - self.config.resend_ms
         for progress in self._progress.values():
             if progress.state is SNAPSHOT and now >= progress.snapshot_deadline:
                 progress.snapshot_over()
             behind = progress.match < self._log.last_index
-            if behind and progress.heard_at <= armed_at:  # one that answers is busy, not silent
+            if behind and progress.heard_at <= armed_at:  # a responding follower is only slow
                 progress.silent()
             progress.must_hear = (
                 behind or progress.commit_known < self._commit or progress.round_acked < self._round
@@ -343,10 +344,10 @@ class Leading(Following):
         self._end_handover(now)
         self._wake(now)
 
-    # --- rule 6: reads --------------------------------------------------------------------------------
+    # --- rule 6: reads
 
     def request_read(self, context: object, now: Instant) -> NotLeader | SlowDown | None:
-        """Ask that a read be confirmed; it comes back in `Ready.reads`, or in `Ready.reads_dropped`."""
+        """Start the quorum check for a linearizable read. `context` is returned in `Ready.reads` or `Ready.reads_dropped`."""
         if self._role is not LEADER:
             return self._not_leader()
         if self._is_alone:
@@ -359,11 +360,11 @@ class Leading(Following):
         return None
 
     def _read_index(self) -> int:
-        """Rules 3 and 6: a read waits for all that was committed, and at least for the no-op of the own epoch."""
+        """Return the index that a read must wait for: the commit index, but at least this epoch's no-op (rules 3 and 6)."""
         return max(self._commit, self._opening_index)
 
     def _open_round(self) -> None:
-        """Give all reads of the moment to one round; the next one opens when this one is over."""
+        """Start one read round for all waiting reads, unless a round is already in flight."""
         if self._reads_waiting and not self._rounds:
             self._round += 1
             self._rounds.append((self._round, self._read_index(), self._reads_waiting))
@@ -375,23 +376,23 @@ class Leading(Following):
             self._reads.extend(ReadState(context, index) for context in contexts)
 
     def _confirm_reads_alone(self) -> None:
-        """Rule 6 for the only voter: nobody else's answer counts, so reads that waited for one are confirmed."""
+        """Confirm all pending reads, because this replica is the only voter and needs no responses (rule 6)."""
         self._confirm_reads()
         self._open_round()
         self._confirm_reads()
 
     def _is_confirmed(self, round_number: int) -> bool:
-        """Rule 6: a majority still obeyed this epoch after the round had begun."""
+        """Return whether a majority has acknowledged this leader's epoch since the read round began (rule 6)."""
         agreed = [self.replica]
         for peer, progress in self._progress.items():
             if progress.round_acked >= round_number:
                 agreed.append(peer)
         return has_majority(self._membership.voters, agreed)
 
-    # --- rule 7: membership and snapshots -------------------------------------------------------------
+    # --- rule 7: membership and snapshots
 
     def propose_change(self, change: MembershipChange, now: Instant) -> int | Rejection:
-        """Append a membership entry; it is in force at once, and final when it is committed."""
+        """Append a membership change. It takes effect immediately, and becomes permanent when it is committed."""
         if self._role is not LEADER or self._handover_target:
             return self._not_leader()
         refusal = self._change_refusal(change)
@@ -415,7 +416,7 @@ class Leading(Following):
         return index
 
     def _change_refusal(self, change: MembershipChange) -> str:
-        """Rule 7: one change at a time, after the own no-op, and only learners that caught up may vote."""
+        """Return why a membership change is not allowed now, or "" if it is (rule 7)."""
         if not self.is_replicated and self._applied < self._log.last_index:
             return "entries that were meant for nobody else are not applied yet"
         if not self._has_opened:
@@ -429,7 +430,9 @@ class Leading(Following):
         return ""
 
     def _want_older(self, peer: ReplicaId, progress: Progress) -> None:
-        """Have the driver read what a follower lacks; while it is silent, an append without entries is enough."""
+        """Request entries that are no longer in memory from the driver, or else a snapshot. An unresponsive follower is only
+        probed.
+        """
         if not self.config.has_history:
             self._want_snapshot(peer, progress)
             return
@@ -441,9 +444,9 @@ class Leading(Following):
     def send_entries(
         self, wanted: EntriesWanted, epoch: int, entries: Sequence[Entry], now: Instant
     ) -> None:
-        """Send what `Ready.entries_wanted` asked for; `epoch` is that of the entry before them.
+        """Send the entries that `Ready.entries_wanted` requested. `epoch` is the epoch of the entry before them.
 
-        They are applied here, so that they are the same in every log. Without any the follower needs a snapshot.
+        They must be applied entries, which are the same in every log. If there are none, the follower needs a snapshot.
         """
         progress = self._progress.get(wanted.target)
         if progress is None or progress.state is SNAPSHOT:
@@ -475,10 +478,9 @@ class Leading(Following):
         self._trace("snapshot_wanted", peer=peer, first_held=self._log.compacted_index + 1)
 
     def send_snapshot(self, target: ReplicaId, snapshot: Snapshot, now: Instant) -> None:
-        """Send a snapshot that the driver took with `snapshot_point`, to whom `Ready.snapshots_wanted` named.
+        """Send a snapshot from `snapshot_point` to a replica listed in `Ready.snapshots_wanted`.
 
-        Dropped if it is wanted no longer: making it took a while, and who does not lead may serve nobody but the
-        leader of the promised epoch.
+        The snapshot is dropped if roles have changed while it was made: a follower may send one only to its promised leader.
         """
         progress = self._progress.get(target)
         if progress is not None:
@@ -490,24 +492,24 @@ class Leading(Following):
         self._send(InstallSnapshot(self.replica, target, self._epoch, snapshot))
 
     def report_snapshot_failed(self, target: ReplicaId, now: Instant) -> None:
-        """Tell that a snapshot did not reach its target: it is probed again."""
+        """Report that a snapshot transfer failed, so that the follower is probed again."""
         progress = self._progress.get(target)
         if progress is not None and progress.state is SNAPSHOT:
             progress.snapshot_over()
             self._wake(now)
 
-    # --- hand-over ------------------------------------------------------------------------------------
+    # --- leadership transfer
 
     def hand_over(self, target: ReplicaId, now: Instant) -> Rejection | None:
-        """Stop taking proposals until `target` holds everything, then ask for its naming in a Ready.
+        """Start a leadership transfer: reject proposals until `target` has caught up, then request its assignment in a Ready.
 
-        If nobody takes over in time the leader goes on by itself; it never depended on being replaced.
+        If the transfer times out, this replica resumes as leader.
         """
         if self._role is not LEADER or self._handover_target:
             return self._not_leader()
         if target == self.replica or not self.membership.is_voter(target):
             return OperationAborted(
-                "leadership is being transferred to another voter", replica=target
+                "leadership can only be transferred to another voter", replica=target
             )
         self._handover_target = target
         self._handover_deadline = Instant(now + self.config.handover_ms)
@@ -517,7 +519,7 @@ class Leading(Following):
         return None
 
     def _announce_handover(self) -> None:
-        """Name the target, once, when it holds everything and everything is committed."""
+        """Request the target's assignment, once, when it has the whole log and all entries are committed."""
         progress = self._progress.get(self._handover_target)
         if progress is None or self._handover_told:
             return
@@ -531,16 +533,16 @@ class Leading(Following):
             self._trace("hand_over_ended", target=self._handover_target)
             self._handover_target = self._handover_ready = NO_REPLICA
 
-    # --- comparing state ------------------------------------------------------------------------------
+    # --- state digests
 
     def report_state_hash(self, index: int, digest: bytes) -> None:
-        """Take the driver's digest of its state right after a hash point; a leader has it compared."""
+        """Record the driver's state digest at a hash point. A leader also sends it to its followers for comparison."""
         self._keep_state_hash(index, digest)
         if self._role is LEADER:
             for peer in self._progress:
                 self._send(StateHash(self.replica, peer, self._epoch, index, digest))
 
-    # --- the end --------------------------------------------------------------------------------------
+    # --- stepping down
 
     def _left_leadership(self) -> None:
         self._reads_dropped.extend(self._reads_waiting)

@@ -1,14 +1,14 @@
-"""The in-memory log of one replica, which also tracks the entries that were handed out for persisting.
+"""The in-memory log of one replica, which also tracks the entries that were given to the driver for persisting.
 
-Once every Ready is persisted, the log in memory equals the log on disk: one contiguous run of entries after a compaction point.
-Invariants:
+Once every Ready is persisted, the log in memory equals the log on disk: one contiguous run of entries after a compaction
+point. Invariants:
 
-    compacted <= applied <= commit <= last      (commit and applied are kept by the core)
+    compacted <= applied <= commit <= last      (`ReplicaState` holds commit and applied)
     entries[i].index == compacted + 1 + i
-    handed <= last: entries after it are in no Ready yet
+    emitted <= last: entries after it are in no Ready yet
 
-`truncate_from` is the lowest index truncated since the last Ready. Rows from that index on must be deleted before the entries of
-the next Ready are written.
+`truncate_from` is the lowest index truncated since the last Ready. Rows from that index on must be deleted before the entries
+of the next Ready are written.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ __all__ = ["ReplicaLog"]
 
 
 class ReplicaLog:
-    """A run of entries behind a compaction point."""
+    """The contiguous log entries that follow the compaction point."""
 
     __slots__ = (
         "_compacted_epoch",
@@ -39,13 +39,13 @@ class ReplicaLog:
         self, *, compacted_index: int, compacted_epoch: int, entries: Sequence[Entry]
     ) -> None:
         self.compacted_index = compacted_index
-        """Index of the last entry that is gone; the log begins after it. Moved by the methods below only."""
+        """Index of the last compacted entry; the log starts after it. Read-only for callers."""
         self.last_index = compacted_index
-        """Index of the newest entry. Moved by the methods below only."""
+        """Index of the last entry. Read-only for callers."""
         self.size_bytes = 0
-        """Weight of all payloads that are held."""
+        """Total payload size of the entries in memory."""
         self.has_unhanded = False
-        """Whether a Ready would carry entries or a truncation. Moved by the methods below only."""
+        """Whether new entries or a truncation are waiting for the next Ready. Read-only for callers."""
         self._compacted_epoch = compacted_epoch
         self._entries: list[Entry] = []
         self._truncated = 0
@@ -56,18 +56,17 @@ class ReplicaLog:
 
     @property
     def last_epoch(self) -> int:
-        """Epoch of the newest entry."""
         return self._entries[-1].epoch if self._entries else self._compacted_epoch
 
     def epoch_at(self, index: int) -> int | None:
-        """Return the epoch of the entry at the index, or nothing if the log does not know it."""
+        """Return the epoch of the entry at an index, or None if the index is outside the log."""
         offset = index - self.compacted_index
         if offset > 0:
             return self._entries[offset - 1].epoch if index <= self.last_index else None
         return None if offset else self._compacted_epoch
 
     def between(self, after: int, upto: int) -> list[Entry]:
-        """Return the entries with after < index <= upto; all of them must be held."""
+        """Return the entries with after < index <= upto. All of them must be in memory."""
         compacted = self.compacted_index
         if not compacted <= after <= upto <= self.last_index:
             check(compacted <= after, "entries were asked for that are compacted")
@@ -75,7 +74,7 @@ class ReplicaLog:
         return self._entries[after - compacted : upto - compacted]
 
     def batch_after(self, after: int, entries_max: int, bytes_max: int) -> tuple[Entry, ...]:
-        """Return what follows `after` within the bounds, at least one entry if there is one."""
+        """Return the entries after an index, within the limits. The first entry is included even if it exceeds `bytes_max`."""
         if entries_max <= 0 or after == self.last_index:
             return ()
         begin = after - self.compacted_index
@@ -92,7 +91,7 @@ class ReplicaLog:
         return tuple(candidates)
 
     def append(self, entries: Sequence[Entry]) -> None:
-        """Add entries that follow the last one without a gap (rule 4)."""
+        """Append entries, which must follow the last one without a gap (rule 4)."""
         if entries[0].index != self.last_index + 1:
             raise InvariantError("entries must be contiguous")
         self._entries.extend(entries)
@@ -101,7 +100,7 @@ class ReplicaLog:
         self.size_bytes += entries_size(entries)
 
     def truncate_from(self, index: int) -> None:
-        """Cut off the entry at the index and all after it."""
+        """Remove the entry at an index and all later ones."""
         check(index > self.compacted_index, "compacted entries cannot be truncated")
         removed = self._entries[index - self.compacted_index - 1 :]
         del self._entries[index - self.compacted_index - 1 :]
@@ -113,7 +112,7 @@ class ReplicaLog:
         self.has_unhanded = self._handed < self.last_index or self._truncated > 0
 
     def restore(self, snapshot: Snapshot) -> None:
-        """Forget all entries: the log begins behind the snapshot."""
+        """Discard all entries and restart the log after a snapshot."""
         self._entries.clear()
         self.size_bytes = 0
         self._truncated = 0
@@ -122,7 +121,7 @@ class ReplicaLog:
         self._compacted_epoch = snapshot.epoch
 
     def compact_to(self, index: int) -> None:
-        """Forget the entries up to the index, all of which were handed out before."""
+        """Drop the entries up to an index from memory. They must already have been in a Ready."""
         count = index - self.compacted_index
         if count == 0:
             return
@@ -138,7 +137,7 @@ class ReplicaLog:
         self.compacted_index, self._compacted_epoch = index, epoch
 
     def hand_out(self) -> tuple[int, list[Entry]]:
-        """Return the pending truncation (0 = none) and the entries to persist, and count them as handed out."""
+        """Return the pending truncation index (0 for none) and the entries to persist, and mark both as emitted."""
         truncated, self._truncated = self._truncated, 0
         self.has_unhanded = False
         entries = self._entries[self._handed - self.compacted_index :]
@@ -146,7 +145,7 @@ class ReplicaLog:
         return truncated, entries
 
     def retention_point(self, *, upto: int, entries_max: int, bytes_max: int) -> int:
-        """Return up to where to compact, at most `upto`, so that the rest is within the bounds."""
+        """Return the index to compact to, at most `upto`, so that the remaining entries fit the limits."""
         point = upto - entries_max
         if point < self.compacted_index:  # noqa: PLR1730 the hot path
             point = self.compacted_index
@@ -162,9 +161,9 @@ class ReplicaLog:
         return point
 
     def find_conflict(self, *, index: int, epoch: int) -> tuple[int, int] | None:
-        """Return the last (index, epoch) at or before `index` whose epoch is not above `epoch`, if it is held.
+        """Return the last (index, epoch) at or before `index` whose epoch is at most `epoch`; None if it is compacted.
 
-        Both sides use it to skip a whole epoch of divergent entries in one exchange instead of one entry each.
+        Leader and follower both use it to skip a whole epoch of conflicting entries in one round trip.
         """
         index = min(index, self.last_index)
         while index >= self.compacted_index:

@@ -30,47 +30,43 @@ __all__ = [
 ]
 
 ReplicaId = NewType("ReplicaId", str)
-"""One life of one store of a partition, see the module's text."""
+"""The ID of one incarnation of a replica store. A wiped or restored store gets a new ID."""
 
 NO_REPLICA = ReplicaId("")
-"""Nobody."""
+"""The empty replica ID, for example while the leader is unknown."""
 
 
 def make_replica_id(drive: str, generation: int) -> ReplicaId:
-    """Name the store of a generation of a drive; a wiped drive comes back with another generation (T2)."""
+    """Build a replica ID from a drive and its generation. A wiped drive returns with a new generation (trap T2)."""
     return ReplicaId(f"{drive}@{generation}")
 
 
 class Membership(msgspec.Struct, frozen=True, array_like=True):
-    """Voters and learners, each in order of name."""
+    """The voters and learners of a partition, each sorted by replica ID."""
 
     voters: tuple[ReplicaId, ...] = ()
     learners: tuple[ReplicaId, ...] = ()
 
     @property
     def members(self) -> tuple[ReplicaId, ...]:
-        """All who receive entries."""
         return self.voters + self.learners
 
     def is_voter(self, replica: ReplicaId) -> bool:
-        """Tell whether the replica counts in majorities."""
         return replica in self.voters
 
     def is_learner(self, replica: ReplicaId) -> bool:
-        """Tell whether the replica only receives."""
         return replica in self.learners
 
     def peers_of(self, replica: ReplicaId) -> tuple[ReplicaId, ...]:
-        """Return all members but this one."""
         return tuple(member for member in self.members if member != replica)
 
 
 NO_MEMBERSHIP = Membership()
-"""What an empty store knows: nothing. Its replica makes no promises."""
+"""The membership of an empty store. A replica in this state never promises an epoch."""
 
 
 class ChangeKind(Enum):
-    """The three steps of a life."""
+    """The kinds of membership change."""
 
     ADD_LEARNER = "add_learner"
     PROMOTE = "promote"
@@ -78,13 +74,13 @@ class ChangeKind(Enum):
 
 
 class MembershipChange(msgspec.Struct, frozen=True):
-    """One step for one replica."""
+    """A membership change that affects a single replica."""
 
     kind: ChangeKind
     replica: ReplicaId
 
     def applied_to(self, membership: Membership) -> Membership | None:
-        """Return the membership after this step, or nothing if the step does not fit."""
+        """Return the resulting membership, or None if the change is not valid for this one."""
         return _STEPS[self.kind](membership, self.replica)
 
 
@@ -122,10 +118,9 @@ _CODEC = RecordCodec(Membership, version=1)
 
 
 def encode_membership(membership: Membership) -> bytes:
-    """Return the payload of a membership entry."""
     return _CODEC.encode(membership)
 
 
 def decode_membership(payload: object) -> Membership:
-    """Read the payload of a membership entry; raise `CorruptRecord` or `UnknownFormat` if it is damaged."""
+    """Decode the payload of a membership entry. Raises `CorruptRecord` or `UnknownFormat`."""
     return _CODEC.decode(payload if isinstance(payload, bytes) else b"")

@@ -1,18 +1,8 @@
 """Log entries, and the messages between the replicas of a partition.
 
-Every message is a frozen value with a source, a target and an epoch. The driver is responsible for encoding, the partition number
-and transport. The values are tagged `msgspec` structs, so one decoder for `Message` reads them all. Messages may be lost,
-duplicated and reordered.
-
-    PromiseRequest   the assigned leader asks for a promise of its epoch and for the end of the replica's log
-    PromiseReply     the durable promise, or a rejection
-    FetchRequest     during takeover, asks the replica with the best log of a majority for the missing entries
-    FetchReply       entries, a hint where the logs diverge, or notice that a snapshot follows
-    AppendRequest    entries from the leader; without entries a probe, a commit notice or a read round
-    AppendReply      durable up to `match`, or a hint where the logs diverge
-    InstallSnapshot  applied state for a replica that is behind the log's first entry
-    EpochRefused     the sender has promised a higher epoch
-    StateHash        digest of applied state at an index, compared by both sides
+Every message is a frozen value with a source, a target and an epoch. The driver is responsible for encoding, the partition
+number and transport. The values are tagged `msgspec` structs, so one decoder for `Message` reads them all. Messages may be
+lost, duplicated and reordered.
 """
 
 from __future__ import annotations
@@ -46,29 +36,29 @@ __all__ = [
 ]
 
 Epoch = NewType("Epoch", int)
-"""Number of one leadership of one partition; handed out once by the control store. 0 = none yet."""
+"""A partition's leadership term, as in Raft. The control store issues each epoch once; 0 means none yet."""
 
 
 class EntryKind(IntEnum):
-    """What an entry means to whoever applies it."""
+    """The type of a log entry."""
 
     COMMAND = 0
-    """A payload of the caller."""
+    """A payload proposed by the application."""
     NO_OP = 1
-    """Opens an epoch (rule 3); changes nothing."""
+    """The first entry of a new leader's epoch (rule 3). It changes no state."""
     MEMBERSHIP = 2
-    """The payload is an encoded `Membership`, in force from this entry on (rule 7)."""
+    """The payload is an encoded `Membership`, which takes effect when the entry is appended (rule 7)."""
 
 
 COMMAND, NO_OP, MEMBERSHIP = EntryKind.COMMAND, EntryKind.NO_OP, EntryKind.MEMBERSHIP
-"""The same for the hot path, where a name of the module costs a tenth of an enum's attribute."""
+"""Aliases for the hot path: a module global is ten times faster to read than an enum attribute."""
 
 
 class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """One slot of the log: `(epoch, index)` names its content for ever.
+    """A log entry. Its epoch and index identify its content permanently.
 
-    `payload` is opaque. Where there is somebody to replicate to it must be `bytes`; alone it may be any object that does
-    not lead back to its entry: entries are not tracked by the garbage collector.
+    `payload` is opaque. In a replicated log it must be `bytes`. With a single replica it may be any object that does not
+    refer back to the entry, because the garbage collector does not track entries.
     """
 
     epoch: int
@@ -78,7 +68,7 @@ class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Snapshot(msgspec.Struct, frozen=True, array_like=True):
-    """Applied state up to and including `index`, whose entry had `epoch`; `data` is the driver's own handle."""
+    """Describes the applied state up to the entry (`epoch`, `index`). `data` is the driver's opaque handle to that state."""
 
     index: int
     epoch: int
@@ -87,7 +77,7 @@ class Snapshot(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Addressed(msgspec.Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """What all messages have."""
+    """Base class of all messages, with the sender, the receiver and the epoch."""
 
     source: ReplicaId
     target: ReplicaId
@@ -95,11 +85,11 @@ class Addressed(msgspec.Struct, frozen=True, tag=True, array_like=True, gc=False
 
 
 class PromiseRequest(Addressed, frozen=True):
-    """The named leader asks for a durable promise of its epoch (rule 1)."""
+    """The assigned leader's request that a voter durably promise its epoch (rule 1), like RequestVote in Raft."""
 
 
 class PromiseReply(Addressed, frozen=True):
-    """The answer, and how far the replica's durable log goes: what rule 2 compares."""
+    """Grants or denies a promise, and reports the end of the voter's durable log so that logs can be ranked (rule 2)."""
 
     granted: bool
     last_epoch: int
@@ -107,14 +97,14 @@ class PromiseReply(Addressed, frozen=True):
 
 
 class FetchRequest(Addressed, frozen=True):
-    """Takeover: ask the best log for what follows `(previous_epoch, previous_index)`."""
+    """A candidate's request to the most up-to-date voter for the entries after (`previous_epoch`, `previous_index`)."""
 
     previous_index: int
     previous_epoch: int
 
 
 class FetchReply(Addressed, frozen=True):
-    """Entries after `previous_index` if `matched`; else the place to try next; or a snapshot follows."""
+    """The requested entries if `matched`. Otherwise a hint where to retry, or notice that a snapshot follows."""
 
     matched: bool
     previous_index: int
@@ -124,7 +114,10 @@ class FetchReply(Addressed, frozen=True):
 
 
 class AppendRequest(Addressed, frozen=True):
-    """Entries that follow `(previous_epoch, previous_index)`, the leader's commit index, and a read round."""
+    """Replicates entries from the leader, like AppendEntries in Raft. It also carries the commit index and the read round.
+
+    Without entries, it serves as a probe, a commit notice or a quorum read check.
+    """
 
     previous_index: int
     previous_epoch: int
@@ -134,9 +127,10 @@ class AppendRequest(Addressed, frozen=True):
 
 
 class AppendReply(Addressed, frozen=True):
-    """`accepted`: durable and equal to the leader's log up to `index`; else a hint where to probe next.
+    """A follower's response to an append.
 
-    `commit` is what the follower knows to be committed, so that a leader knows when it has nothing left to tell.
+    If `accepted`, its log is durable and matches the leader's up to `index`. Otherwise `index` and `hint_epoch` suggest where
+    to probe next. `commit` is the follower's commit index, so that the leader knows when it can stop sending.
     """
 
     accepted: bool
@@ -147,19 +141,19 @@ class AppendReply(Addressed, frozen=True):
 
 
 class InstallSnapshot(Addressed, frozen=True):
-    """Replace state and log by this snapshot; the driver moves the bytes that `snapshot.data` stands for."""
+    """Replaces the receiver's state and log with a snapshot. The driver transfers the data that `snapshot.data` refers to."""
 
     snapshot: Snapshot
 
 
 class EpochRefused(Addressed, frozen=True):
-    """`epoch` is what the source has promised, to `leader`; the target's epoch is over."""
+    """Rejects a message from a stale epoch: the sender has promised the higher `epoch` to `leader`."""
 
     leader: ReplicaId
 
 
 class StateHash(Addressed, frozen=True):
-    """Digest of the source's applied state right after `index`."""
+    """A digest of the sender's applied state at `index`, used to detect diverged replicas."""
 
     index: int
     digest: bytes
@@ -179,12 +173,12 @@ Message = (
 
 
 def payload_size(payload: object) -> int:
-    """Return the weight in bytes of a payload; what is not bytes is never sent and weighs nothing."""
+    """Return a payload's size in bytes. Other objects than `bytes` are never sent and count as 0."""
     return len(payload) if isinstance(payload, bytes) else 0
 
 
 def entries_size(entries: Sequence[Entry]) -> int:
-    """Return the weight in bytes of all payloads of these entries."""
+    """Return the total payload size of these entries."""
     size_bytes = 0
     for entry in entries:
         payload = entry.payload

@@ -22,7 +22,7 @@ __all__ = ["Progress", "ProgressState"]
 
 
 class ProgressState(Enum):
-    """How entries are sent."""
+    """The leader's flow control state for one follower."""
 
     PROBE = "probe"
     REPLICATE = "replicate"
@@ -30,11 +30,11 @@ class ProgressState(Enum):
 
 
 PROBE, REPLICATE, SNAPSHOT = ProgressState.PROBE, ProgressState.REPLICATE, ProgressState.SNAPSHOT
-"""The same for the hot path, where a name of the module costs a tenth of an enum's attribute."""
+"""Aliases for the hot path: a module global is ten times faster to read than an enum attribute."""
 
 
 class Progress:
-    """One follower, or learner, as its leader sees it."""
+    """The leader's view of one follower or learner, like `tracker.Progress` in etcd's Raft library."""
 
     __slots__ = (
         "commit_known",
@@ -56,34 +56,34 @@ class Progress:
         self.match = 0
         self.next = next_index
         self.paused = False
-        """PROBE: an append is out, wait for its answer or the timer."""
+        """In PROBE: an append is in flight, so wait for its response or the timer."""
         self.must_hear = False
-        """An append is due even if it carries no entries: the follower is behind and silent."""
+        """An append is due even without entries, because the follower lags behind or has not responded."""
         self.heard_at = Instant(0)
         self.is_silent = False
-        """Nothing came back since it was probed: it is not worth reading anything for it."""
+        """The follower has not responded since the last timeout, so no older entries are read from disk for it."""
         self.round_sent = 0
         self.round_acked = 0
         self.commit_known = 0
-        """Highest commit index that the follower said it knows."""
+        """The highest commit index that the follower has reported."""
         self.snapshot_index = 0
         self.snapshot_deadline = Instant(0)
 
     def room(self, window_entries: int) -> int:
-        """Return how many entries may be sent now; a probe needs one."""
+        """Return how many more entries may be sent now. In PROBE, that is at most one."""
         if self.state is REPLICATE:
             return window_entries - (self.next - 1 - self.match)
         return int(self.state is PROBE and not self.paused)
 
     def sent(self, last_index: int) -> None:
-        """Note that entries up to the index went out."""
+        """Record that entries up to an index were sent."""
         if self.state is REPLICATE:
             self.next = last_index + 1
         else:
             self.paused = True
 
     def accepted(self, index: int) -> bool:
-        """Note that everything up to the index is durable there; tell whether that was news."""
+        """Record an acknowledgement up to an index. Return whether it advanced `match`."""
         news = index > self.match
         if news:
             self.match = index
@@ -99,7 +99,7 @@ class Progress:
         return news
 
     def refused(self, *, probe_next: int) -> None:
-        """The logs part before what was sent: probe, no earlier than what is known to match."""
+        """Handle a rejected append: probe from `probe_next`, but never at or below `match`."""
         self.is_silent = False
         if self.state is SNAPSHOT:
             return
@@ -108,7 +108,7 @@ class Progress:
         self.paused = False
 
     def silent(self) -> None:
-        """Nothing was heard for a while: what was sent may be lost."""
+        """Handle a timeout: the entries in flight may be lost, so probe again."""
         if self.state is REPLICATE:
             self.state = PROBE
             self.next = self.match + 1
@@ -116,18 +116,18 @@ class Progress:
         self.is_silent = True
 
     def wait_for_entries(self) -> None:
-        """What it needs has to be read first."""
+        """Pause sending until the driver has read the older entries that the follower needs."""
         self.state = PROBE
         self.paused = True
 
     def needs_snapshot(self, *, index: int, deadline: Instant) -> None:
-        """Entries that the follower needs are compacted: wait for a snapshot of at least this index."""
+        """Pause sending until the follower has installed a snapshot of at least this index."""
         self.state = SNAPSHOT
         self.snapshot_index = index
         self.snapshot_deadline = deadline
 
     def snapshot_over(self) -> None:
-        """The time for the snapshot is over, or it failed: find out where the follower is."""
+        """Return to probing after a snapshot has failed or timed out."""
         self.state = PROBE
         self.next = self.match + 1
         self.paused = False

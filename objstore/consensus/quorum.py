@@ -11,12 +11,11 @@ __all__ = ["has_majority", "majority_index", "majority_size"]
 
 
 def majority_size(voters: int) -> int:
-    """Return how many of so many voters are a majority."""
     return voters // 2 + 1
 
 
 def has_majority(voters: Collection[ReplicaId], agreed: Collection[ReplicaId]) -> bool:
-    """Tell whether a majority of the voters is among those that agreed; an empty group never agrees."""
+    """Return whether `agreed` contains a majority of the voters. False if there are no voters."""
     count = 0
     for voter in voters:
         if voter in agreed:
@@ -25,7 +24,7 @@ def has_majority(voters: Collection[ReplicaId], agreed: Collection[ReplicaId]) -
 
 
 def majority_index(voters: Collection[ReplicaId], match_of: Callable[[ReplicaId], int]) -> int:
-    """Return the highest number that a majority of the voters has reached."""
+    """Return the highest index that a majority of the voters has reached."""
     if not voters:
         raise InvariantError("a majority needs voters")
     reached = sorted(map(match_of, voters))

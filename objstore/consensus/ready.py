@@ -6,7 +6,7 @@ The driver of a `PartitionLog` must process each `Ready` in this order:
     2. send      `messages`, only after that transaction is durable. If it holds nothing but `entries`, append
                  requests may be sent while it is in flight, because they report only what was durable before
     3. apply     `committed`, in order; state, apply cursor and results change in one transaction (it may be that of 1)
-    4. advance   `PartitionLog.advance(ready)`; then `reads` whose index is applied may be answered
+    4. advance   `PartitionLog.advance(ready)`; then `reads` whose index is applied may be served
 
 Only one Ready is outstanding at a time; messages and proposals may arrive meanwhile. If a step fails, the replica is out of
 service: the driver must neither advance nor send.
@@ -36,48 +36,48 @@ __all__ = [
 
 
 class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
-    """Who this replica is, and the bounds of everything that could grow."""
+    """The configuration of one replica: its ID, size limits and timeouts."""
 
     replica: ReplicaId
     inflight_entries_max: int = 8_192
-    """Proposed and not yet applied on the leader; beyond it `propose` answers SlowDown (trap T17)."""
+    """Maximum number of proposed but unapplied entries on the leader. Beyond it, `propose` returns `SlowDown` (trap T17)."""
     inflight_bytes_max: int = 32 * 1024 * 1024
-    """The same in bytes of payload; only payloads of type bytes are weighed."""
+    """Maximum total size of the proposed but unapplied payloads. Only payloads of type `bytes` count."""
     pending_reads_max: int = 8_192
-    """Reads that wait for their round; beyond it `request_read` answers SlowDown."""
+    """Maximum number of reads that wait for a read round. Beyond it, `request_read` returns `SlowDown`."""
     message_entries_max: int = 512
     message_bytes_max: int = 1024 * 1024
-    """Bounds of one append or fetch; a single larger entry still travels, alone."""
+    """Size limit of one append or fetch message. A larger entry is sent by itself."""
     window_entries: int = 2_048
-    """Sent to one follower and not yet acknowledged."""
+    """Maximum number of unacknowledged entries in flight to one follower."""
     apply_entries_max: int = 1_024
-    """Committed entries in one Ready of a replicated log: bounds the transaction of a follower that catches up."""
+    """Maximum number of committed entries per Ready. It bounds the transactions of a follower that is catching up."""
     retained_entries: int = 1_024
     retained_bytes: int = 1024 * 1024
-    """Applied entries kept for followers that were away. Held in memory."""
+    """Size limit of the applied entries that stay in memory for lagging followers."""
     has_history: bool = False
-    """Whether the driver keeps entries for longer: then they are wanted from it before a snapshot is."""
+    """Whether the driver stores older entries. If so, a lagging follower is sent those in preference to a snapshot."""
     expects_rollback: bool = False
     """Whether a replica may return with an older state under the same ID, as after restoring a VM snapshot. See `DESIGN.md`."""
     resend_ms: int = 500
-    """How long an unanswered message waits before it is sent again. A log with nothing open has no timer."""
+    """Retransmission timeout. An idle log runs no timer."""
     snapshot_ms: int = 60_000
-    """How long a snapshot may be on its way before the follower is probed again."""
+    """Timeout of a snapshot transfer, after which the follower is probed again."""
     handover_ms: int = 2_000
-    """How long a planned hand-over may hold up proposals."""
+    """Timeout of a leadership transfer, during which proposals are rejected."""
     state_hash_every: int = 10_000
-    """Distance in entries of the indexes at which replicas compare digests of their state."""
+    """Replicas compare digests of their state at every multiple of this index."""
 
     def is_hash_point(self, index: int) -> bool:
-        """Tell whether the driver is to report a digest of its state after this index."""
+        """Return whether the driver must report a state digest after applying this index."""
         return index > 0 and index % self.state_hash_every == 0
 
 
 class HardState(msgspec.Struct, frozen=True, array_like=True):
-    """What must be durable before anything is sent: the promised epoch, to whom, and the commit index.
+    """State that must be durable before any message is sent: the promised epoch, its leader and the commit index.
 
-    A Ready carries one when epoch or leader changed. The commit index alone needs no write of its own: the apply
-    cursor that moves with the state says the same, and a restart may begin with it.
+    A Ready carries it when the epoch or leader has changed. A new commit index alone needs no write, because a restart can
+    begin from the applied index, which is stored with the state.
     """
 
     epoch: Epoch = Epoch(0)
@@ -86,10 +86,10 @@ class HardState(msgspec.Struct, frozen=True, array_like=True):
 
 
 class LogState(msgspec.Struct, frozen=True, kw_only=True):
-    """What a store knows of its log at start.
+    """The persisted state from which a replica starts.
 
-    `membership` is the one in force at `applied`; the entries are all that are kept, the first follows
-    `compacted_index`. A log of one replica keeps none: there `compacted_index` is the apply cursor.
+    `membership` is the one in effect at `applied`. `entries` are all retained entries, starting after `compacted_index`. A
+    single-replica log retains none, so its `compacted_index` equals `applied`.
     """
 
     hard_state: HardState = HardState()
@@ -101,30 +101,30 @@ class LogState(msgspec.Struct, frozen=True, kw_only=True):
 
     @classmethod
     def founding(cls, *voters: ReplicaId) -> LogState:
-        """Return the state of a replica that is there when the partition is created.
+        """Return the initial state of one of a new partition's first voters.
 
-        A store that joins later, or comes back empty, starts as `LogState()` under a new id (trap T2).
+        A store that joins later, or returns empty, starts as `LogState()` under a new ID (trap T2).
         """
         return cls(membership=Membership(tuple(sorted(voters))))
 
 
 class Role(Enum):
-    """What a replica does at the moment; only the promised epoch outlives a restart."""
+    """A replica's current role. It is not persisted: every replica restarts as a follower."""
 
     FOLLOWER = "follower"
     CANDIDATE = "candidate"
-    """Named leader, still collecting promises and the best log."""
+    """Assigned as leader, but still collecting promises or fetching the most up-to-date log."""
     LEADER = "leader"
 
 
 FOLLOWER, CANDIDATE, LEADER = Role.FOLLOWER, Role.CANDIDATE, Role.LEADER
-"""The same for the hot path, where a name of the module costs a tenth of an enum's attribute."""
+"""Aliases for the hot path: a module global is ten times faster to read than an enum attribute."""
 
 
 class SoftState(msgspec.Struct, frozen=True):
-    """Who leads, as far as this replica knows; a hint that is never persisted.
+    """The replica's role and its view of the current leader. It is never persisted.
 
-    When the role leaves LEADER, every proposal that waits has an *unknown* outcome (trap T7).
+    When the replica stops being leader, every pending proposal has an *unknown* outcome (trap T7).
     """
 
     role: Role
@@ -133,60 +133,60 @@ class SoftState(msgspec.Struct, frozen=True):
 
 
 class ReadState(msgspec.Struct, frozen=True):
-    """A read that is confirmed: answer `context` from state that has applied at least `index`."""
+    """A read that has passed the quorum check. It may be served once `index` is applied."""
 
     context: object
     index: int
 
 
 class Trace(msgspec.Struct, frozen=True):
-    """Something worth a line in the log of the driver; cores do not log."""
+    """An event for the driver to log, since the state machine does no I/O."""
 
     event: str
     detail: dict[str, str | int]
 
 
 class EntriesWanted(msgspec.Struct, frozen=True):
-    """A follower that was away needs what follows this index, and the log does not hold it in memory any more."""
+    """A request to the driver for the entries after an index, which a lagging follower needs and memory no longer holds."""
 
     target: ReplicaId
     after: int
 
 
 class Ready(msgspec.Struct, frozen=True):
-    """All pending effects in one value; the module's text has the order in which they happen."""
+    """A batch of work for the driver, as in etcd's Raft library. The module docstring gives the required order."""
 
     hard_state: HardState | None = None
     snapshot: Snapshot | None = None
-    """Install it before anything else: it replaces state, apply cursor and the whole log."""
+    """A snapshot to install first. It replaces the state, the applied index and the whole log."""
     truncate_from: int = 0
-    """Delete log entries from this index on before writing `entries`; 0 = none."""
+    """Delete log entries from this index on before writing `entries`; 0 for no truncation."""
     entries: Sequence[Entry] = ()
-    """To append; contiguous. The same list as `committed` in a log of one replica."""
+    """Contiguous entries to persist. In a single-replica log, this is the same list as `committed`."""
     messages: Sequence[Message] = ()
     committed: Sequence[Entry] = ()
     reads: Sequence[ReadState] = ()
     reads_dropped: Sequence[object] = ()
-    """Contexts of reads that will never be confirmed here: leadership is lost."""
+    """Contexts of the reads that failed because leadership was lost."""
     snapshots_wanted: Sequence[ReplicaId] = ()
-    """Make a snapshot of applied state for these and pass it to `PartitionLog.send_snapshot`."""
+    """Replicas that need a snapshot. The driver creates one and passes it to `PartitionLog.send_snapshot`."""
     compact_to: int = 0
-    """Log entries up to this index may be deleted; 0 = no news."""
+    """Log entries up to this index may be deleted; 0 if that index has not changed."""
     hand_over_to: ReplicaId = NO_REPLICA
-    """This follower holds all that is committed: have the control store name it, with a new epoch."""
+    """The target of a leadership transfer has caught up. The driver has the control store assign it a new epoch."""
     soft_state: SoftState | None = None
     trace: Sequence[Trace] = ()
     entries_wanted: Sequence[EntriesWanted] = ()
-    """Read these from what the driver keeps, and pass them to `PartitionLog.send_entries`."""
+    """Older entries that the driver must read from its storage and pass to `PartitionLog.send_entries`."""
 
     @property
     def may_send_appends_early(self) -> bool:
-        """Tell whether append requests may leave before step 1 is over: it changes no promise and takes nothing back."""
+        """Whether appends may be sent in parallel with the fsync, because this Ready has no promise, snapshot or truncation."""
         return self.hard_state is None and self.snapshot is None and not self.truncate_from
 
     @property
     def must_persist(self) -> bool:
-        """Tell whether step 1 has anything to do."""
+        """Whether this Ready has anything to write to disk."""
         if self.entries or self.truncate_from:
             return True
         return self.hard_state is not None or self.snapshot is not None

@@ -1,12 +1,12 @@
 """Replica state shared by all roles: promised epoch, log, cursors, membership and outbox.
 
-Each rule is a small method, so a simulation can disable a single rule in a subclass and check that the violation is detected. The
-rules are spread over this chain of classes, base class first:
+Each rule of `DESIGN.md` is a small method, so a simulation can disable a single rule in a subclass and check that the
+violation is detected. The rules are spread over this chain of classes, base class first:
 
-    ReplicaState   promises (rule 1), membership in force (rule 7), commit and apply cursors
-    Following      append, truncate, snapshot, promise, serve fetches (rules 1, 4, 5)
-    Leading        propose, replicate, commit, confirm reads, change membership, transfer leadership (rules 5, 6, 7)
-    TakingOver     collect promises and the best log, open the epoch (rules 1, 2, 3)
+    ReplicaState   promises (rule 1), current membership (rule 7), commit and apply cursors
+    Follower       append, truncate, snapshot, promise, serve fetches (rules 1, 4, 5)
+    Leader         propose, replicate, commit, confirm reads, change membership, transfer leadership (rules 5, 6, 7)
+    Candidate      collect promises and the best log, open the epoch (rules 1, 2, 3)
     PartitionLog   the public interface: receive, timers, Ready
 
 The classes use slots because CPython shares instance dictionary keys only up to 30 attributes. This chain has more, so each
@@ -41,7 +41,7 @@ __all__ = ["ReplicaState"]
 
 
 class ReplicaState:
-    """What a replica is; nothing in here decides anything beyond its own invariants."""
+    """The state of a replica and its invariants. Subclasses add the protocol for each role."""
 
     __slots__ = (
         "_applied",
@@ -96,10 +96,10 @@ class ReplicaState:
         self._hard_state_changed = False
         self._soft_state = self._current_soft_state()
         self._soft_state_touched = False
-        """Whether role, epoch or leader were set since the last Ready, perhaps to what they were."""
+        """Whether the role, epoch or leader was assigned since the last Ready, possibly to the same value."""
         self._snapshot: Snapshot | None = None
         self._may_have_news = False
-        """Whether anything is pending that most Readies do not have: all but messages, entries and confirmed reads."""
+        """Whether the next Ready may contain rare output: anything other than messages, entries and confirmed reads."""
         self._messages: list[Message] = []
         self._reads: list[ReadState] = []
         self._reads_dropped: list[object] = []
@@ -107,52 +107,50 @@ class ReplicaState:
         self._entries_wanted: list[EntriesWanted] = []
         self._traces: list[Trace] = []
 
-    # --- what may be asked from outside ---------------------------------------------------------------
+    # --- public state
 
     @property
     def epoch(self) -> Epoch:
-        """The highest epoch promised."""
+        """The highest epoch that this replica has promised."""
         return self._epoch
 
     @property
     def leader(self) -> ReplicaId:
-        """Who is believed to lead; a hint for callers."""
+        """The last known leader. Callers may use it only as a routing hint."""
         hinted_epoch, hinted = self._hint
         return hinted if hinted_epoch > self._epoch else self._leader
 
     @property
     def role(self) -> Role:
-        """What this replica does at the moment."""
         return self._role
 
     @property
     def commit_index(self) -> int:
-        """Everything up to here is committed, as far as this replica knows."""
+        """The highest index that this replica knows to be committed."""
         return self._commit
 
     @property
     def applied_index(self) -> int:
-        """Everything up to here was applied and advanced over."""
+        """The highest index that the driver has applied and acknowledged with `advance`."""
         return self._applied
 
     @property
     def last_index(self) -> int:
-        """Index of the newest entry, committed or not."""
+        """Index of the last log entry, committed or not."""
         return self._log.last_index
 
     @property
     def last_epoch(self) -> int:
-        """Epoch of the newest entry."""
         return self._log.last_epoch
 
     @property
     def membership(self) -> Membership:
-        """The membership in force: that of the newest membership entry, committed or not (rule 7)."""
+        """The current membership: that of the latest membership entry, committed or not (rule 7)."""
         return self._membership
 
     @property
     def is_replicated(self) -> bool:
-        """Tell whether there is anybody to replicate to: payloads must then be bytes."""
+        """Whether the partition has other members. If so, payloads must be `bytes`."""
         return self._is_replicated
 
     def held_entries(self) -> Sequence[Entry]:
@@ -160,19 +158,19 @@ class ReplicaState:
         return self._log.between(self._log.compacted_index, self._log.last_index)
 
     def snapshot_point(self, data: object = None) -> Snapshot:
-        """Return what describes a snapshot of the state as it is applied now."""
+        """Return the snapshot metadata (index, epoch and membership) of the currently applied state."""
         epoch = self._log.epoch_at(self._applied)
         check(epoch is not None, "the applied entry is not in the log")
         return Snapshot(self._applied, epoch or 0, self._membership_at(self._applied), data)
 
-    # --- rule 1: epochs -------------------------------------------------------------------------------
+    # --- rule 1: epochs
 
     def _refuses_epoch(self, epoch: int) -> bool:
-        """Rule 1: a replica serves no epoch below the one that it has promised."""
+        """Return whether an epoch is below the promised one, so that its messages must be rejected (rule 1)."""
         return epoch < self._epoch
 
     def _promise(self, epoch: Epoch, leader: ReplicaId) -> None:
-        """Take the promise; it leaves with the next Ready, before every message that speaks of it."""
+        """Promise an epoch to a leader. The next Ready persists the promise before any message that depends on it is sent."""
         check(epoch > self._epoch, "promises only rise")
         self._epoch, self._leader = epoch, leader
         self._hard_state_changed = self._soft_state_touched = self._may_have_news = True
@@ -187,23 +185,23 @@ class ReplicaState:
     def _current_soft_state(self) -> SoftState:
         return SoftState(self._role, self.leader, self._epoch)
 
-    # --- rule 7: membership in force ------------------------------------------------------------------
+    # --- rule 7: current membership
 
     def _learn_memberships(self, entries: Sequence[Entry]) -> None:
-        """Put memberships in force as their entries are appended."""
+        """Activate the memberships in newly appended entries."""
         for entry in entries:
             if entry.kind is MEMBERSHIP:
                 self._memberships.append((entry.index, decode_membership(entry.payload)))
         self._note_membership()
 
     def _forget_memberships_from(self, index: int) -> None:
-        """Fall back to the membership before a truncated one."""
+        """Revert the membership changes that a truncation at this index removes."""
         while len(self._memberships) > 1 and self._memberships[-1][0] >= index:
             self._memberships.pop()
         self._note_membership()
 
     def _note_membership(self) -> None:
-        """Keep what the hot path asks for: alone means that the own disk is the majority."""
+        """Cache the current membership and the flags derived from it, for the hot path."""
         self._membership = self._memberships[-1][1]
         self._is_replicated = len(self._membership.members) > 1
         self._is_alone = self._membership.voters == (self.replica,)
@@ -211,10 +209,10 @@ class ReplicaState:
     def _membership_at(self, index: int) -> Membership:
         return [membership for since, membership in self._memberships if since <= index][-1]
 
-    # --- cursors --------------------------------------------------------------------------------------
+    # --- log and commit index
 
     def _commit_to(self, index: int) -> None:
-        """Move the commit index; it never falls."""
+        """Advance the commit index. It never decreases."""
         if index > self._commit:
             if index > self._log.last_index:
                 raise InvariantError("an entry cannot be committed that is not in the log")
@@ -233,7 +231,7 @@ class ReplicaState:
         self._forget_memberships_from(index)
 
     def _restore(self, snapshot: Snapshot) -> None:
-        """Begin anew behind a snapshot of committed state."""
+        """Reset the log, membership and cursors to a snapshot."""
         check(snapshot.index > self._commit, "a snapshot must not take anything back")
         self._log.restore(snapshot)
         self._memberships = [(snapshot.index, snapshot.membership)]
@@ -242,7 +240,7 @@ class ReplicaState:
         self._snapshot = snapshot
         self._trace("snapshot_installed", index=snapshot.index, epoch=snapshot.epoch)
 
-    # --- outbox ---------------------------------------------------------------------------------------
+    # --- outbox
 
     def _send(self, message: Message) -> None:
         self._messages.append(message)
@@ -252,11 +250,11 @@ class ReplicaState:
         self._may_have_news = True
 
     def _become_follower(self, reason: str) -> None:
-        """Lead no longer; what waits here has an unknown outcome (trap T7)."""
+        """Step down to follower. Pending proposals have an unknown outcome (trap T7)."""
         if self._role is not FOLLOWER:
             self._trace("stepped_down", epoch=self._epoch, reason=reason)
         self._take_role(FOLLOWER)
         self._left_leadership()
 
     def _left_leadership(self) -> None:
-        """Let the upper classes drop what belongs to their role."""
+        """Hook in which subclasses clear their leader or candidate state."""

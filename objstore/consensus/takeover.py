@@ -38,7 +38,7 @@ __all__ = ["TakingOver"]
 
 
 class TakingOver(Leading):
-    """The way from being named to leading."""
+    """The candidate side of a replica: the takeover from its assignment as leader until it can serve."""
 
     __slots__ = ("_awaits_all", "_promises", "_retry_at", "_source")
 
@@ -51,10 +51,10 @@ class TakingOver(Leading):
         """Whether a majority is not enough before the next retry, because it may include a rolled-back replica."""
 
     def become_leader(self, epoch: Epoch, now: Instant) -> NotLeader | None:
-        """Start the takeover of an epoch that the control store gave to this replica; idempotent.
+        """Start the takeover for an epoch that the control store has assigned to this replica. Idempotent.
 
-        Refused where a promise forbids the epoch, where the replica is no voter, and for an epoch that an earlier
-        life of this process has led: a restart asks the control store for a new one.
+        Returns `NotLeader` if this replica is not a voter, or has already promised this epoch or a higher one. A leader that
+        restarts therefore needs a new epoch.
         """
         if epoch == self._epoch and self._leader == self.replica and self._role is not FOLLOWER:
             return None
@@ -74,10 +74,11 @@ class TakingOver(Leading):
         return None
 
     def force_membership(self, epoch: Epoch) -> None:
-        """Make this replica the only voter, without any majority. An epoch that is not above the promised one changes nothing.
+        """Make this replica the only voter, without any majority. Does nothing unless the epoch is above the promised one.
 
-        This is disaster recovery, and breaks the guarantee of the log: committed entries that this replica lacks are lost. The
-        caller ensures that the former majority never takes part again, and assigns a higher epoch to this replica afterwards.
+        This is disaster recovery, and breaks the guarantee of the log: committed entries that this replica lacks are lost.
+        The caller ensures that the former majority never takes part again, and assigns a higher epoch to this replica
+        afterwards.
         """
         if epoch <= self._epoch:
             return
@@ -86,7 +87,7 @@ class TakingOver(Leading):
         payload = encode_membership(Membership((self.replica,)))
         self._append((Entry(epoch, self._log.last_index + 1, payload, EntryKind.MEMBERSHIP),))
 
-    # --- rule 1: promises -----------------------------------------------------------------------------
+    # --- rule 1: promises
 
     def _ask_promises(self, now: Instant) -> None:
         for voter in self.membership.voters:
@@ -108,17 +109,17 @@ class TakingOver(Leading):
         self._try_open(now)
 
     def _has_promises(self) -> bool:
-        """Rule 1: a majority of the membership in force has durably promised this epoch."""
+        """Return whether a majority of the current voters has durably promised this epoch (rule 1)."""
         return has_majority(self.membership.voters, self._promises)
 
-    # --- rule 2: the best log -------------------------------------------------------------------------
+    # --- rule 2: the best log
 
     def _rank(self, last_epoch: int, last_index: int) -> tuple[int, int]:
-        """Rule 2: the epoch of the last entry decides, the length only among equals."""
+        """Rank logs by the epoch of their last entry, then by length (rule 2), like Raft's up-to-date check."""
         return last_epoch, last_index
 
     def _best_source(self) -> ReplicaId:
-        """Return who has the best log; this replica if nobody has a better one."""
+        """Return the promising replica with the most up-to-date log. This replica wins ties."""
         self._promises[self.replica] = (self._log.last_epoch, self._log.last_index)
         best = self.replica
         for replica, bounds in self._promises.items():
@@ -127,7 +128,7 @@ class TakingOver(Leading):
         return best
 
     def _try_open(self, now: Instant) -> None:
-        """Go on as far as the promises carry: fetch, ask more voters, or lead."""
+        """Once enough voters have promised, fetch the best log, or become leader if it is the local one."""
         if self._source or not self._has_promises():
             return
         if self._awaits_all and not self._promises.keys() >= set(self.membership.voters):
@@ -159,7 +160,7 @@ class TakingOver(Leading):
         return self._role is CANDIDATE and epoch == self._epoch and replica == self._source
 
     def _accept_fetched(self, message: FetchReply, now: Instant) -> None:
-        """Take over a piece of the best log, with the epochs that its entries have."""
+        """Append fetched entries, which keep their original epochs, and continue the fetch."""
         self._accept_entries([entry for entry in message.entries if entry.index > self._commit])
         self._continue_fetch(now)
 
@@ -174,12 +175,12 @@ class TakingOver(Leading):
             self._fetch(self._log.last_index, self._log.last_epoch, now)
 
     def _on_install_snapshot(self, message: InstallSnapshot, now: Instant) -> None:
-        """A snapshot may also answer a fetch; then the rest of the log is fetched behind it."""
+        """Install a snapshot. If it was the response to a fetch, continue fetching the entries after it."""
         super()._on_install_snapshot(message, now)
         if self._is_from_source(message.source, message.epoch):
             self._continue_fetch(now)
 
-    # --- rule 3: the own first entry --------------------------------------------------------------------
+    # --- rule 3: the leader's no-op
 
     def _open_epoch(self, now: Instant) -> None:
         if not self.membership.is_voter(self.replica):
@@ -198,13 +199,13 @@ class TakingOver(Leading):
         self._wake(now)
 
     def _opening_entry(self) -> Entry:
-        """Rule 3: committing it commits, by counting in the own epoch, everything older in the log."""
+        """Return the no-op that starts an epoch. Committing it also commits all older entries (rule 3)."""
         return Entry(self._epoch, self._log.last_index + 1, b"", EntryKind.NO_OP)
 
-    # --- timers ---------------------------------------------------------------------------------------
+    # --- timers
 
     def _retry(self, now: Instant) -> None:
-        """Nobody answered: leave a silent source out, and ask everybody again."""
+        """Handle a takeover timeout: drop an unresponsive fetch source, and request the missing promises again."""
         self._awaits_all = False
         if self._source:
             self._trace("source_silent", epoch=self._epoch, source=self._source)
