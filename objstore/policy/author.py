@@ -11,11 +11,11 @@ __all__ = ["Author", "author_of"]
 
 
 class Author(Struct, frozen=True, array_like=True):
-    """An account, a user, a role or a service account. It outlives access keys and sessions."""
+    """Identifies an account, user, role or service account. Unlike an access key or session, it does not expire."""
 
     account: CanonicalId
     name: str
-    """The name of the account or the user at that time, or `<role>/<session>`."""
+    """The name of the account or user when it saved the configuration, or `<role>/<session>`."""
     entity_id: str = ""
     """The ID of the user or the role; empty for an account."""
     service_account: str = ""

@@ -28,25 +28,25 @@ __all__ = [
 
 @dataclass(frozen=True, slots=True)
 class Temporary:
-    """What temporary credentials pass on to the sessions that are made from them."""
+    """Properties of temporary credentials, which sessions created from them inherit."""
 
     issued: Instant
     expires: Instant
     anchors: tuple[str, ...] = ()
-    """The access key, roles and policies that they depend on (`objstore.iam.anchors`)."""
+    """The access key, roles and policies on which the credentials depend (`objstore.iam.anchors`)."""
     transitive_tags: Tags = ()
     is_service_account: bool = False
-    """The key is stored and has no session token. It has the same restrictions as a session."""
+    """The credentials are a stored access key without a session token, but with the restrictions of a session."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Caller:
-    """Who asks, his own policies, and what conditions can ask about him."""
+    """An authenticated principal with its identity policies, permissions boundary, session policies and condition keys."""
 
     identity: Identity
     principal: Principal
     facts: Mapping[str, tuple[str, ...]]
-    """By the lower-case name of the key."""
+    """Values of the principal's condition keys, such as `aws:userid`, by lower-case key."""
     policies: tuple[Policy, ...] = ()
     boundary: Policy | None = None
     session: tuple[Policy, ...] | None = None
@@ -67,7 +67,7 @@ class Caller:
         return Rights(owner_account, self.policies, self.boundary, self.session, resource)
 
     def surely_may(self, action: str, resource: str) -> bool:
-        """Tell whether the caller's own policies allow an action, whatever else the request contains.
+        """Authorization fast path: return whether the identity policies allow an action unconditionally.
 
         False means that a full evaluation must decide. Resource policies are not considered.
         """
@@ -93,13 +93,13 @@ class Caller:
 
     @property
     def arn(self) -> str:
-        """What he is called: a session of a role by its own name, where `aws:PrincipalArn` is that of the role."""
+        """The caller's ARN. For an assumed role this is the session's ARN, whereas `aws:PrincipalArn` is the role's."""
         names = self.principal.names.items()
         return next((name for name, reach in names if reach >= Reach.PARENT), "anonymous")
 
 
 def account_caller(identity: Identity) -> Caller:
-    """Return an account with its own keys: to it belongs what it makes. Nobody at all is one without a name."""
+    """Return the caller for an account's root credentials, or for an anonymous request."""
     if identity.is_anonymous:
         principal = Principal(account="", names={ANYBODY: Reach.ANYBODY})
         return Caller(identity=identity, principal=principal, facts=_ANONYMOUS)
@@ -125,7 +125,7 @@ def user_caller(
     policies: tuple[Policy, ...],
     boundary: Policy | None,
 ) -> Caller:
-    """Return a user of an account, who may what policies say; `identity` has the ids of the account."""
+    """Return the caller for an IAM user. `identity` carries the IDs of the user's account."""
     account = identity.account_id
     arn = f"arn:aws:iam::{account}:user{path}{identity.name}"
     principal = Principal(
@@ -158,7 +158,7 @@ def role_caller(
     policies: tuple[Policy, ...],
     boundary: Policy | None,
 ) -> Caller:
-    """Return a session of a role; the name of `identity` is `<role>/<session>`."""
+    """Return the caller for an assumed-role session. `identity.name` is `<role>/<session>`."""
     account = identity.account_id
     role, _, session = identity.name.partition("/")
     arn = f"arn:aws:sts::{account}:assumed-role/{identity.name}"
@@ -189,7 +189,7 @@ def role_caller(
 def _facts(
     kind: str, arn: str, account: str, user_id: str, more: Mapping[str, str]
 ) -> dict[str, tuple[str, ...]]:
-    """Return what conditions can ask about everybody with an account, and more."""
+    """Return the condition keys that every authenticated principal has, plus those in `more`."""
     facts = {
         "aws:principaltype": kind,
         "aws:principalarn": arn,
@@ -201,7 +201,7 @@ def _facts(
 
 
 def federated_caller(account: CanonicalId, account_id: str, *, provider: str) -> Caller:
-    """Return the bearer of a token of an OIDC provider, who can only ask for roles of an account."""
+    """Return the caller for an OIDC token. It can only assume roles of the given account."""
     return Caller(
         identity=Identity(provider.partition("/")[2].lower(), "", account, AccountId(account_id)),
         principal=Principal(account="", names={ANYBODY: Reach.ANYBODY, provider: Reach.ITSELF}),
@@ -222,7 +222,7 @@ def with_claims(
 
 
 class _PartialFacts(Mapping[str, tuple[str, ...]]):
-    """Condition keys of which some, and the paths below them, cannot be looked up."""
+    """A mapping of condition keys in which looking up an unknown claim, or a path below it, raises `UnknownClaim`."""
 
     def __init__(self, known: Mapping[str, tuple[str, ...]], unknown: Sequence[str]) -> None:
         self._known = known
@@ -250,7 +250,7 @@ def in_session(
     policies: tuple[Policy, ...] | None,
     tags: Tags = (),
 ) -> Caller:
-    """Return the caller behind temporary credentials, limited by the session policies. Session tags override its own."""
+    """Return the caller for temporary credentials, limited by their session policies. Session tags override principal tags."""
     principal = caller.principal
     if policies is not None and caller.facts["aws:principaltype"] != ("AssumedRole",):
         # A resource policy that names the user does not name this session.

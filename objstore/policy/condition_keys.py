@@ -1,7 +1,8 @@
 """The condition keys that this server evaluates, and the actions whose requests carry them (s3 rules 6.3.7 and 6.3.8).
 
-Policy validation and request evaluation read the same table. A key that is not in it is rejected when a policy is saved. A key
-has no value for other actions than its own, so a client cannot satisfy a condition with a parameter that the operation ignores.
+Policy validation and request evaluation read the same table. A key that is not in it is rejected when a policy is saved. A
+key has a value only for the actions listed with it, so a client cannot satisfy a condition with a parameter that the
+operation ignores.
 """
 
 from __future__ import annotations
@@ -47,7 +48,7 @@ GLOBAL_KEYS: Final = _keys(
     """,
     SERVED_ACTIONS,
 )
-"""Evaluated for every request. A name that ends with a slash is followed by a tag key."""
+"""Condition keys that every request has. A name that ends with a slash is followed by a tag key."""
 
 _KEYS: Final[Mapping[str, frozenset[str]]] = {
     **GLOBAL_KEYS,
@@ -68,7 +69,9 @@ _KEYS: Final[Mapping[str, frozenset[str]]] = {
     **_keys("s3:RequestObjectTag/ s3:RequestObjectTagKeys", _OBJECT_TAGGING),
     **_keys("s3:if-match", actions_named("s3", "GetObject PutObject DeleteObject")),
     **_keys("s3:if-none-match", actions_named("s3", "GetObject PutObject")),
-    **_keys("aws:SourceAccount aws:SourceArn", _WRITES),  # of access logs and inventory reports
+    **_keys(
+        "aws:SourceAccount aws:SourceArn", _WRITES
+    ),  # for writing access logs and inventory reports
     **_keys("s3:LocationConstraint", actions_named("s3", "CreateBucket")),
     **_keys("s3:x-amz-object-ownership", actions_named("s3", "CreateBucket")),
     **_keys(
@@ -111,7 +114,7 @@ _KEYS: Final[Mapping[str, frozenset[str]]] = {
 MULTIVALUED_KEYS: Final = frozenset(
     {"aws:tagkeys", "s3:requestobjecttagkeys", "sts:transitivetagkeys"}
 )
-"""These cannot be policy variables."""
+"""Condition keys with several values, which cannot be used as policy variables."""
 
 _CLAIM: Final = re.compile(
     r"(?:[^:/.]*[./][^:]*|localhost|[^:/]+:[0-9]+(?:/.*)?|\[[0-9a-f:]+\].*):.+"
@@ -129,11 +132,11 @@ def actions_with(key: str) -> frozenset[str] | None:
 
 
 def is_claim(key: str) -> bool:
-    """Tell whether a lower-case key names a claim of an OIDC token."""
+    """Return whether a lower-case condition key names a claim of an OIDC token."""
     return _CLAIM.fullmatch(key) is not None
 
 
 def is_carried_by(key: str, action: str) -> bool:
-    """Tell whether a request for an action can have a value for a key; both are in lower case."""
+    """Return whether requests for an action can have a value for a condition key. Both must be lower-case."""
     actions = actions_with(key)
     return actions is SERVED_ACTIONS or (actions is not None and action in actions)

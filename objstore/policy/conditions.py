@@ -23,9 +23,9 @@ from objstore.policy.patterns import Lookup, Patterns, split_arn
 __all__ = ["Condition", "UnknownOperator", "compile_condition"]
 
 _Matcher: TypeAlias = Callable[[str, Lookup], bool]
-"""Tells whether a value of the request matches one of the policy's."""
+"""Returns whether a request value matches any of the condition's values."""
 _Maker: TypeAlias = Callable[[Sequence[str], bool], _Matcher]
-"""From the policy's values, and whether it knows variables; raises `ValueError` for a value of another kind."""
+"""Builds a matcher from the condition's values and whether variables are enabled. Raises `ValueError` for an invalid value."""
 _Test: TypeAlias = Callable[["tuple[str, ...] | None", Lookup], bool]
 
 _ARN_PARTS: Final = 6
@@ -40,24 +40,24 @@ class UnknownOperator(ValueError):
 
 
 class Condition(Struct, frozen=True):
-    """One key of one operator."""
+    """A compiled condition: one operator applied to one condition key."""
 
     key: str
-    """In lower case."""
+    """The condition key, in lower case."""
     test: _Test
-    """Judges what the request says under the key."""
+    """Evaluates the request's values for the key."""
     values: tuple[str, ...] = ()
     """The values as the policy lists them."""
 
     def holds(self, lookup: Lookup) -> bool:
-        """Tell whether the request satisfies it."""
+        """Return whether the request satisfies the condition."""
         return self.test(lookup(self.key), lookup)
 
 
 def compile_condition(
     name: str, key: str, values: Sequence[str], *, has_variables: bool
 ) -> Condition:
-    """Read one condition. Raises `UnknownOperator`, and `ValueError` for a value that the operator cannot compare with."""
+    """Compile one condition. Raises `UnknownOperator`, or `ValueError` for a value of the wrong type for the operator."""
     parts = _OPERATOR.fullmatch(name.lower())
     if parts is None:
         raise UnknownOperator(name)
@@ -78,7 +78,7 @@ def compile_condition(
 
 
 def _presence(values: Sequence[str]) -> _Test:
-    """`Null`: the key has to be missing, or has to be there."""
+    """Compile the `Null` operator, which tests whether a key is absent or present."""
     wanted = {value.lower() for value in values}
     if not wanted or not wanted.issubset(_BOOLEANS):
         raise ValueError("neither true nor false")
@@ -86,13 +86,13 @@ def _presence(values: Sequence[str]) -> _Test:
 
 
 def _test(over: str | None, matches: _Matcher, *, is_negated: bool, is_optional: bool) -> _Test:
-    """Say what becomes of no value and of several."""
+    """Wrap a matcher with the rules for missing and multivalued keys: `IfExists`, `ForAllValues` and `ForAnyValue`."""
     if over is None:
 
         def test(found: tuple[str, ...] | None, lookup: Lookup) -> bool:
             if not found:
                 return is_optional or is_negated
-            if len(found) == 1:  # nearly always, and a generator takes longer than the comparison
+            if len(found) == 1:  # the common case; a generator would cost more than the comparison
                 return matches(found[0], lookup) != is_negated
             return any(matches(value, lookup) for value in found) != is_negated
 
@@ -111,11 +111,11 @@ def _test(over: str | None, matches: _Matcher, *, is_negated: bool, is_optional:
     return test
 
 
-# --- what compares ------------------------------------------------------------------------------------------------
+# --- matchers
 
 
 def _texts(*, has_wildcards: bool = False, folds_case: bool = False) -> _Maker:
-    def make(values: Sequence[str], has_variables: bool) -> _Matcher:  # noqa: FBT001 - a table's type
+    def make(values: Sequence[str], has_variables: bool) -> _Matcher:  # noqa: FBT001 - signature of the operator table
         return Patterns(
             values,
             has_wildcards=has_wildcards,
@@ -126,8 +126,8 @@ def _texts(*, has_wildcards: bool = False, folds_case: bool = False) -> _Maker:
     return make
 
 
-def _arns(values: Sequence[str], has_variables: bool) -> _Matcher:  # noqa: FBT001 - a table's type
-    """Compare part by part: a wildcard does not reach beyond a colon, but in the last part."""
+def _arns(values: Sequence[str], has_variables: bool) -> _Matcher:  # noqa: FBT001 - signature of the operator table
+    """Build a matcher that compares ARNs field by field. A wildcard matches a colon only in the last field."""
     wanted, whole = [], []
     for value in values:
         parts = split_arn(value)
@@ -153,7 +153,7 @@ def _arns(values: Sequence[str], has_variables: bool) -> _Matcher:  # noqa: FBT0
 
 
 def _any_key_id(matches: _Matcher, values: Sequence[str]) -> _Matcher:
-    """Compare master keys instead of their IDs: the name, the alias and every ARN of a key all match each other."""
+    """Wrap a matcher so that the name, the alias and every ARN of a master key all match each other."""
     names = {key_name(value) for value in values}
 
     def matches_key(value: str, lookup: Lookup) -> bool:
@@ -168,9 +168,9 @@ def _any_key_id(matches: _Matcher, values: Sequence[str]) -> _Matcher:
 
 
 def _ordered(read: Callable[[str], Decimal | None], compare: Callable[[Any, Any], bool]) -> _Maker:
-    """Compare numbers or moments. What the request says instead of one matches nothing."""
+    """Return a matcher factory for a numeric or date comparison. An unparsable request value never matches."""
 
-    def make(values: Sequence[str], _: bool) -> _Matcher:  # noqa: FBT001 - a table's type
+    def make(values: Sequence[str], _: bool) -> _Matcher:  # noqa: FBT001 - signature of the operator table
         wanted = [read(value) for value in values]
         if None in wanted:
             raise ValueError("cannot be compared")
@@ -189,7 +189,7 @@ def _number(text: str) -> Decimal | None:
 
 
 def _moment(text: str) -> Decimal | None:
-    """Read a date of ISO 8601, or seconds since 1970."""
+    """Parse an ISO 8601 date or a Unix timestamp into seconds since 1970."""
     number = _number(text)
     if number is not None and len(text) != len("2026"):
         return number
@@ -202,14 +202,14 @@ def _moment(text: str) -> Decimal | None:
     return Decimal(str(moment.timestamp()))
 
 
-def _booleans(values: Sequence[str], _: bool) -> _Matcher:  # noqa: FBT001 - a table's type
+def _booleans(values: Sequence[str], _: bool) -> _Matcher:  # noqa: FBT001 - signature of the operator table
     wanted = {value.lower() for value in values}
     if not wanted.issubset(_BOOLEANS):
         raise ValueError("neither true nor false")
     return lambda value, _lookup: value.lower() in wanted
 
 
-def _bytes(values: Sequence[str], _: bool) -> _Matcher:  # noqa: FBT001 - a table's type
+def _bytes(values: Sequence[str], _: bool) -> _Matcher:  # noqa: FBT001 - signature of the operator table
     wanted = {base64.b64decode(value, validate=True) for value in values}
 
     def matches(value: str, _lookup: Lookup) -> bool:
@@ -221,7 +221,7 @@ def _bytes(values: Sequence[str], _: bool) -> _Matcher:  # noqa: FBT001 - a tabl
     return matches
 
 
-def _addresses(values: Sequence[str], _: bool) -> _Matcher:  # noqa: FBT001 - a table's type
+def _addresses(values: Sequence[str], _: bool) -> _Matcher:  # noqa: FBT001 - signature of the operator table
     networks = [ipaddress.ip_network(value, strict=False) for value in values]
 
     def matches(value: str, _lookup: Lookup) -> bool:
@@ -267,4 +267,4 @@ _POSITIVE: Final = {
     "arnnotequals": "arnequals",
     "arnnotlike": "arnlike",
 }
-"""From each negated operator to the one that it denies."""
+"""The positive form of each negated operator."""

@@ -23,11 +23,11 @@ from objstore.policy.statement import Policy, Question, Reach, Statement
 __all__ = ["Decision", "Rights", "Source", "decide"]
 
 _MENDING: Final = frozenset({"s3:getbucketpolicy", "s3:putbucketpolicy", "s3:deletebucketpolicy"})
-"""What no policy can take from the owner of a bucket (s3 rule 7.4.4)."""
+"""Actions that no bucket policy can deny to the bucket owner (s3 rule 7.4.4)."""
 
 
 class Source(Enum):
-    """What decided."""
+    """The kind of policy or implicit permission that decided a request."""
 
     OWNER = "resource owner"
     ADMINISTRATOR = "root user"
@@ -38,33 +38,33 @@ class Source(Enum):
 
 
 class Rights(NamedTuple):
-    """All that speaks about a principal and a resource."""
+    """All policies that apply to one principal's request for one resource."""
 
     owner_account: str | None = None
-    """Whose the resource is; None for what nobody owns, such as the list of buckets."""
+    """The account that owns the resource; None for resources without an owner, such as the bucket list."""
     identity: tuple[Policy, ...] = ()
-    """Policies of the user and his groups, or of the role."""
+    """The identity policies of the user and its groups, or of the role."""
     boundary: Policy | None = None
     session: tuple[Policy, ...] | None = None
-    """Handed in when temporary credentials were made; one of them has to allow. None: no limit."""
+    """The session policies, one of which must allow the request; None if the session is unrestricted."""
     resource: Policy | None = None
     lists: tuple[Policy, ...] = ()
-    """Access control lists of the resource, as policies that only allow (s3 rule 7.4.3)."""
+    """The resource's ACLs, converted to policies with only Allow statements (s3 rule 7.4.3)."""
     restricts_public: bool = False
-    """A public policy of the resource lets in nobody from outside the account (s3 rule 6.2.3)."""
+    """`RestrictPublicBuckets`: a public bucket policy grants nothing to principals outside the account (s3 rule 6.2.3)."""
 
 
 class Decision(NamedTuple):
-    """Yes or no, and why."""
+    """The result of policy evaluation: allow or deny, and what decided it."""
 
     is_allowed: bool
     source: Source
     statement: Statement | None
-    """None where nothing was said: a right of the owner, or a refusal because nobody allows it."""
+    """The deciding statement; None for an implicit deny, or an implicit permission of the owner or administrator."""
 
 
 class _Opinion(Struct, frozen=True):
-    """What policies of one kind say."""
+    """The matching Deny or Allow statement among the policies of one kind."""
 
     deny: Statement | None = None
     allow: Statement | None = None
@@ -75,7 +75,7 @@ _SILENCE: Final = _Opinion()
 
 
 def decide(question: Question, rights: Rights) -> Decision:
-    """Judge a question. Quick: it is asked for every request."""
+    """Allow or deny a request. This runs for every request, so it must be fast."""
     principal = question.principal
     of_resource = rights.lists if rights.resource is None else (rights.resource, *rights.lists)
     resource = _ask(of_resource, question) if of_resource else _SILENCE
@@ -103,7 +103,7 @@ def decide(question: Question, rights: Rights) -> Decision:
 def _within(
     question: Question, resource: _Opinion, identity: _Opinion, limit: Decision | None
 ) -> Decision:
-    """Judge within one account."""
+    """Evaluate a same-account request that no statement explicitly denies."""
     if resource.reach is Reach.ITSELF:
         return Decision(True, Source.RESOURCE, resource.allow)
     if question.principal.is_account:
@@ -118,7 +118,7 @@ def _within(
 def _between(
     question: Question, resource: _Opinion, identity: _Opinion, limit: Decision | None
 ) -> Decision:
-    """Judge somebody from another account, or from none."""
+    """Evaluate a cross-account or anonymous request that no statement explicitly denies."""
     principal = question.principal
     if resource.allow is None:
         return Decision(False, Source.RESOURCE, None)
@@ -128,7 +128,7 @@ def _between(
 
 
 def _limit(question: Question, rights: Rights) -> Decision | None:
-    """Return the refusal of a boundary or a session; a statement in it is a Deny."""
+    """Return the denial by the permissions boundary or the session policies, if any. Only an explicit Deny has a statement."""
     refusal = None
     for source, policies in (
         (Source.BOUNDARY, None if rights.boundary is None else (rights.boundary,)),
@@ -145,7 +145,7 @@ def _limit(question: Question, rights: Rights) -> Decision | None:
 
 
 def _ask(policies: Iterable[Policy], question: Question) -> _Opinion:
-    """Return the first Deny that applies, or else the Allow that means the principal most closely."""
+    """Return the first matching Deny, or else the matching Allow that names the principal most directly."""
     allow: Statement | None = None
     closest = _SILENCE.reach
     for policy in policies:

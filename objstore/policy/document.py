@@ -33,7 +33,7 @@ __all__ = [
 ]
 
 BUCKET_ARN: Final = "arn:aws:s3:::"
-"""Before the name of a bucket."""
+"""The prefix of a bucket's ARN."""
 
 _VERSION_WITH_VARIABLES: Final = "2012-10-17"
 _VERSIONS: Final = (_VERSION_WITH_VARIABLES, "2008-10-17")
@@ -61,7 +61,7 @@ _SYNTAX: Final = "Invalid policy syntax."
 
 
 def compile_bucket_policy(text: bytes, bucket: str, *, is_list: bool = False) -> Policy:
-    """Compile the policy of a bucket, or what an access control list says, which may be longer. Raises `MalformedPolicy`."""
+    """Compile a bucket policy. With `is_list`, it is a converted ACL and has no size limit. Raises `MalformedPolicy`."""
     if not is_list and len(text) > BUCKET_POLICY_BYTES_MAX:
         _fail("Policy exceeds the maximum allowed document size.", f"{len(text)} bytes")
     document = _read(text)
@@ -77,12 +77,12 @@ def compile_identity_policy(text: bytes) -> Policy:
 
 
 def compile_trust_policy(text: bytes) -> Policy:
-    """Compile the policy that says who may assume a role; its resource is that role. Raises `MalformedPolicy`."""
+    """Compile a role's trust policy, which lists the principals that may assume it. Raises `MalformedPolicy`."""
     return _compile(_read(text), _TrustStatement)
 
 
 def require_supported(policy: Policy) -> Policy:
-    """Return a policy that is about to be saved. Raises `MalformedPolicy` if a part of it would not be enforced."""
+    """Validate a policy before it is saved, and return it. Raises `MalformedPolicy` if a part of it would not be enforced."""
     for part in policy.unsupported:
         element, _, problem = part.partition(": ")
         _fail(problem, element)
@@ -157,7 +157,7 @@ def _compile(
 
 
 class _StatementReader:
-    """Reads one statement of a policy that is attached to whom it means."""
+    """Parses and validates one statement of an identity policy. Subclasses handle resource policies."""
 
     def __init__(self, statement: Any, number: int, has_variables: bool) -> None:  # noqa: FBT001 - called by `_compile` only
         self._number = number
@@ -209,7 +209,7 @@ class _StatementReader:
         return (_quotable(f"{self._element(name)}: {problem}.") for name, problem in found)
 
     def _element(self, name: str = "") -> str:
-        """Return how a refusal names a part of the statement."""
+        """Return the path of a statement element for error messages, such as `Statement[0].Action`."""
         return f"Statement[{self._number}]" + (f".{name}" if name else "")
 
     def _required(self, name: str) -> Any:
@@ -218,7 +218,7 @@ class _StatementReader:
         return self._statement[name]
 
     def _texts(self, name: str) -> tuple[list[str], bool]:
-        """Read a list of texts, or the one of everything else (`NotAction`)."""
+        """Read an element such as `Action`, or its inverse `NotAction`. Return its strings and whether it is the inverse."""
         inverse = f"Not{name}"
         if inverse in self._statement and name in self._statement:
             _fail(_SYNTAX, self._element(inverse))
@@ -257,7 +257,7 @@ class _StatementReader:
             _fail(what, element)
 
     def _named_principals(self) -> frozenset[str]:
-        """Read whom a policy of a resource means."""
+        """Read the `Principal` or `NotPrincipal` element of a resource policy."""
         is_inverse = "NotPrincipal" in self._statement
         name = "NotPrincipal" if is_inverse else "Principal"
         if is_inverse and "Principal" in self._statement:
@@ -286,7 +286,7 @@ class _StatementReader:
     def _fail_principal(self, name: str, value: object) -> NoReturn:
         _fail("Invalid principal in policy", f"{self._element(name)}: {json.dumps(value)[:200]}")
 
-    # --- what differs where a resource has the policy
+    # --- hooks for resource policies
 
     def _principals(self) -> frozenset[str] | None:
         for name in ("Principal", "NotPrincipal"):
@@ -305,11 +305,11 @@ class _StatementReader:
                 _fail(_UNKNOWN_RESOURCE, f"{self._element('Resource')}: {resource}")
 
     def _judge_together(self, actions: Sequence[str], resources: Sequence[str]) -> None:
-        """Judge whether actions and resources fit together; here they may be of any service."""
+        """Check that the actions apply to the resources. Identity policies may cover any service, so they skip this."""
 
 
 class _BucketStatement(_StatementReader):
-    """Reads one statement of the policy of a bucket."""
+    """Parses and validates one statement of a bucket policy."""
 
     def __init__(self, statement: Any, number: int, has_variables: bool, bucket: str) -> None:  # noqa: FBT001 - as above
         super().__init__(statement, number, has_variables)
@@ -333,7 +333,7 @@ class _BucketStatement(_StatementReader):
                 _fail(_UNKNOWN_RESOURCE, f"{self._element('Resource')}: {resource[:200]}")
 
     def _judge_together(self, actions: Sequence[str], resources: Sequence[str]) -> None:
-        """Every action needs a resource of its kind: the bucket, or what is in it."""
+        """Require a resource of the right kind, bucket or object, for every action."""
         for action in actions:
             if not fits(action, resources):
                 _fail(
@@ -343,7 +343,7 @@ class _BucketStatement(_StatementReader):
 
 
 class _TrustStatement(_StatementReader):
-    """Reads one statement of the trust policy of a role."""
+    """Parses and validates one statement of a role's trust policy."""
 
     def __init__(self, statement: Any, number: int, has_variables: bool) -> None:  # noqa: FBT001 - as above
         super().__init__(statement, number, has_variables)
@@ -356,11 +356,11 @@ class _TrustStatement(_StatementReader):
         return self._named_principals()
 
 
-# --- principals -----------------------------------------------------------------------------------------------------
+# --- principals
 
 
 def _aws(value: str) -> str | None:
-    """Return an account as the ARN of its root, everything else as it is; None for what cannot be."""
+    """Normalize an `AWS` principal: an account ID becomes its root ARN. Return None if it is invalid."""
     if value == ANYBODY or _AWS_PRINCIPAL.fullmatch(value):
         return value
     return f"arn:aws:iam::{value}:root" if _ACCOUNT.fullmatch(value) else None

@@ -1,8 +1,8 @@
 """Enforceability checks: verify that a well-formed statement can be enforced as it is written.
 
-Each check yields the element and a sentence for a part that this server would ignore: a condition key, variable or principal
-that it does not evaluate, or a Deny that no request can match. Such a policy is rejected when it is saved. Older versions stored
-some, and those still load.
+Each check yields the element and a message for a part that this server would ignore: a condition key, variable or principal
+that it does not evaluate, or a Deny that no request can match. Such a policy is rejected when it is saved. Older versions
+stored some, and those still load.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ def actions_matching(pattern: str) -> frozenset[str]:
 
 
 def fits(action: str, resources: Sequence[str]) -> bool:
-    """Tell whether an S3 action pattern has a resource of its kind: a bucket or an object."""
+    """Return whether any resource is of the kind, bucket or object, that an S3 action pattern needs."""
     actions = actions_matching(action)
     has_bucket = any("/" not in resource for resource in resources)
     has_objects = any("/" in resource or resource.endswith("*") for resource in resources)
@@ -57,7 +57,7 @@ def fits(action: str, resources: Sequence[str]) -> bool:
 def unenforceable_parts(
     written: Mapping[str, Any], statement: Statement, *, has_variables: bool, is_trust: bool
 ) -> Iterator[_Finding]:
-    """Check one statement, given as it was written and as it was compiled."""
+    """Yield the element and a message for each unenforceable part of a statement, given its JSON and its compiled form."""
     yield from _principals(written, statement, is_trust=is_trust)
     yield from _actions(written, statement)
     named = frozenset().union(*map(actions_matching, _texts(written, "Action")))
@@ -65,7 +65,7 @@ def unenforceable_parts(
     if statement.aliases is not None:
         actions |= _ALIASED_ACTIONS
     if not actions:
-        return  # about other services, such as KMS, which have their own keys
+        return  # only other services, such as KMS, which have their own condition keys
     element = "NotResource" if statement.excludes_resources else "Resource"
     yield from _variables(element, _texts(written, "Resource"), has_variables=has_variables)
     if not (statement.is_allow or statement.excludes_actions or statement.excludes_resources):
@@ -112,7 +112,7 @@ def _principals(
 
 
 def _actions(written: Mapping[str, Any], statement: Statement) -> Iterator[_Finding]:
-    """Find mistyped actions where the mistake permits more than was meant."""
+    """Find misspelled actions in statements where the typo would permit more than intended."""
     if statement.is_allow != statement.excludes_actions:
         return
     for action in _texts(written, "Action"):
@@ -155,7 +155,7 @@ def _key(
 
 
 def _issuers(statement: Statement) -> tuple[str, ...]:
-    """Return the prefixes of the claims that a statement can see, if it only names OIDC providers."""
+    """If a statement names only OIDC providers, return the key prefixes of their claims."""
     names = statement.principals or ()
     if not all(map(_OIDC_PROVIDER.fullmatch, names)):
         return ()

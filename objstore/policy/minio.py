@@ -35,7 +35,7 @@ _VERSION_ACTIONS: Final = {
 
 
 def is_admin_action(action: object) -> bool:
-    """Tell whether an action pattern names actions of the MinIO admin API."""
+    """Return whether an action pattern names actions of the MinIO admin API."""
     return isinstance(action, str) and action.lower().startswith("admin:")
 
 
@@ -68,7 +68,7 @@ def buckets_without_allow(text: str) -> list[str]:
 
 
 def _parsed(text: str) -> dict[str, Any] | None:
-    """Return None for a malformed document. The compiler reports what is wrong."""
+    """Parse a policy document, or return None if it is malformed. The compiler reports the error later."""
     try:
         document: dict[str, Any] = json.loads(text, object_pairs_hook=_unique_members)
         written = _listed(document["Statement"])
@@ -100,7 +100,7 @@ def _with_unique_sid(seen: set[str], statement: dict[str, Any]) -> list[Any]:
 
 
 def _without_principal(statement: dict[str, Any]) -> list[Any]:
-    """Remove `"Principal": "*"`, which MinIO tolerates in a user's policy because people copy it from bucket policies."""
+    """Remove `"Principal": "*"`, which MinIO tolerates in identity policies because users copy it from bucket policies."""
     if statement.get("Principal") not in ("*", {"AWS": "*"}, {"AWS": ["*"]}):
         return [statement]
     return [{name: value for name, value in statement.items() if name != "Principal"}]

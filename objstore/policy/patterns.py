@@ -16,7 +16,7 @@ from typing import Final, NamedTuple, TypeAlias
 __all__ = ["Lookup", "Patterns", "example_of", "no_values", "split_arn", "variables_in"]
 
 Lookup: TypeAlias = Callable[[str], "tuple[str, ...] | None"]
-"""From the lower-case name of a key to what the request says; None where it says nothing."""
+"""Returns the request's values for a lower-case condition key, or None if the request has none."""
 
 
 def no_values(_key: str) -> None:
@@ -24,7 +24,7 @@ def no_values(_key: str) -> None:
 
 
 class _Any:
-    """A wildcard. Plain objects, because an Enum's members are slow to hash."""
+    """A wildcard token. It is a plain object because enum members are slow to hash."""
 
     __slots__ = ()
 
@@ -35,7 +35,7 @@ _WILDCARDS: Final = {"*": _MANY, "?": _ONE}
 
 
 class _Variable(NamedTuple):
-    """Stands for a value of the request."""
+    """A policy variable such as `${aws:username}`, with its optional default value."""
 
     name: str
     default: str | None
@@ -49,7 +49,7 @@ _ITSELF: Final = frozenset("*?$")
 
 
 class Patterns:
-    """Several patterns, of which one has to match."""
+    """A compiled list of patterns, which matches a string if any of them does."""
 
     __slots__ = ("_equal", "_folds_case", "_globs", "_prefixes", "_templates", "texts")
 
@@ -61,7 +61,7 @@ class Patterns:
         has_variables: bool = False,
         folds_case: bool = False,
     ) -> None:
-        """Compile; `folds_case` is for texts whose case does not matter."""
+        """With `folds_case`, matching is case-insensitive."""
         self.texts = tuple(texts)
         equal: set[str] = set()
         prefixes: list[str] = []
@@ -88,7 +88,6 @@ class Patterns:
         self._folds_case = folds_case
 
     def matches(self, text: str, lookup: Lookup) -> bool:
-        """Tell whether one of the patterns is about the text."""
         if self._folds_case:
             text = text.lower()
         if text in self._equal or text.startswith(self._prefixes):
@@ -107,13 +106,13 @@ class Patterns:
         return self._equal
 
     def beginnings(self, lookup: Lookup) -> list[str]:
-        """Return texts after which anything matches; with variables, those whose values are known."""
+        """Return the prefix of each `PREFIX*` pattern. Variables are substituted; patterns with unknown ones are skipped."""
         found = [template.beginning(lookup) for template in self._templates]
         return [*self._prefixes, *(text for text in found if text is not None)]
 
 
 class _Template:
-    """A pattern with variables; one wildcard at the end, the usual one, needs no look at its parts."""
+    """A pattern with policy variables. The common forms, no wildcard or one trailing `*`, need no glob matching."""
 
     __slots__ = ("_folds_case", "_is_open", "_is_plain", "_tokens")
 
@@ -125,7 +124,7 @@ class _Template:
         self._folds_case = folds_case
 
     def beginning(self, lookup: Lookup) -> str | None:
-        """Return the text after which anything matches; None where there is none, or a value is not known."""
+        """Return the substituted prefix of a `PREFIX*` pattern; None for other patterns, or if a variable is unknown."""
         names = [token.name for token in self._tokens if type(token) is _Variable]
         if not (self._is_plain and self._is_open) or any(lookup(name) is None for name in names):
             return None
@@ -133,7 +132,7 @@ class _Template:
         return None if resolved is None else "".join(map(str, resolved))
 
     def resolve(self, lookup: Lookup) -> list[_Token] | None:
-        """Put the values of the request in; None where it lacks one, or has several."""
+        """Substitute the request's values for the variables. Return None if one has neither a single value nor a default."""
         resolved: list[_Token] = []
         for token in self._tokens:
             if type(token) is _Variable:
@@ -147,18 +146,17 @@ class _Template:
         return resolved
 
     def matches(self, text: str, lookup: Lookup) -> bool:
-        """Tell whether it is about the text."""
         resolved = self.resolve(lookup)
         if resolved is None:
             return False
         if not self._is_plain:
             return _glob(tuple(resolved)).matches(text)
-        start = "".join(resolved)  # type: ignore[arg-type]  # no wildcard is left, and no variable
+        start = "".join(resolved)  # type: ignore[arg-type]  # only strings are left
         return text.startswith(start) if self._is_open else text == start
 
 
 class _Piece:
-    """What stands between two `*`: characters, some of which may be any."""
+    """The part of a glob between two `*` wildcards: literal characters and `?`."""
 
     __slots__ = ("_expression", "_text", "size")
 
@@ -177,7 +175,7 @@ class _Piece:
         return self._expression.match(text, start) is not None
 
     def find(self, text: str, start: int, end: int) -> int:
-        """Return where it comes first, -1 for nowhere."""
+        """Return the index of the first match within the range, or -1."""
         if self._expression is None:
             return text.find(self._text, start, end)
         found = self._expression.search(text, start, end)
@@ -185,10 +183,10 @@ class _Piece:
 
 
 class _Glob:
-    """A pattern with wildcards, cut at each `*`.
+    """A wildcard pattern, split at each `*`.
 
-    A piece in the middle is taken where it comes first, for good: another place could not help what follows, and trying them all
-    would take time that grows with a power of the length.
+    Each middle piece is matched at its first occurrence, without backtracking. A later occurrence cannot help the remaining
+    pieces, and trying all of them would take polynomial time of a high degree.
     """
 
     __slots__ = ("_first", "_last", "_middle")
@@ -202,7 +200,6 @@ class _Glob:
         self._middle = [piece for piece in pieces[1:-1] if piece.size]
 
     def matches(self, text: str) -> bool:
-        """Tell whether it is about the whole text."""
         first, last = self._first, self._last
         if last is None:
             return len(text) == first.size and first.is_at(text, 0)
@@ -219,12 +216,12 @@ class _Glob:
 
 @lru_cache(maxsize=1024)
 def _glob(tokens: tuple[_Token, ...]) -> _Glob:
-    """Compile; remembered for the names of those who come again and again."""
+    """Compile a glob. The cache helps patterns with variables, which resolve to the same tokens for each request of a user."""
     return _Glob(tokens)
 
 
 def _tokens(text: str, *, has_wildcards: bool, has_variables: bool) -> tuple[_Token, ...]:
-    """Cut a pattern into its parts."""
+    """Split a pattern into literal text, wildcards and variables."""
     tokens: list[_Token] = []
     position = 0
     if has_variables:

@@ -23,7 +23,7 @@ def names_in(policy: Policy) -> frozenset[str]:
 
 
 def meaning(policy: Policy, ids: Iterable[tuple[str, str]]) -> Policy:
-    """Return a policy that means the bearers of these ids instead of whoever has their names; others go by their names."""
+    """Return the policy with principal names replaced by their bound IDs. Names without an ID stay."""
     known = dict(ids)
     if not known:
         return policy
@@ -39,7 +39,7 @@ def meaning(policy: Policy, ids: Iterable[tuple[str, str]]) -> Policy:
 
 
 def renamed(text: str, names: Mapping[str, str]) -> str:
-    """Return a document that calls principals by other names; without any it stays as it was written."""
+    """Return a policy document with its `AWS` principals renamed. If `names` is empty, the text is unchanged."""
     if not names:
         return text
     document = json.loads(text)

@@ -31,11 +31,11 @@ _TYING_OPERATORS: Final = frozenset(
     {"stringequals", "stringequalsignorecase", "stringlike", "arnequals", "arnlike"}
 )
 _PREFIX_BITS_MIN: Final = {4: 8, 6: 32}
-"""A wider range of addresses is the public."""
+"""Minimum prefix length, by IP version, for an `aws:SourceIp` condition to make a policy non-public."""
 
 
 def is_public(statements: Iterable[Mapping[str, Any]]) -> bool:
-    """Judge the statements of a well-formed policy, as they were written."""
+    """Return whether the JSON statements of a valid bucket policy grant public access."""
     return any(
         statement["Effect"] == "Allow"
         and ("NotPrincipal" in statement or _means_everybody(statement["Principal"]))
@@ -52,7 +52,7 @@ def _means_everybody(principal: Any) -> bool:
 
 
 def _is_tied(conditions: Mapping[str, Mapping[str, Any]]) -> bool:
-    """Tell whether a condition lets in only somebody in particular."""
+    """Return whether any condition restricts a statement to specific principals, sources or networks."""
     return any(
         _ties(operator.lower(), key.lower(), value if isinstance(value, list) else [value])
         for operator, keys in conditions.items()

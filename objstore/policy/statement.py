@@ -19,7 +19,7 @@ ANYBODY: Final = "*"
 
 
 _ACTIONS_MAX: Final = 256
-"""More than S3 has: whoever asks for made-up ones takes no memory."""
+"""Size limit of a policy's per-action cache. It exceeds the number of S3 actions, and bounds memory for invented ones."""
 
 
 class UnknownClaim(AccessDenied):
@@ -45,43 +45,43 @@ _ITSELF: Final = Reach.ITSELF
 
 
 class Principal(Struct, frozen=True):
-    """Who asks."""
+    """The principal of a request, in the form that policy statements are matched against."""
 
     account: str
-    """Whose are the resources that it makes; empty for somebody who did not sign."""
+    """Canonical ID of the principal's account; empty for an anonymous request."""
     names: Mapping[str, Reach]
-    """What policies may call it, and what that means."""
+    """The names by which a resource policy can refer to the principal, and how directly each one does."""
     is_account: bool = False
-    """It is the account itself, which may do everything with what is its own."""
+    """The principal is the account's root user, which has full access to the account's resources."""
     is_administrator: bool = False
-    """It may do everything in every account."""
+    """The principal is the server's administrator, which has full access to every account."""
     has_boundary: bool = False
     """As on AWS, `NotPrincipal` never exempts a principal with a permissions boundary from a Deny."""
 
 
 class Question(Struct, frozen=True):
-    """One action on one resource."""
+    """An authorization request: a principal, one action, one resource and the request context."""
 
     principal: Principal
     action: str
-    """In lower case: `s3:getobject`."""
+    """The action in lower case, such as `s3:getobject`."""
     resource: str
-    """Its ARN."""
+    """The ARN of the resource."""
     lookup: Lookup
-    """What conditions ask about the request."""
+    """Provides the values of the request's condition keys."""
     alias: str = ""
     """MinIO's name for the request, such as `admin:createuser`. A statement that names it applies like one on `action`."""
 
 
 class Statement(Struct, frozen=True, kw_only=True):
-    """One statement of a policy, ready to be asked."""
+    """A compiled policy statement."""
 
     number: int
-    """Position in its policy, from 0."""
+    """Zero-based position of the statement in its policy."""
     sid: str
     is_allow: bool
     principals: frozenset[str] | None
-    """None in a policy of a user, a group or a role: it speaks of whoever has it."""
+    """None in an identity policy, which applies to the principal that it is attached to."""
     excludes_principals: bool
     actions: Patterns
     excludes_actions: bool
@@ -92,13 +92,13 @@ class Statement(Struct, frozen=True, kw_only=True):
     """The `admin:` patterns in `Action`. `NotAction` has none: excluding `iam:*` must not leave its aliases allowed."""
 
     def is_on(self, action: str, alias: str = "") -> bool:
-        """Tell whether it applies to an action or its alias, given in lower case."""
+        """Return whether the statement covers a lower-case action or its MinIO alias."""
         if alias and self.aliases is not None and self.aliases.matches(alias, no_values):
             return True
         return self.actions.matches(action, no_values) != self.excludes_actions
 
     def reach(self, question: Question) -> Reach:
-        """Tell whether a statement on the action is about the question, and how closely it means the one who asks."""
+        """Match the principal, resource and conditions. Return how directly the principal is named, or `NOT` for no match."""
         lookup = question.lookup
         reach = _ITSELF if self.principals is None else self._means(question.principal)
         if not reach:
@@ -130,19 +130,19 @@ class Statement(Struct, frozen=True, kw_only=True):
 
 @dataclass(frozen=True, slots=True)
 class Policy:
-    """A compiled document."""
+    """A compiled policy document."""
 
     statements: tuple[Statement, ...]
     is_public: bool = False
-    """A policy of a bucket that lets in everybody (s3 rule 6.2.4)."""
+    """Whether this is a bucket policy that grants public access (s3 rule 6.2.4)."""
     unsupported: tuple[str, ...] = ()
-    """One sentence for each part that this server cannot evaluate. Only policies stored by older versions have any."""
+    """One message for each part that this server cannot evaluate. Only policies stored by older versions have any."""
     _by_action: dict[str, tuple[Statement, ...]] = field(
         default_factory=dict, init=False, repr=False, compare=False
     )
 
     def on(self, action: str, alias: str = "") -> tuple[Statement, ...]:
-        """Return the statements on an action, given in lower case: the same few are asked about again and again."""
+        """Return the statements that cover a lower-case action. The result is cached."""
         key = action + alias
         found = self._by_action.get(key)
         if found is None:

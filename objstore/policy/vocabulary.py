@@ -25,7 +25,7 @@ OBJECT_ACTIONS: Final = actions_named(
     ReplicateTags RestoreObject UpdateObjectEncryption
     """,
 )
-"""Those on an object, in lower case."""
+"""S3 actions on an object, in lower case."""
 
 BUCKET_ACTIONS: Final = actions_named(
     "s3",
@@ -46,7 +46,7 @@ BUCKET_ACTIONS: Final = actions_named(
     UpdateBucketMetadataJournalTableConfiguration
     """,
 )
-"""Those on a bucket that is there, in lower case."""
+"""S3 actions on an existing bucket, in lower case."""
 
 _IAM_ACTIONS: Final = actions_named(
     "iam",
@@ -117,7 +117,7 @@ SERVED_ACTIONS: Final = frozenset().union(
     _STS_ACTIONS,
     _OWN_ACTIONS,
 )
-"""Actions of the APIs that this server answers, in lower case."""
+"""All actions of the APIs that this server implements, in lower case."""
 
 KNOWN_ACTIONS: Final = SERVED_ACTIONS | actions_named(
     "s3",
@@ -136,4 +136,4 @@ KNOWN_ACTIONS: Final = SERVED_ACTIONS | actions_named(
     UpdateJobStatus
     """,
 )
-"""Also S3 actions of features that only AWS or MinIO has. Denying one of them is not a typing error."""
+"""The served actions plus S3 actions that only AWS or MinIO implements. A policy that denies one of these has no typo."""
