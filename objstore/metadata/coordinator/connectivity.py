@@ -10,7 +10,7 @@ __all__ = ["Connectivity", "is_quorum"]
 
 
 def is_quorum(nodes: Collection[NodeId], electorate: Collection[NodeId]) -> bool:
-    """Tell whether `nodes` include a majority of the electorate. An empty one, as before the first ring, needs no nodes."""
+    """Return whether `nodes` include a majority of the electorate. Always true if it is empty, as before the first ring."""
     return not electorate or 2 * sum(node in nodes for node in electorate) > len(electorate)
 
 
@@ -28,7 +28,7 @@ class Connectivity:
                     self._cuts.setdefault(other, set()).add(node)
 
     def reaches(self, node: NodeId, other: NodeId) -> bool:
-        """Tell whether the link works from the reporting `node` to another one, which need not report."""
+        """Return whether a reporting node has a working link to `other`, which need not be reporting."""
         return node == other or not (other in self._down[node] or other in self.cut_from(node))
 
     def cut_from(self, node: NodeId) -> Collection[NodeId]:

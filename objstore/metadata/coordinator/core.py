@@ -1,11 +1,12 @@
 """Coordinator decisions: assigns partition leaders from the reports of nodes. Pure.
 
-* Nothing is decided until a majority of the electorate reports, and the other nodes have had time to report.
+* Nothing is decided until a majority of the electorate (the nodes of the metadata ring) reports, and the other nodes have had
+  time to report.
 * A replica can lead if its node reports, its own log lists it as a voter, and it reaches a majority of the voters in that log.
 * Of these, only the replicas that the most nodes reach are eligible. So leadership leaves both ends of a cut link.
 * An eligible leader stays. One that does not start to serve in time is replaced, and its successor gets twice the time.
 
-A wrong decision costs a pause and no data: a leader needs the promises of a majority, and each epoch is issued once.
+A wrong decision causes a pause but loses no data: a leader needs the promises of a majority, and each epoch is issued once.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ from objstore.model.names import NodeId, PartitionId
 __all__ = ["Coordinator", "NodeReport"]
 
 FRESH_S: Final = 3.0
-"""How long a report counts. Nodes report twice per second."""
+"""How long a node's report stays valid. Nodes report twice per second."""
 GRACE_S: Final = 2.0
 """How long the coordinator waits for current reports after its election, a pause or a ring change."""
 CUT_S: Final = 1.5
@@ -37,11 +38,11 @@ CUT_S: Final = 1.5
 TAKEOVER_S: Final = 3.0
 """How long an assigned leader may take to learn of its assignment and win a majority."""
 TAKEOVER_S_MAX: Final = 24.0
-"""The timeout doubles up to this limit. With a fixed timeout, no takeover on slow drives would ever finish."""
+"""Upper limit of the takeover timeout, which doubles after each failure so that takeovers on slow drives can finish."""
 
 Assignments = Mapping[PartitionId, LeaderAssignment]
 _Cuts = tuple[int, int]
-"""The cut links of a node: to the electorate, which weigh more, and in total."""
+"""A node's number of cut links: first to electorate nodes, which rank higher, then to all nodes."""
 _NO_CUTS: Final[_Cuts] = (0, 0)
 
 
@@ -50,40 +51,40 @@ class NodeReport(msgspec.Struct, frozen=True, array_like=True):
 
     node_id: NodeId
     usable: tuple[ReplicaId, ...] = ()
-    """Its stores that may lead."""
+    """The node's replica stores that are able to lead."""
     serving: dict[PartitionId, Epoch] = {}
-    """The partitions that it serves, with their epochs."""
+    """The partitions that the node leads and serves, with their epochs."""
     promised: dict[PartitionId, Epoch] = {}
-    """Spent epochs: the next assignment must be higher."""
+    """Epochs that the node can no longer lead in. The partition's next assignment must be higher."""
     down: tuple[NodeId, ...] = ()
-    """The nodes that it considers down."""
+    """The peers that the node's failure detector considers down."""
     members: dict[PartitionId, Membership] = {}
-    """The membership in its logs, where that differs from its ring."""
+    """The memberships in the node's logs, for the partitions where they differ from its ring."""
     handed_over: dict[PartitionId, ReplicaId] = {}
     """Requested leadership transfers whose target has caught up."""
     ring_version: int | None = None
-    """The ring that it compares memberships with. Older nodes send neither this field nor the following ones."""
+    """The ring version that `members` is relative to. Older nodes send neither this field nor the following ones."""
     blank: tuple[PartitionId, ...] = ()
-    """The partitions that its ring assigns to it, and of which it has no log yet."""
+    """The partitions that the ring assigns to the node, but for which it has no log yet."""
     epochs_sum: int | None = None
-    """The sum of the assigned epochs that it knows, which grows with every assignment."""
+    """The sum of all assigned epochs known to the node. It grows with every assignment, so it reveals a lagging node."""
 
 
 class Coordinator:
-    """The state of one term. Times are monotonic seconds."""
+    """The coordinator's decision state for one term. Times are monotonic seconds."""
 
     def __init__(self, layout: Layout) -> None:
         self.layout = layout
         self.promised: dict[PartitionId, Epoch] = {}
-        """The next epochs must be higher than these."""
+        """The highest used epoch of each partition. The next assignment must exceed it."""
         self._members: dict[PartitionId, Membership] = {}
-        """As the leaders have reported them under the current ring."""
+        """The membership of each partition, as its leader has reported it under the current ring."""
         self._reports: dict[NodeId, tuple[float, NodeReport]] = {}
         self._decided_at = float("-inf")
         self._grace_until = 0.0
         self._broken_since: dict[tuple[NodeId, NodeId], float] = {}
         self._lagging: dict[NodeId, tuple[int, float]] = {}
-        """The `epochs_sum` that a node has yet to reach, and since when."""
+        """For each lagging node, the `epochs_sum` that it has yet to reach and when it fell behind."""
         self._unserved_since: dict[PartitionId, float] = {}
         self._takeover_s: dict[PartitionId, float] = {}
         self._balance = LeaderBalance()
@@ -92,14 +93,14 @@ class Coordinator:
         self._handed_over: dict[PartitionId, ReplicaId] = {}
 
     def change_layout(self, layout: Layout) -> None:
-        """Continue with a new ring or electorate."""
+        """Switch to a new ring or electorate."""
         if layout.ring_version != self.layout.ring_version:
             self._members.clear()
             self._decided_at = float("-inf")
         self.layout = layout
 
     def hear(self, report: NodeReport, now: float) -> None:
-        """Record a report."""
+        """Record a node's periodic report."""
         node = report.node_id
         if node in self._reports and now - self._reports[node][0] > CUT_S:
             # The node was down, which explains its broken links so far.
@@ -121,7 +122,7 @@ class Coordinator:
         )
 
     def missing(self, names: Assignments, now: float) -> dict[PartitionId, ReplicaId]:
-        """Return the next leader of each partition that needs another one. Call it about twice per second."""
+        """Return a new leader for each partition that needs one. Call this about twice per second."""
         fresh = {
             node: report for node, (at, report) in self._reports.items() if now - at <= FRESH_S
         }
@@ -171,7 +172,7 @@ class Coordinator:
     # --- nodes
 
     def _has_enough_reports(self, fresh: Mapping[NodeId, NodeReport], now: float) -> bool:
-        """Tell whether a quorum reports, and whether the silence of the other nodes means that they have failed."""
+        """Return whether a quorum is reporting, and the nodes without a report can be considered failed."""
         has_quorum = bool(fresh) and is_quorum(fresh, self.layout.electorate)
         if not has_quorum or now - self._decided_at > GRACE_S:
             self._grace_until = now + GRACE_S
@@ -189,7 +190,7 @@ class Coordinator:
         return report.ring_version in {None, self.layout.ring_version}
 
     def _cuts(self, links: Connectivity, now: float) -> Mapping[NodeId, _Cuts]:
-        """Count the nodes that cannot reach each node. An isolated node does not count: no leader could serve it."""
+        """Count each node's cut links. Links to an isolated node are ignored, because no leader could serve that node."""
         self._broken_since = {link: self._broken_since.get(link, now) for link in links.cut_links()}
         isolated = links.isolated()
         cuts: dict[NodeId, _Cuts] = {}
@@ -227,7 +228,7 @@ class Coordinator:
                 self._unserved_since.setdefault(partition, now)
 
     def _is_late(self, partition: PartitionId, name: LeaderAssignment, now: float) -> bool:
-        """Tell whether the assigned leader has reported that its epoch is spent, or takes too long."""
+        """Return whether the assigned leader can no longer use its epoch, or its takeover has timed out."""
         is_spent = self.promised.get(partition, 0) >= name.epoch > 0
         return is_spent or self._has_timed_out(partition, now)
 
@@ -235,12 +236,12 @@ class Coordinator:
         waited_s = now - self._unserved_since.get(partition, now)
         return waited_s > self._takeover_s.get(partition, TAKEOVER_S)
 
-    # --- planned moves
+    # --- planned leadership transfers
 
     def _unwanted(
         self, picture: Picture, healthy: Collection[ReplicaId]
     ) -> dict[PartitionId, ReplicaId]:
-        """Replace the leaders that the ring omits, once all wanted replicas vote."""
+        """Return successors for leaders that the ring no longer lists, once all target replicas are voters."""
         unwanted = [p for p in self._members if picture.leader_of(p) not in picture.wanted[p]]
         if not unwanted:
             return {}
@@ -250,7 +251,7 @@ class Coordinator:
     def _level(
         self, picture: Picture, healthy: Collection[ReplicaId], now: float
     ) -> dict[PartitionId, ReplicaId]:
-        """Plan transfers that even out the leader counts, and return those whose target has caught up."""
+        """Plan transfers that balance the leader counts, and return those whose target has caught up."""
         handed_over, self._handed_over = self._handed_over, {}
         if self._balance.is_due(now) and all(p in picture.serving for p in picture.wanted):
             leaders = {partition: picture.leader_of(partition) for partition in self._members}
@@ -265,7 +266,7 @@ class Coordinator:
 
 
 class _Candidates:
-    """Evaluates, from the reports of one moment, which replicas may lead."""
+    """Determines which replicas are eligible to lead, from one snapshot of the node reports."""
 
     def __init__(
         self,
@@ -317,7 +318,7 @@ class _Candidates:
         return voters
 
     def _rank(self, replica: ReplicaId, partition: PartitionId) -> tuple[bool, _Cuts] | None:
-        """Return None if a usable replica cannot lead. Otherwise lower is better.
+        """Rank a replica as a leader candidate, lower being better. Return None if it cannot lead.
 
         The rank is whether its majority depends on replicas that are not reported as usable, and then its number of cut links.
         """

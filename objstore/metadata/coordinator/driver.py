@@ -29,10 +29,10 @@ __all__ = ["CoordinatorDriver", "Duty"]
 
 TICK_S: Final = 0.5
 WRITE_S: Final = 2.5
-"""A step is repeated after this timeout. While etcd elects its own leader, it drops writes and responds only seconds later."""
+"""Timeout of a coordinator step, which is then retried. During its own election, etcd drops writes and responds late."""
 PROBE_S: Final = 1.5
 PROBE_KEY: Final = "steward-probe"
-"""Never written. The mirror lacks it, so a read has to reach etcd."""
+"""A key that is never written. The local mirror lacks it, so reading it tests the connection to etcd."""
 
 Duty = Callable[[ControlStore], Awaitable[None]]
 
@@ -40,7 +40,7 @@ _log = structlog.get_logger("objstore.steward")
 
 
 class CoordinatorDriver:
-    """The coordinator's work on one node."""
+    """Takes part in the coordinator election on one node, and runs the coordinator while that node is elected."""
 
     def __init__(
         self,
@@ -92,7 +92,7 @@ class CoordinatorDriver:
         return core.moves_from(report.node_id, lambda partition: names[partition].leader)
 
     async def run(self, duties: Sequence[Duty] = ()) -> None:
-        """Work until cancelled. The activities run separately, so that none of them delays a failover."""
+        """Run until cancelled. Each activity has its own task, so that none of them delays a failover."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._repeat("step", self.step, WRITE_S, self._news))
             group.create_task(self._repeat("probe", self.probe, PROBE_S, asyncio.Event()))
@@ -128,7 +128,7 @@ class CoordinatorDriver:
             await self._control.get(PROBE_KEY)
 
     async def run_duties(self, duties: Sequence[Duty]) -> None:
-        """Call each duty once, if this node is the coordinator."""
+        """Run each coordinator job once, if this node is the coordinator."""
         if self._term is not None:
             store = TermStore(self._control, self._term)
             for duty in duties:

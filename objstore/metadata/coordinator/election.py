@@ -34,7 +34,7 @@ HasFailed = Callable[[NodeId], Awaitable[bool]]
 
 
 class CoordinatorRecord(msgspec.Struct, frozen=True, array_like=True):
-    """Who holds the office."""
+    """The control store record that names the current coordinator."""
 
     node_id: NodeId
 
@@ -43,29 +43,21 @@ _CODEC: Final = RecordCodec(CoordinatorRecord, version=1)
 
 
 def coordinator_in(value: bytes) -> NodeId:
-    """Return who holds the office by its item."""
+    """Decode the coordinator's node ID from its control store record."""
     return _CODEC.decode(value).node_id
 
 
 class ElectionControl(Protocol):
-    """The control store of a cluster's node: `EtcdMirror`."""
+    """A `ControlStore` whose writes can also be conditional on a second key. `EtcdMirror` implements it."""
 
     @property
-    def generation(self) -> int:
-        """See `ControlStore`."""
-        ...
+    def generation(self) -> int: ...
 
-    async def revision(self) -> int:
-        """See `ControlStore`."""
-        ...
+    async def revision(self) -> int: ...
 
-    async def get(self, key: str) -> Item | None:
-        """See `ControlStore`."""
-        ...
+    async def get(self, key: str) -> Item | None: ...
 
-    async def list(self, prefix: str, *, after: str = "", limit: int = 0) -> Sequence[Item]:
-        """See `ControlStore`."""
-        ...
+    async def list(self, prefix: str, *, after: str = "", limit: int = 0) -> Sequence[Item]: ...
 
     async def put(
         self,
@@ -75,7 +67,7 @@ class ElectionControl(Protocol):
         expected_revision: int | None = None,
         while_held: Precondition | None = None,
     ) -> int | None:
-        """Write, if both items have the revisions that are expected."""
+        """Write a key if it has the expected revision and the `while_held` precondition still holds."""
         ...
 
     async def delete(
@@ -85,19 +77,14 @@ class ElectionControl(Protocol):
         expected_revision: int | None = None,
         while_held: Precondition | None = None,
     ) -> bool:
-        """Remove, if both items have the revisions that are expected."""
+        """Delete a key if it has the expected revision and the `while_held` precondition still holds."""
         ...
 
-    def watch(self, prefix: str, *, after_revision: int) -> AsyncIterator[Change]:
-        """See `ControlStore`."""
-        ...
+    def watch(self, prefix: str, *, after_revision: int) -> AsyncIterator[Change]: ...
 
 
 class TermStore:
-    """`ControlStore` for one term of office: whatever is written through it is void when the term is over.
-
-    Raises `OperationAborted` then.
-    """
+    """A `ControlStore` that fences writes with the coordinator's term: once the term has ended, they raise `OperationAborted`."""
 
     generation = 0
 
@@ -112,7 +99,6 @@ class TermStore:
     async def put(
         self, key: str, value: bytes, *, expected_revision: int | None = None
     ) -> int | None:
-        """See `ControlStore`."""
         revision = await self._control.put(
             key, value, expected_revision=expected_revision, while_held=self._held
         )
@@ -121,7 +107,6 @@ class TermStore:
         return revision
 
     async def delete(self, key: str, *, expected_revision: int | None = None) -> bool:
-        """See `ControlStore`."""
         is_gone = await self._control.delete(
             key, expected_revision=expected_revision, while_held=self._held
         )
@@ -136,17 +121,17 @@ class TermStore:
 
 
 class Election:
-    """One node's part in the election."""
+    """One node's side of the coordinator election."""
 
     def __init__(self, control: ElectionControl, own: NodeId, has_failed: HasFailed) -> None:
         self._control = control
         self._own = own
         self._has_failed = has_failed
         self._held: Precondition | None = None
-        """The term that this process has won."""
+        """The term that this process has won, as the revision of the coordinator record."""
 
     async def term(self) -> Precondition | None:
-        """Return this node's term, which may begin now, or None if another node is the coordinator. Raises `Unavailable`."""
+        """Return this node's term, taking over if possible, or None if another node is the coordinator. Raises `Unavailable`."""
         item = await self._control.get(COORDINATOR_KEY)
         revision = 0 if item is None else item.revision
         if self._held is not None and self._held.revision == revision:

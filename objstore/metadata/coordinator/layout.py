@@ -15,7 +15,7 @@ __all__ = ["Layout"]
 
 @dataclass(frozen=True, slots=True)
 class Layout:
-    """Where the replicas are, and where the newest ring wants them."""
+    """The node of each catalog replica, and the replicas that the newest ring assigns to each partition."""
 
     ring_version: int
     electorate: frozenset[NodeId]
