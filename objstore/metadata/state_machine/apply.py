@@ -101,7 +101,7 @@ from objstore.model.objects import Versioning
 
 __all__ = ["apply"]
 
-# Each function takes exactly the command that stands before it.
+# Handlers by command type. Those in the second table need an open bucket partition.
 _ON_STATE: Final[dict[type[Command], Callable[[CatalogState, Any], CommandResult]]] = {
     OpenShard: open_shard,
     CloseShard: close_shard,
@@ -147,7 +147,7 @@ _ON_SHARD: Final[
 def apply(
     state: CatalogState, command: Command, *, is_cluster_entry: bool = False
 ) -> CommandResult:
-    """Carry a command out and return its result; raise the leaf that refuses it, before any write."""
+    """Apply a command and return its result. A rejected command raises its S3 error before anything is written."""
     on_shard = _ON_SHARD.get(type(command))
     if on_shard is None:
         return _ON_STATE[type(command)](state, command)

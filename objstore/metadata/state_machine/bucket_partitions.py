@@ -1,7 +1,7 @@
 """Commands on a bucket partition: creation, deletion and versioning. Pure.
 
-A bucket in one partition is deleted by close and drop. A spread bucket uses fences that name their deletion, because its
-partitions have to agree (`objstore.service.spread_deletion`).
+A bucket in one partition is deleted by close and drop. A bucket that is spread over several partitions uses fences with a
+deletion ID, because its partitions have to agree (`objstore.service.spread_deletion`).
 """
 
 from __future__ import annotations
@@ -48,14 +48,14 @@ DONE = Done()
 
 
 def open_shard(state: CatalogState, command: OpenShard) -> Done:
-    """Make a bucket known; one that is known stays as it is, closed or not."""
+    """Create a bucket partition. An existing one is left unchanged, even if it is closed."""
     if state.shard(command.bucket_id) is None:
         state.add_shard(command.bucket_id)
     return DONE
 
 
 def close_shard(state: CatalogState, command: CloseShard) -> Done:
-    """Fence a shard without versions and markers; its open uploads are aborted."""
+    """Close an empty bucket partition to writes, and abort its open uploads."""
     shard = state.shard(command.bucket_id)
     if shard is None:
         raise NoSuchBucket
@@ -74,7 +74,7 @@ def close_shard(state: CatalogState, command: CloseShard) -> Done:
 
 
 def reopen_shard(state: CatalogState, command: ReopenShard) -> Done:
-    """Take the fence away; a shard that is open or gone stays as it is."""
+    """Reopen a closed bucket partition. Does nothing if it is open or does not exist."""
     shard = state.shard(command.bucket_id)
     if shard is not None and not shard.is_open:
         shard.is_open = True
@@ -83,7 +83,7 @@ def reopen_shard(state: CatalogState, command: ReopenShard) -> Done:
 
 
 def drop_shard(state: CatalogState, command: DropShard) -> Done:
-    """Forget a closed shard; one that is gone is forgotten already."""
+    """Remove a closed bucket partition. Does nothing if it does not exist."""
     shard = state.shard(command.bucket_id)
     if shard is not None:
         if shard.is_open:
@@ -94,7 +94,7 @@ def drop_shard(state: CatalogState, command: DropShard) -> Done:
 
 
 def set_versioning(state: CatalogState, shard: BucketPartition, command: SetVersioning) -> Done:
-    """Change the versioning state; there is no way back to unset (s3 rule 4.15.1)."""
+    """Enable or suspend versioning. A bucket can never return to the unversioned state (s3 rule 4.15.1)."""
     if command.versioning is Versioning.UNSET and shard.versioning is not Versioning.UNSET:
         raise IllegalVersioningConfiguration
     if command.versioning is not Versioning.ENABLED and has_object_lock(shard):
@@ -105,7 +105,7 @@ def set_versioning(state: CatalogState, shard: BucketPartition, command: SetVers
 
 
 def fence_shard(state: CatalogState, shard: BucketPartition, command: FenceShard) -> Done:
-    """Reserve a bucket partition without versions and delete markers for a deletion."""
+    """Fence an empty bucket partition for one DeleteBucket attempt."""
     usage = shard.usage
     if usage.versions or usage.delete_markers or (usage.uploads and command.spares_uploads):
         raise BucketNotEmpty
@@ -119,7 +119,7 @@ def fence_shard(state: CatalogState, shard: BucketPartition, command: FenceShard
 
 
 def unfence_shard(state: CatalogState, shard: BucketPartition, command: UnfenceShard) -> Done:
-    """Remove the fence of a deletion. The fence of any other deletion stays."""
+    """Remove the fence of one DeleteBucket attempt. Another attempt's fence stays."""
     if shard.deletion == command.deletion:
         shard.deletion = 0
         state.save_shard(shard)

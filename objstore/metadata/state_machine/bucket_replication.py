@@ -1,4 +1,4 @@
-"""Bucket replication in the catalog: the command that records results, and the hold on lifecycle actions. Pure."""
+"""Bucket replication in the catalog: recording results, and deferring lifecycle actions on unreplicated versions. Pure."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def mark_replication(state: CatalogState, shard: BucketPartition, command: MarkR
 
 
 def awaits_replication(shard: BucketPartition, row: VersionRow) -> bool:
-    """Return whether a destination lacks a version. As in S3, lifecycle rules then leave it alone."""
+    """Return whether a version's replication is pending or has failed. As in S3, lifecycle rules then do not delete it."""
     if shard.settings is None or shard.settings.replication is None or shard.log is None:
         return False
     status = status_of(version_of(row), shard.settings.replication, shard.log.state.cursors)

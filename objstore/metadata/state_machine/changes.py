@@ -22,7 +22,7 @@ from objstore.model.versioned import ENVELOPE_BYTES
 __all__ = ["TRIMMED_ROWS_MAX", "advance_log", "check_delivered", "follow_settings", "record_change"]
 
 TRIMMED_ROWS_MAX: Final = 10_000
-"""The most changes that one command removes. Replicas must agree on it."""
+"""Maximum number of changes that one command trims from the log. It must be the same on all replicas."""
 _SERVER: Final = Actor()
 _WRITES: Final = frozenset({Cause.PUT, Cause.POST, Cause.COPY, Cause.COMPLETE})
 
@@ -35,7 +35,7 @@ class _Attributed(Protocol):
     def actor(self) -> Actor | None: ...
 
 
-def record_change(  # noqa: PLR0913 - the last one only saves time
+def record_change(  # noqa: PLR0913 - `written` is only an optimization
     state: CatalogState,
     shard: BucketPartition,
     command: _Attributed,
@@ -45,9 +45,10 @@ def record_change(  # noqa: PLR0913 - the last one only saves time
     is_current: bool,
     written: ObjectVersion | None = None,
 ) -> None:
-    """Append the change of a version, if the log is enabled.
+    """Append an entry for a version to the change log, if the log is enabled.
 
-    `Actor.cause` takes precedence over `cause`. A caller that has the row's version passes it as `written`, to save decoding it.
+    `Actor.cause` takes precedence over `cause`. A caller that has the row's version passes it as `written`, to save decoding
+    it.
     """
     log = shard.log
     if log is None or not log.state.epoch:
@@ -83,7 +84,7 @@ def record_change(  # noqa: PLR0913 - the last one only saves time
 
 
 def follow_settings(state: CatalogState, shard: BucketPartition, settings: BucketSettings) -> None:
-    """Start a cursor at the end of the log for each new consumer, and remove the cursors of former ones."""
+    """Update the change log for new settings: new consumers start at its end, and removed ones lose their cursors."""
     is_enabled = bool(settings.consumers or settings.feed)
     if shard.log is None and not is_enabled:
         return
@@ -138,7 +139,7 @@ def _trim_point(
 
 
 def check_delivered(shard: BucketPartition) -> None:
-    """Reject the deletion of a bucket while a consumer has changes left."""
+    """Reject the deletion of a bucket while a consumer has undelivered changes."""
     if shard.log is not None:
         for name, cursor in shard.log.state.cursors.items():
             if cursor.position < shard.log.end:

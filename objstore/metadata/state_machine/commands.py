@@ -1,11 +1,14 @@
 """Commands of the catalog's state machine, and their results. Pure data.
 
-A command carries every value that `apply` must not choose itself: the time, new IDs and the writer's identity. Every command has
-an op-id, and a duplicate returns the first result (trap T7). All commands of one bucket partition go through one partition log,
-so their order is the commit order.
+A command carries every value that `apply` must not choose itself: the time, new IDs and the writer's identity. Every command
+has an operation ID, and a duplicate returns the first result (trap T7). All commands of one bucket partition go through one
+partition log, so their order is the commit order.
 
-A *bucket partition* (`Shard` in command names) is the part of a bucket that one partition holds. Its record has the state that
-writes are validated against: whether the bucket exists (the fence of DeleteBucket), and its versioning state.
+A *bucket partition* (`Shard` in command names, which are a stored format) is the part of a bucket that one partition holds.
+Its record has the state that writes are validated against: whether the bucket exists (the fence of DeleteBucket), and its
+versioning state.
+
+In the docstrings below, `->` introduces a command's result and its specific errors.
 """
 
 from __future__ import annotations
@@ -86,54 +89,54 @@ __all__ = [
 
 
 class Command(msgspec.Struct, frozen=True, array_like=True, tag=True, kw_only=True):
-    """What all commands carry."""
+    """Base class of all catalog commands, with the operation ID, the time and the bucket."""
 
     op_id: OpId
     at: Instant
-    """When the gateway proposed it. Orders nothing; becomes last modified unless that would step back."""
+    """The gateway's time of the proposal. It becomes Last-Modified unless the key has a later one, but never orders commands."""
     bucket_id: BucketId
 
 
 class OpenShard(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Make the bucket known to this partition; repeating it changes nothing. -> `Done`."""
+    """Create the bucket's record in this partition. Idempotent. -> `Done`."""
 
 
 class CloseShard(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Fence an empty shard against writes, aborting its open uploads. -> `Done` | `BucketNotEmpty`."""
+    """Close an empty bucket partition to writes, and abort its open uploads. -> `Done` | `BucketNotEmpty`."""
 
     spares_uploads: bool = False
-    """Whether open uploads count as content."""
+    """Whether open multipart uploads make the bucket non-empty, instead of being aborted."""
 
 
 class ReopenShard(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Take a `CloseShard` back because another shard was not empty. -> `Done`."""
+    """Undo a `CloseShard` because another partition of the bucket was not empty. -> `Done`."""
 
 
 class DropShard(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Forget a closed shard for ever. -> `Done`."""
+    """Permanently remove a closed bucket partition. -> `Done`."""
 
 
 class SetVersioning(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Change the versioning state of the shard. -> `Done`."""
+    """Change the versioning state of a bucket partition. -> `Done`."""
 
     versioning: Versioning
 
 
 class FenceShard(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Reserve an empty partition of a spread bucket for one deletion. -> `Done` | `BucketNotEmpty` | `OperationAborted`.
+    """Fence an empty partition of a spread bucket for one DeleteBucket. -> `Done` | `BucketNotEmpty` | `OperationAborted`.
 
-    Reads and open uploads are unaffected. Commands that add content, and other deletions, are rejected with `OperationAborted`,
-    whose detail `deletion` names the holder.
+    Reads and open uploads are unaffected. Commands that add content, and other deletions, are rejected with
+    `OperationAborted`, whose detail `deletion` names the holder.
     """
 
     deletion: int
     """The ID of one attempt to delete the bucket; positive."""
     spares_uploads: bool = False
-    """Whether open uploads count as content."""
+    """Whether open multipart uploads make the bucket non-empty, instead of being aborted."""
 
 
 class UnfenceShard(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Remove the fence of this deletion, if it is there. -> `Done` | `NoSuchBucket`."""
+    """Remove the fence of one DeleteBucket attempt, if it holds the fence. -> `Done` | `NoSuchBucket`."""
 
     deletion: int
 
@@ -142,7 +145,7 @@ class DropFencedShard(Command, frozen=True, array_like=True, tag=True, kw_only=T
     """Remove a fenced bucket partition and abort its open uploads. -> `Done` | `OperationAborted`."""
 
     deletion: int | None
-    """The deletion that must hold the fence; None for any."""
+    """The ID of the DeleteBucket attempt that must hold the fence; None for any."""
 
 
 class AdvanceVersioning(Command, frozen=True, array_like=True, tag=True, kw_only=True):
@@ -164,70 +167,71 @@ class ApplySettings(Command, frozen=True, array_like=True, tag=True, kw_only=Tru
 class PutVersion(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     """Write an object (PutObject, CopyObject). -> `Written`.
 
-    `version.version_id` is a fresh id; the shard's versioning state decides whether it or `null` is used.
+    `version.version_id` is a new ID. It is replaced by `null` unless versioning is enabled in the bucket partition.
     """
 
     version: ObjectVersion
     conditions: Conditions = Conditions()
     quota: Quota | None = None
     trusted_at: Instant | None = None
-    """The latest trusted time, at which a default retention period starts. Only set for a bucket with object lock."""
+    """Upper bound of the trusted time, at which a default retention period starts. Only set for a bucket with object lock."""
     actor: Actor | None = None
 
 
 class MergeVersion(PutVersion, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Store a version or delete marker of another store with its own ID and date. Repeating it changes nothing. -> `Written`.
+    """Store a version or delete marker from another store, keeping its ID and date. Idempotent. -> `Written`.
 
-    It has no conditions, and `trusted_at` is the earliest trusted time, as in `DeleteVersion`.
+    It has no conditions, and `trusted_at` is the lower bound of the trusted time, as in `DeleteVersion`.
     """
 
     is_update: bool = False
-    """Whether it carries only tags and lock. An unknown version is then rejected with `NoSuchVersion`."""
+    """Whether the command carries only tags and lock settings. An unknown version is then rejected with `NoSuchVersion`."""
     bypass_governance: bool = False
 
 
 class DeleteKey(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """DeleteObject without a version (s3 rules 4.14, 4.15.3, 4.15.4). -> `Deleted`."""
+    """DeleteObject without a version ID (s3 rules 4.14, 4.15.3, 4.15.4). -> `Deleted`."""
 
     key: ObjectKey
     marker: ObjectVersion
-    """The delete marker to leave where versioning asks for one; carries a fresh version id."""
+    """The delete marker to add in a versioned bucket, with a new version ID."""
     conditions: Conditions = Conditions()
     actor: Actor | None = None
 
 
 class DeleteVersion(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Remove one version for good. -> `Deleted`; an unknown version: `Deleted(found=False)`."""
+    """Permanently delete one version. -> `Deleted`, with `found=False` if it does not exist."""
 
     key: ObjectKey
     version_id: VersionId
     etag: str | None = None
-    """Condition of DeleteObjects on the version's ETag."""
+    """The ETag that the version must have, for a conditional DeleteObjects."""
     trusted_at: Instant | None = None
-    """The earliest trusted time. Without it, no retention period has ended."""
+    """Lower bound of the trusted time. If it is None, no retention period counts as expired."""
     bypass_governance: bool = False
     actor: Actor | None = None
 
 
 class SetTags(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Replace the tags or the ACL of a version (None = current) below the feature level of `UpdateAttributes`. -> `Written`.
+    """Replace the tags or the ACL of a version (None for the current one). -> `Written`.
 
-    An ACL change also carries the version's present tags, for releases that do not know `acl`.
+    Used until the cluster's feature level allows `UpdateAttributes`. An ACL change also carries the version's present tags,
+    for releases that do not know `acl`.
     """
 
     key: ObjectKey
     version_id: VersionId | None
     tags: Tags
     acl: str | None = None
-    """The new list; the tags stay as they are then, whatever `tags` says."""
+    """The new ACL. If it is set, `tags` is ignored."""
 
     @property
     def actor(self) -> None:
-        """A store with a change log uses `UpdateAttributes`."""
+        """Always None: a store with a change log uses `UpdateAttributes` instead."""
 
 
 class UpdateAttributes(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Replace attributes of a version (None = current). -> `Written`.
+    """Replace attributes of a version (None for the current one). -> `Written`.
 
     Each field after `version_id` is named after a field of `ObjectAttributes`. None leaves that attribute unchanged.
     """
@@ -247,7 +251,7 @@ class SetRetention(Command, frozen=True, array_like=True, tag=True, kw_only=True
     version_id: VersionId
     retention: Retention | None
     trusted_at: Instant | None = None
-    """As in `DeleteVersion`."""
+    """Lower bound of the trusted time. If it is None, no retention period counts as expired."""
     bypass_governance: bool = False
     actor: Actor | None = None
 
@@ -262,7 +266,7 @@ class SetLegalHold(Command, frozen=True, array_like=True, tag=True, kw_only=True
 
 
 class RewrapKey(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Replace the encryption record of a version (None = current), or of an upload. -> `Done` | `OperationAborted`.
+    """Replace the encryption record of a version (None for the current one) or an upload. -> `Done` | `OperationAborted`.
 
     It is rejected unless the stored wrapped key is `expected`. A replay changes nothing.
     """
@@ -283,7 +287,7 @@ class CreateUpload(Command, frozen=True, array_like=True, tag=True, kw_only=True
 
 
 class PutPart(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Add or replace a part; the replaced part's bytes become garbage. -> `Done` | `NoSuchUpload`."""
+    """Add or replace a part of a multipart upload. A replaced part's data is queued for GC. -> `Done` | `NoSuchUpload`."""
 
     key: ObjectKey
     upload_id: UploadId
@@ -292,7 +296,7 @@ class PutPart(Command, frozen=True, array_like=True, tag=True, kw_only=True):
 
 
 class CompletePart(msgspec.Struct, frozen=True, array_like=True):
-    """A part as the client lists it."""
+    """One entry of the part list in a CompleteMultipartUpload request."""
 
     number: int
     etag: str
@@ -300,9 +304,9 @@ class CompletePart(msgspec.Struct, frozen=True, array_like=True):
 
 
 class CompleteUpload(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Turn an upload into an object (s3 rules 4.11.4 to 4.11.9, 3.5). -> `CompletedUpload`.
+    """Complete a multipart upload (s3 rules 4.11.4 to 4.11.9, 3.5). -> `CompletedUpload`.
 
-    Idempotent by upload id for seven days: the same part list returns the first result.
+    For seven days, a retry with the same upload ID and part list returns the first result.
     """
 
     key: ObjectKey
@@ -315,29 +319,30 @@ class CompleteUpload(Command, frozen=True, array_like=True, tag=True, kw_only=Tr
     object_size: int | None = None
     quota: Quota | None = None
     trusted_at: Instant | None = None
-    """As in `PutVersion`."""
+    """Upper bound of the trusted time, at which a default retention period starts."""
     provenance: Provenance | None = None
-    """Makes the completion a merge, as `MergeVersion` does for a single write."""
+    """Set for an imported or replicated upload, which is then merged into the key's history like a `MergeVersion`."""
     actor: Actor | None = None
 
 
 class AbortUpload(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Drop an open upload and its parts. -> `Done` | `NoSuchUpload`."""
+    """Abort a multipart upload and free its parts. -> `Done` | `NoSuchUpload`."""
 
     key: ObjectKey
     upload_id: UploadId
 
 
 class ForgetGarbage(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Remove entries from the GC queue whose shards are in the trash. -> `Done`."""
+    """Remove entries from the GC queue after their shards were moved to the trash. -> `Done`."""
 
     sequences: tuple[int, ...]
 
 
 class MoveShards(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Record where shards of an extent are after a repair. -> `Done`; an extent that is gone is no error.
+    """Record the locations of an extent's shards after a repair or migration. -> `Done`, even if the extent was deleted.
 
-    The extent is that of a version of the key, or of a part if `upload_id` is given. `misplaced` replaces the extent's.
+    The extent belongs to a version of the key, or to a part if `upload_id` is given. `misplaced` replaces the extent's list
+    of shards that are not on their primary drives.
     """
 
     key: ObjectKey
@@ -347,15 +352,15 @@ class MoveShards(Command, frozen=True, array_like=True, tag=True, kw_only=True):
     part: int
     misplaced: tuple[Misplaced, ...]
     placed_by: int = 0
-    """The ring that the extent had when its shards were looked at: with another one it is `OperationAborted`. 0 for any."""
+    """The ring version that the extent must still have, or else the command fails with `OperationAborted`; 0 for any."""
     ring_version: int = 0
-    """The ring that places the extent from now on, and that `misplaced` speaks of; 0 for the one that it has."""
+    """The extent's new ring version, to which `misplaced` is relative; 0 to keep the current one."""
 
 
 class ReplaceExtent(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Let a record refer to the same bytes, written anew another way. -> `Done`.
+    """Replace an extent with a rewritten copy of the same data, such as one with another redundancy scheme. -> `Done`.
 
-    The extent is named as in `MoveShards`. The old one becomes garbage, or the new one where the old one is gone.
+    The extent is identified as in `MoveShards`. The old one is queued for GC; if it no longer exists, the new one is.
     """
 
     key: ObjectKey
@@ -367,13 +372,13 @@ class ReplaceExtent(Command, frozen=True, array_like=True, tag=True, kw_only=Tru
 
 
 class RaiseFence(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Refuse from now on all data whose id carries an older stamp (trap T9). Never goes back. -> `Done`."""
+    """Raise the sweep's write fence: reject data whose ID has an older timestamp from now on (trap T9). -> `Done`."""
 
     stamp: Instant
 
 
 class ApplyLifecycle(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Carry out the action that the rules now ask for on the version or upload of a `DueEntry`. -> `LifecycleApplied`."""
+    """Run the lifecycle action that is currently due for the version or upload of a `DueEntry`. -> `LifecycleApplied`."""
 
     key: ObjectKey
     entry_kind: int
@@ -381,7 +386,7 @@ class ApplyLifecycle(Command, frozen=True, array_like=True, tag=True, kw_only=Tr
     now: Instant
     """Trusted time, which does not follow a forward jump of the clock."""
     marker_id: VersionId
-    """A fresh ID, in case the action adds a delete marker."""
+    """A new version ID, in case the action adds a delete marker."""
     has_failed_rewrite: bool = False
     """Whether the job could not copy the data for a transition. An expiration that is due then no longer waits for it."""
 
@@ -399,13 +404,13 @@ class TransitionVersion(Command, frozen=True, array_like=True, tag=True, kw_only
 
 
 class WalkBucket(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Schedule the next rows of a bucket partition whose lifecycle rules changed. -> `Done`."""
+    """Add the next batch of rows to the due index after the bucket's lifecycle rules changed. -> `Done`."""
 
     now: Instant
 
 
 class PostponeDue(Command, frozen=True, array_like=True, tag=True, kw_only=True):
-    """Move a `DueEntry` that failed to a later time, so that it does not hold up the others. -> `Done`."""
+    """Postpone a lifecycle entry whose action failed, so that it does not block the others. -> `Done`."""
 
     key: ObjectKey
     entry_kind: int
@@ -427,7 +432,7 @@ class AdvanceLog(Command, frozen=True, array_like=True, tag=True, kw_only=True):
 
     cursors: dict[str, Cursor]
     now: Instant
-    """Trusted time."""
+    """The trusted time, against which the age of changes is measured."""
     age_s: int
     bytes_max: int
     """Changes beyond this size or `age_s` are removed even if a consumer still needs them."""
@@ -438,15 +443,15 @@ class MarkReplication(Command, frozen=True, array_like=True, tag=True, kw_only=T
 
     destination: str
     versions: tuple[tuple[ObjectKey, VersionId, bool | None], ...]
-    """Each with whether it failed, or None if it will not be sent."""
+    """Key, version ID and outcome of each version: True if it failed, False if not, None if it will not be sent."""
 
 
 class Done(msgspec.Struct, frozen=True, array_like=True, tag=True):
-    """It holds now."""
+    """The result of a successful command that returns no data."""
 
 
 class Written(msgspec.Struct, frozen=True, array_like=True, tag=True):
-    """A version stands."""
+    """The result of a command that wrote or updated an object version."""
 
     version_id: VersionId
     last_modified: Instant
@@ -455,7 +460,7 @@ class Written(msgspec.Struct, frozen=True, array_like=True, tag=True):
 
 
 class Deleted(msgspec.Struct, frozen=True, array_like=True, tag=True):
-    """What a delete did. `version_id` is the marker's or the removed version's id, None where S3 shows none."""
+    """The result of a delete. `version_id` is that of the new marker or the removed version; None if S3 returns none."""
 
     found: bool
     is_delete_marker: bool
@@ -463,7 +468,7 @@ class Deleted(msgspec.Struct, frozen=True, array_like=True, tag=True):
 
 
 class CompletedUpload(msgspec.Struct, frozen=True, array_like=True, tag=True):
-    """The finished object of an upload."""
+    """The result of completing a multipart upload."""
 
     etag: str
     size: int
@@ -477,9 +482,9 @@ class LifecycleApplied(msgspec.Struct, frozen=True, array_like=True, tag=True):
     """The result of a lifecycle command."""
 
     action: str = ""
-    """The value of the `Action` that was carried out; empty for none."""
+    """The value of the `Action` that was performed; empty if there was none."""
     rewrite_class: str = ""
-    """The target of a due transition that needs copies of `extents` first."""
+    """The target storage class of a due transition for which the job must first rewrite `extents`."""
     extents: tuple[Extent, ...] = ()
 
 
@@ -487,7 +492,7 @@ CommandResult: TypeAlias = Done | Written | Deleted | CompletedUpload | Lifecycl
 
 
 class Garbage(msgspec.Struct, frozen=True, array_like=True):
-    """An extent that nothing refers to any more."""
+    """An entry of the GC queue: an extent that is no longer referenced."""
 
     sequence: int
     since: Instant
@@ -510,7 +515,7 @@ FREEING: Final = (
     AdvanceLog,
     AbortIdleUpload,
 )
-"""Commands that make room, and so must get through where a drive is full."""
+"""Commands that free space, and must therefore be accepted on a full drive."""
 AnyCommand: TypeAlias = (
     OpenShard
     | CloseShard
@@ -547,15 +552,15 @@ AnyCommand: TypeAlias = (
     | MergeVersion
     | MarkReplication
 )
-"""Every command there is: what a proposal may hold."""
+"""The union of all commands, for decoding log entries."""
 GROWING: Final = (PutVersion, MergeVersion, PutPart, CreateUpload, SetTags, UpdateAttributes)
-"""Commands that are refused while there still is room for those that make some."""
+"""Commands that add data. They are rejected early on a nearly full drive, to leave space for deletes."""
 COMMAND_BYTES: Final = 512
-"""What a command weighs in a queue without its inline bytes."""
+"""Estimated size of a queued command, without inline data."""
 
 
 def weight_of(command: Command) -> int:
-    """Return what a command weighs in a queue, in bytes."""
+    """Return the estimated size of a command in bytes, for queue limits."""
     if isinstance(command, PutVersion):
         body = command.version.body
     elif type(command) is PutPart:

@@ -31,7 +31,7 @@ __all__ = ["Completion", "judge_completion"]
 
 
 class Completion(Struct, frozen=True):
-    """The object that the listed parts make, and the numbers of the parts that were not listed."""
+    """The object that results from the listed parts, and the numbers of the uploaded parts that were not listed."""
 
     size: int
     etag: str
@@ -43,7 +43,7 @@ class Completion(Struct, frozen=True):
 def judge_completion(
     upload: Upload, heads: Sequence[PartHead], command: CompleteUpload
 ) -> Completion:
-    """Return what the listed parts make; raise the first rule that they break."""
+    """Validate a CompleteMultipartUpload request and compute its object. Raises the error of the first failed check."""
     listed = _listed(command, {head.number: head for head in heads})
     _judge_sizes(listed)
     if upload.encryption is None:
@@ -118,7 +118,7 @@ def _judge_part(
     upload: Upload, algorithm: ChecksumAlgorithm, part: CompletePart, value: bytes
 ) -> None:
     for given, digest in part.checksums:
-        # Without an algorithm S3 takes no checksum at all; one that can be verified does no harm.
+        # If the upload has no algorithm, S3 rejects every part checksum. Accepting a correct one is harmless.
         is_wrong = digest != value if given is algorithm else upload.checksum_algorithm is None
         if is_wrong:
             raise InvalidPart(upload_id=upload.upload_id, part_number=part.number, etag=part.etag)
@@ -165,7 +165,7 @@ def _judge_whole(upload: Upload, checksum: Checksum | None, command: CompleteUpl
 
 
 def _etag(listed: Sequence[PartHead]) -> str:
-    """Return the MD5 of the parts' MD5s with their count (s3 rule 3.6.1)."""
+    """Return the multipart ETag: the MD5 of the parts' MD5 digests, followed by the part count (s3 rule 3.6.1)."""
     joined = bytes.fromhex("".join(head.etag for head in listed))
     return f"{hashlib.md5(joined, usedforsecurity=False).hexdigest()}-{len(listed)}"
 

@@ -1,12 +1,12 @@
 """The due index: when lifecycle must next evaluate each version and upload of a bucket that has rules. Pure.
 
-An entry is only a hint, and nothing else in the state depends on it. It is never later than the first action that the rules ask
-for, but it may be earlier or name something that is gone. `objstore.metadata.state_machine.lifecycle` therefore decides from the
-rules and the rows when an entry comes due.
+An entry is only a hint, and nothing else in the state depends on it. It is never later than the first action that the rules
+require, but it may be earlier or refer to something deleted. `objstore.metadata.state_machine.lifecycle` therefore decides
+from the rules and the rows when an entry comes due.
 
 A change to one key can bring an action forward only for a few of its versions: the changed one, the current one, the newest
-noncurrent one, and those that just passed a `NewerNoncurrentVersions` count. The cost of a write does not grow with the number of
-versions.
+noncurrent one, and those that just passed a `NewerNoncurrentVersions` count. The cost of a write does not grow with the
+number of versions.
 """
 
 from __future__ import annotations
@@ -53,12 +53,12 @@ UPLOAD: Final = 1
 WALK: Final = 2
 METADATA_LANE: Final = 0
 REWRITE_LANE: Final = 1
-"""Transitions that copy data. They have a job of their own, so that they never delay expiration."""
+"""The queue for transitions that copy data. A separate job serves it, so that they never delay expiration."""
 
 REDUCED: Final = "REDUCED_REDUNDANCY"
 _NO_TIME: Final = Instant(0)
 WALK_START: Final = DueEntry(ObjectKey(b""), WALK, "", METADATA_LANE, _NO_TIME, sequence=2**62)
-"""The entry of a walk. Its sequence puts each step behind the entries that the previous step found due."""
+"""The entry that starts a rebuild of the index. Its high sequence sorts each step after the entries that are already due."""
 
 
 def update_due_index(
@@ -68,7 +68,7 @@ def update_due_index(
     command: Any,
     result: CommandResult,
 ) -> None:
-    """Update the index after a successful command. `before` are the settings that the command started with."""
+    """Update the due index after a successful command. `before` are the bucket settings from before the command."""
     lifecycle = _lifecycle(shard.settings)
     if shard.settings is not before:
         if lifecycle != _lifecycle(before) or window_ms(shard.settings) < window_ms(before):
@@ -93,20 +93,20 @@ def _lifecycle(settings: BucketSettings | None) -> Lifecycle | None:
 
 
 def needs_rewrite(row: VersionRow, storage_class: str) -> bool:
-    """Return whether a transition changes the redundancy of data on the drives. Inline data has that of the catalog."""
+    """Return whether a storage class transition changes the redundancy of shard data. Inline data is never rewritten."""
     has_extents = row.inline_id is None and row.size > 0
     return has_extents and (row.storage_class == REDUCED) != (storage_class == REDUCED)
 
 
 class KeySchedule:
-    """Evaluates the partition's rules for one key, and keeps the key's entries in the index."""
+    """Evaluates the lifecycle rules for one key, and maintains the key's entries in the due index."""
 
     __slots__ = ("_key", "_now", "_shard", "_state", "rules")
 
     def __init__(
         self, state: CatalogState, shard: BucketPartition, key: ObjectKey, now: Instant = _NO_TIME
     ) -> None:
-        """`now` is trusted time. A client's command has none, and schedules the earliest action."""
+        """`now` is the trusted time. Client commands have none, so they schedule the earliest action."""
         self._state = state
         self._shard = shard
         self._key = key
@@ -123,7 +123,7 @@ class KeySchedule:
         return self._state.noncurrent(self._shard, self._key, version_id)
 
     def next_action(self, row: VersionRow) -> Due | None:
-        """Return the next action for a version of the key. Raises `Corrupt` for a damaged record."""
+        """Return the next lifecycle action for a version of the key. Raises `Corrupt` for a damaged record."""
         state, shard, rules = self._state, self._shard, self.rules
         if rules is None:
             return None
@@ -150,14 +150,14 @@ class KeySchedule:
         return due if due is not None and due.at <= self._now else None
 
     def next_upload_action(self, upload_id: UploadId) -> Due | None:
-        """Return the abort of an open upload. Raises `Corrupt` for a damaged record."""
+        """Return when lifecycle rules will abort an open upload, if ever. Raises `Corrupt` for a damaged record."""
         if self.rules is None:
             return None
         row = self._state.upload(self._shard, self._key, upload_id)
         return None if row is None else self.rules.upload(row.upload)
 
     def schedule_changed(self, version_id: VersionId) -> None:
-        """Update the entries after a version was added, changed or removed."""
+        """Update the key's due entries after a version was added, changed or removed."""
         state, shard = self._state, self._shard
         current = state.current(shard, self._key)
         rows = [current, self.find(version_id)]
@@ -177,9 +177,7 @@ class KeySchedule:
         entry = DueEntry(self._key, VERSION, row.version_id, METADATA_LANE, self._now, row.sequence)
         try:
             due = self.next_action(row)
-        except (
-            Corrupt
-        ):  # A damaged record must not fail a write or a walk. Its own command reports it.
+        except Corrupt:  # A damaged record must not fail a write or a walk. The lifecycle command for it reports the damage.
             self._state.put_due(self._shard, entry)
             return
         if due and due.action is Action.TRANSITION and needs_rewrite(row, due.storage_class):
@@ -197,7 +195,7 @@ class KeySchedule:
         entry = DueEntry(self._key, UPLOAD, upload_id, METADATA_LANE, self._now)
         try:
             due = self.next_upload_action(upload_id)
-        except Corrupt:  # See `schedule_version`.
+        except Corrupt:  # The lifecycle command for it reports the damage.
             self._state.put_due(self._shard, entry)
             return
         self._store(entry, due)

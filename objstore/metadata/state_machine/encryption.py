@@ -1,6 +1,6 @@
 """Enforcement of a bucket's encryption configuration. Pure.
 
-A gateway applies the configuration from its own copy, which can be stale. The partition's copy decides.
+A gateway applies the configuration from its own copy, which can be stale. The partition's copy is authoritative.
 """
 
 from __future__ import annotations

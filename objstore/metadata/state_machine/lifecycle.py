@@ -1,7 +1,7 @@
-"""Commands that carry out lifecycle rules. Pure.
+"""Commands that execute lifecycle rules. Pure.
 
-A command only names a version or an upload, and a trusted time. The action is decided here, from the partition's present rules
-and rows. A repeated or late command therefore does nothing that the rules do not ask for now, whatever happened since the job
+A command only names a version or an upload, and a trusted time. The action is decided here, from the partition's current
+rules and rows. A repeated or late command therefore does only what the rules require now, whatever happened since the job
 read the due index.
 
 These commands also accept a closed or missing bucket partition, so that a deleted bucket cannot stall the job.
@@ -53,7 +53,7 @@ _TRANSITIONED: Final = LifecycleApplied(Action.TRANSITION.value)
 
 
 def apply_lifecycle(state: CatalogState, command: ApplyLifecycle) -> LifecycleApplied:
-    """Carry out the action that is due for a version or an upload, if any, and schedule the next one."""
+    """Run the lifecycle action that is due for a version or an upload, if any, and schedule the next one."""
     shard = state.shard(command.bucket_id)
     if shard is None:
         return _NOTHING
@@ -177,7 +177,7 @@ def _remove(
     row: VersionRow,
     action: Action,
 ) -> None:
-    """Delete as a client would, so that the same lock check applies."""
+    """Expire a version through the ordinary delete commands, so that the same object lock check applies."""
     target = {**_header(command), "key": command.key, "actor": Actor(cause=Cause.EXPIRE)}
     if action is not Action.EXPIRE:
         version_id = VersionId(row.version_id)

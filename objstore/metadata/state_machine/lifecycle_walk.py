@@ -22,7 +22,7 @@ from objstore.model.restore_window import RESERVED
 __all__ = ["WALK_ROWS", "walk_bucket"]
 
 WALK_ROWS: Final = 200
-"""The rows of one table that a command visits at most."""
+"""Maximum number of rows per table that one `WalkBucket` command visits."""
 
 
 class _Position(msgspec.Struct, frozen=True, array_like=True):
@@ -39,7 +39,7 @@ _Step = Callable[[CatalogState, BucketPartition, _Position, Instant], _Position 
 
 
 def walk_bucket(state: CatalogState, command: WalkBucket) -> Done:
-    """Continue the walk by one step, if there is one."""
+    """Advance the rebuild of the due index by one batch, if a rebuild is in progress."""
     shard = state.shard(command.bucket_id)
     entry = None if shard is None else state.due(shard, *WALK_START[:3])
     if shard is None or entry is None:

@@ -1,4 +1,4 @@
-"""Commands of background jobs: record moved shards and replaced extents, forget garbage, raise the sweep's fence. Pure."""
+"""Commands of background jobs: record moved shards and replaced extents, trim the GC queue, raise the sweep's fence. Pure."""
 
 from __future__ import annotations
 
@@ -34,20 +34,20 @@ replace = msgspec.structs.replace
 
 
 def forget_garbage(state: CatalogState, command: ForgetGarbage) -> Done:
-    """Take entries out of the GC queue; those that are gone are no error."""
+    """Remove entries from the GC queue. Missing entries are ignored."""
     state.remove_garbage(command.sequences)
     return DONE
 
 
 def raise_fence(state: CatalogState, command: RaiseFence) -> Done:
-    """Refuse older data from now on (trap T9)."""
+    """Raise the write fence, so that data with an older ID is rejected from now on (trap T9)."""
     if command.stamp > state.fence:
         state.raise_fence(command.stamp)
     return DONE
 
 
 def move_shards(state: CatalogState, shard: BucketPartition, command: MoveShards) -> Done:
-    """Write down where the shards of an extent are, and end its repair when none is lost."""
+    """Record an extent's shard locations, and remove it from the repair queue if no shard is missing."""
 
     def moved(extent: Extent) -> Extent:
         if command.placed_by not in {0, extent.ring_version}:
@@ -62,7 +62,7 @@ def move_shards(state: CatalogState, shard: BucketPartition, command: MoveShards
 
 
 def replace_extent(state: CatalogState, shard: BucketPartition, command: ReplaceExtent) -> Done:
-    """Refer to the new extent, and let go of the old one; the other way round where nothing refers to the old one.
+    """Point a record to the new extent and queue the old one for GC. If the old one is unreferenced, queue the new one.
 
     A replay finds the new extent in the record, and queues nothing.
     """
@@ -113,9 +113,9 @@ def _change(
     command: MoveShards | ReplaceExtent,
     change: Callable[[Extent], Extent],
 ) -> Extent | None:
-    """Change the extent that a command names where it is referred to, and its place in the repair queue.
+    """Update the extent that a command refers to, and its entry in the repair queue.
 
-    Return what was there, None if the body is another one by now.
+    Return the previous extent, or None if the version or part no longer refers to it.
     """
     found = (
         _change_in_version(state, shard, command, change)
@@ -186,7 +186,7 @@ def _change_in_part(
 
 
 def _named(body: Body, command: MoveShards | ReplaceExtent) -> Extent | None:
-    """Return the extent that a command names, None if the body is another one by now."""
+    """Return the body's extent if it is the one that the command refers to, otherwise None."""
     if type(body) is not ExtentBody:
         return None
     extent = body.extent

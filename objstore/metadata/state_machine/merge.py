@@ -3,7 +3,7 @@
 A history is ordered by (last-modified time, version ID). Local writes fit that order, because each is dated after the newest
 version of its key. Rows are stored by sequence number, so a version that belongs in the middle needs a free number there.
 
-Making room only ever lowers sequence numbers. The sweep reads a key from its highest number down, and would miss a row that
+Renumbering only ever lowers sequence numbers. The sweep reads a key from its highest number down, and would miss a row that
 moved up past its position.
 """
 
@@ -49,7 +49,7 @@ from objstore.model.objects import ExtentBody, InlineBody, ObjectVersion, PartsB
 __all__ = ["find_row", "merge_version", "store_row"]
 
 _SPACING: Final = 2**24
-"""The distance between the sequence numbers of a key after room was made."""
+"""The gap between the sequence numbers of a key's versions after renumbering."""
 _STEP: Final = 2**10
 _NO_LOCK: Final = ObjectLock()
 
@@ -110,7 +110,7 @@ def _written(shard: BucketPartition, row: VersionRow) -> Written:
 def _merge_attributes(
     state: CatalogState, shard: BucketPartition, command: MergeVersion, row: VersionRow
 ) -> None:
-    """Take each attribute that the other site changed later. Equal stamps are decided by value."""
+    """Merge tags, legal hold and retention by last-writer-wins. Equal timestamps are resolved by comparing the values."""
     other = command.version
     theirs = (other.origin or NO_ORIGIN).stamps
     if row.is_delete_marker or theirs == NO_ORIGIN.stamps:
@@ -161,7 +161,7 @@ def _record(
     *,
     is_current: bool,
 ) -> None:
-    """Log a change. That of a replica is marked even if the gateway did not know of the log, so that it is never sent back."""
+    """Append to the change log. A replica's change is always marked as such, so that it is never replicated back."""
     if shard.log is None:
         return
     if (command.version.origin or NO_ORIGIN).is_replica:
@@ -218,13 +218,14 @@ def _insert(
 def _admitted(
     state: CatalogState, shard: BucketPartition, command: MergeVersion, replaced: VersionRow | None
 ) -> ObjectVersion:
-    """Apply the checks of a new object, and return it with the bucket's default retention."""
+    """Run the checks for a new object, and return it with the bucket's default retention."""
     version = command.version
     if version.is_delete_marker:
         return version
     if type(version.body) is ExtentBody:
         check_fence(state, version.body.extent)
-    is_upload = type(version.body) is PartsBody  # Checked when it was opened, and counted by parts.
+    # Already checked at creation; its parts count toward the quota..
+    is_upload = type(version.body) is PartsBody
     if not is_upload:
         check_encryption(shard.settings, version.encryption)
     if command.quota is not None:
@@ -250,7 +251,7 @@ def _add(state: CatalogState, shard: BucketPartition, row: VersionRow, *, is_lat
 def _neighbors(
     state: CatalogState, shard: BucketPartition, version: ObjectVersion
 ) -> tuple[VersionRow | None, VersionRow | None]:
-    """Return the rows directly after and before the version's place in the history."""
+    """Return the next newer and the next older row, relative to the version's position in the key's history."""
     place = version.last_modified, version.version_id
     current = state.current(shard, version.key)
     if current is not None and (current.last_modified, current.version_id) <= place:
@@ -303,7 +304,7 @@ def _reschedule(
     moves: Sequence[tuple[VersionRow, VersionRow]],
     older: VersionRow | None,
 ) -> None:
-    """Update the lifecycle entries that `update_due_index` does not: moved rows, and the one that has a new successor."""
+    """Update the due entries that `update_due_index` misses: renumbered rows, and the row that has a new successor."""
     schedule = KeySchedule(state, shard, version.key)
     if schedule.rules is not None:
         for row in (*(after for _, after in moves), older):

@@ -1,7 +1,7 @@
 """Object lock in the state machine: the checks that commands on versions call before their first write. Pure.
 
-The partition's own copy of the bucket settings decides, because a gateway's copy can be stale. A gateway that does not know of
-the lock sends no trusted time, and no retention period has ended for such a command.
+The partition's own copy of the bucket settings is authoritative, because a gateway's copy can be stale. A gateway that does
+not know of the lock sends no trusted time, and for such a command no retention period counts as expired.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ def has_object_lock(shard: BucketPartition) -> bool:
 
 
 def check_lockable(shard: BucketPartition) -> None:
-    """Reject a lock that this partition would not enforce."""
+    """Reject lock settings on an object unless the bucket has object lock enabled."""
     if not has_object_lock(shard):
         raise BadRequestError("Bucket is missing Object Lock Configuration")
 

@@ -90,7 +90,7 @@ replace = msgspec.structs.replace
 
 
 def put_version(state: CatalogState, shard: BucketPartition, command: PutVersion) -> Written:
-    """Write an object, if its conditions hold (s3 rules 4.5, 4.15)."""
+    """Write an object if its preconditions hold (s3 rules 4.5, 4.15)."""
     version = command.version
     if type(version.body) is ExtentBody:
         check_fence(state, version.body.extent)
@@ -110,15 +110,15 @@ def put_version(state: CatalogState, shard: BucketPartition, command: PutVersion
 
 
 def is_same_write(record: bytes, body: Body) -> bool:
-    """Tell whether a command comes again whose result was forgotten: what it would replace are its own bytes.
+    """Return whether a stored record already refers to this body's extent, which means that the command is a replay.
 
-    The record is not decoded for that: no other write has these 16 random bytes, and a damaged one must not stop this one.
+    It searches the raw record for the 16 random bytes of the data ID, so that a damaged record cannot fail the write.
     """
     return type(body) is ExtentBody and bytes(body.extent.data_id) in record
 
 
 def judge(conditions: Conditions, current: VersionRow | None, key: ObjectKey) -> None:
-    """Raise the refusal of a conditional write, judged against the current object only (s3 rule 4.5.3)."""
+    """Evaluate the preconditions of a conditional write against the current version, and raise if one fails (s3 rule 4.5.3)."""
     if conditions.if_none_match and current is not None:
         raise PreconditionFailed(condition="If-None-Match")
     if conditions.if_match is not None:
@@ -134,7 +134,7 @@ def judge(conditions: Conditions, current: VersionRow | None, key: ObjectKey) ->
 def judge_quota(
     quota: Quota, shard: BucketPartition, added_bytes: int, replaced: VersionRow | None
 ) -> None:
-    """Refuse an object that would bring the bucket above what it may hold; whatever makes it smaller is allowed."""
+    """Reject a write that would exceed the bucket's quota. A write that does not increase usage is always allowed."""
     usage = shard.usage
     growth = added_bytes - (0 if replaced is None else replaced.size)
     limit = quota.bytes_max
@@ -149,7 +149,7 @@ def judge_quota(
 def judge_quota_of_upload(
     state: CatalogState, shard: BucketPartition, command: CompleteUpload, current: VersionRow | None
 ) -> None:
-    """Judge the object that an upload becomes: its bytes are counted already."""
+    """Check the quota for a completed upload. Only the object count matters, because the parts are already counted."""
     if command.quota is not None:
         replaced = _replaced_null(state, shard, command.key, current)
         judge_quota(command.quota, shard, 0, replaced)
@@ -163,7 +163,7 @@ def install(
     *,
     current: VersionRow | None,
 ) -> Written:
-    """Make a version the current one; the versioning state says what happens to the one before."""
+    """Make a version the current one. Depending on the versioning state, its predecessor becomes noncurrent or is removed."""
     at = command.at
     if shard.settings is not None or version.lock is not None:
         version = with_default_retention(shard, version, max(at, command.trusted_at or at))
@@ -214,7 +214,7 @@ def install(
 
 
 def delete_key(state: CatalogState, shard: BucketPartition, command: DeleteKey) -> Deleted:
-    """Delete without a version: remove, or leave a marker (s3 rules 4.14.2, 4.15.3, 4.15.4)."""
+    """Delete without a version ID: remove the object, or add a delete marker (s3 rules 4.14.2, 4.15.3, 4.15.4)."""
     key = command.key
     current = state.current(shard, key)
     judge(command.conditions, current, key)
@@ -267,7 +267,7 @@ def _leave_marker(
 
 
 def delete_version(state: CatalogState, shard: BucketPartition, command: DeleteVersion) -> Deleted:
-    """Remove one version for good; if it was the current one, the newest that remains takes its place."""
+    """Permanently delete one version. If it was the current one, the newest remaining version becomes current."""
     key = command.key
     current = state.current(shard, key)
     is_current = current is not None and current.version_id == command.version_id
@@ -359,18 +359,18 @@ def _cause_of(command: SetTags | UpdateAttributes | SetRetention | SetLegalHold)
 
 
 def check_fence(state: CatalogState, extent: Extent) -> None:
-    """Refuse data that is older than the fence of the garbage collection (trap T9)."""
+    """Reject an extent whose data ID is older than the write fence, because the sweep may have deleted it (trap T9)."""
     if stamp_of(extent.data_id) < state.fence:
         raise OperationAborted("the data is older than the garbage collection fence")
 
 
 def has_lost_shards(extent: Extent) -> bool:
-    """Tell whether a shard of the extent exists nowhere."""
+    """Return whether any shard of the extent is recorded as missing."""
     return any(shard.drive is None for shard in extent.misplaced)
 
 
 def key_text(key: ObjectKey) -> str:
-    """Return a key as errors show it."""
+    """Decode a key for use in error messages."""
     return key.decode("utf-8", "replace")
 
 
@@ -393,7 +393,7 @@ def _find(
 def _newest_hidden(
     state: CatalogState, shard: BucketPartition, key: ObjectKey
 ) -> VersionRow | None:
-    """Return the delete marker that is the newest version of a key without a current object."""
+    """Return the current delete marker of a key that has no current object, if any."""
     if not shard.usage.delete_markers:
         return None
     return state.newest_noncurrent(shard, key)
@@ -402,7 +402,7 @@ def _newest_hidden(
 def _replaced_null(
     state: CatalogState, shard: BucketPartition, key: ObjectKey, current: VersionRow | None
 ) -> VersionRow | None:
-    """Return the null version that a write without versioning takes the place of (s3 rule 4.15.3)."""
+    """Return the null version that a write replaces when versioning is not enabled (s3 rule 4.15.3)."""
     if shard.versioning is Versioning.ENABLED:
         return None
     if current is not None and current.version_id == NULL_VERSION:
@@ -413,7 +413,7 @@ def _replaced_null(
 
 
 def _after(latest: VersionRow | None, at: Instant) -> Instant:
-    """Return the last modified time of a new version: versions of a key never step back (trap T12)."""
+    """Return a new version's Last-Modified time, which is always later than that of the key's latest version (trap T12)."""
     return at if latest is None or latest.last_modified < at else Instant(latest.last_modified + 1)
 
 
@@ -451,7 +451,7 @@ def _promote(state: CatalogState, shard: BucketPartition, key: ObjectKey) -> Non
 
 
 def _finish(state: CatalogState, shard: BucketPartition, key: ObjectKey) -> None:
-    """Save the counters and tell open uploads of the key that it changed (s3 rule 4.5.6)."""
+    """Save the usage counters, and flag the key's open uploads as having seen a concurrent write (s3 rule 4.5.6)."""
     if shard.usage.uploads:
         state.touch_uploads(shard, key)
     state.save_shard(shard)

@@ -1,4 +1,4 @@
-"""The replication state that local commands leave in a version. Pure."""
+"""Bucket replication metadata that local commands record in a version: change timestamps and pending destinations. Pure."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ __all__ = ["with_destinations", "with_stamps"]
 def with_stamps(
     shard: BucketPartition, old: ObjectVersion, new: ObjectVersion, at: Instant
 ) -> ObjectVersion:
-    """Stamp the tags and lock that changed, later than any change that this site has seen, whatever its clock says."""
-    # Either one proves that every node of a cluster knows the field.
+    """Timestamp changed tags and lock settings. The new timestamps exceed the previous ones, even if the clock is behind."""
+    # Either one proves that every node of the cluster supports the `origin` field.
     if old.origin is None and shard.settings is None:
         return new
     origin = old.origin or NO_ORIGIN

@@ -51,7 +51,7 @@ EMPTY_INLINE: Final = InlineBody()
 
 
 class Refused(msgspec.Struct, frozen=True, array_like=True, tag=True):
-    """A domain refusal as the result table keeps it (`ObjstoreError.to_parts`)."""
+    """The error of a rejected command, as stored in the results table (`ObjstoreError.to_parts`)."""
 
     name: str
     message: str
@@ -62,7 +62,7 @@ Outcome: TypeAlias = CommandResult | Refused
 
 
 class Finished(msgspec.Struct, frozen=True, array_like=True):
-    """A finished upload: what a retry of its Complete is compared with, and answered (s3 rule 4.11.8)."""
+    """The record of a completed upload, which is used to recognize a retry and repeat its result (s3 rule 4.11.8)."""
 
     key: ObjectKey
     parts_digest: bytes
@@ -70,7 +70,7 @@ class Finished(msgspec.Struct, frozen=True, array_like=True):
 
 
 class VersionRow(NamedTuple):
-    """A row of `objects` or `versions`, in order of columns after `shard`."""
+    """A row of the `objects` or `versions` table, in column order, without the bucket partition's number."""
 
     key: bytes
     sequence: int
@@ -88,14 +88,14 @@ class VersionRow(NamedTuple):
 
 
 class UploadRow(NamedTuple):
-    """An open upload; `is_touched` says that its key was written or deleted since (s3 rule 4.5.6)."""
+    """An open upload. `is_touched` means that its key was written or deleted after it began (s3 rule 4.5.6)."""
 
     upload: Upload
     is_touched: bool
 
 
 class PartRow(NamedTuple):
-    """A row of `parts`, in order of columns after `upload_id`."""
+    """A row of the `parts` table, in column order after `upload_id`."""
 
     number: int
     size: int
@@ -107,7 +107,7 @@ class PartRow(NamedTuple):
 
 
 class PartHead(NamedTuple):
-    """What Complete judges a part by."""
+    """The columns of a part that CompleteMultipartUpload validates."""
 
     number: int
     size: int
@@ -117,34 +117,34 @@ class PartHead(NamedTuple):
 
 
 class ChangeRow(NamedTuple):
-    """A row of `changes`, in order of columns after `shard`."""
+    """A row of the `changes` table, in column order, without the bucket partition's number."""
 
     number: int
     at: int
     total_bytes: int
-    """The size of this record and of all that the log ever had before it."""
+    """Cumulative size of all records ever appended to the log, up to and including this one."""
     record: bytes
 
 
 class DueEntry(NamedTuple):
-    """When lifecycle must next evaluate a version or an upload, or continue the walk of a bucket partition.
+    """An entry of the due index: when lifecycle must next evaluate a version or an upload, or continue rebuilding the index.
 
-    An entry is only a hint: the command that it prompts evaluates the real rows again.
+    An entry is only a hint: the resulting command evaluates the real rows again.
     """
 
     key: ObjectKey
     kind: int
     id: str
     lane: int
-    """The queue that the entry is in. Each lane is read separately."""
+    """The queue that the entry is in: metadata-only actions, or data rewrites. Each is read separately."""
     at: Instant
     sequence: int = 0
     position: bytes = b""
-    """The cursor of a walk."""
+    """The cursor of an index rebuild."""
 
 
 class RepairItem(NamedTuple):
-    """An extent with shards that exist nowhere, and who refers to it."""
+    """An entry of the repair queue: an extent with missing shards, and the version or upload that owns it."""
 
     since: Instant
     bucket_id: BucketId
@@ -155,12 +155,12 @@ class RepairItem(NamedTuple):
 
     @property
     def position(self) -> RepairPosition:
-        """Where it stands in the queue of its partition."""
+        """The entry's sort key in the partition's repair queue."""
         return self.since, self.extent.data_id, self.extent.part
 
 
 RepairPosition: TypeAlias = tuple[Instant, DataId, int]
-"""Order of the repair queue: since when, then data id and part."""
+"""Sort key of the repair queue: time of queueing, data ID and part number."""
 
 
 VERSION_CODEC: Final = RecordCodec(ObjectVersion, version=FORMAT)
@@ -178,7 +178,7 @@ RESULTS_CODEC: Final[RecordCodec[tuple[tuple[bytes, Outcome], ...]]] = RecordCod
 
 
 def version_row(version: ObjectVersion, inline_id: int | None) -> VersionRow:
-    """Return the row of a version whose body carries no inline bytes any more."""
+    """Build the row for a version. Inline data must already have been removed from its body."""
     checksum = version.checksum
     return VersionRow(
         version.key,
@@ -198,7 +198,7 @@ def version_row(version: ObjectVersion, inline_id: int | None) -> VersionRow:
 
 
 def version_of(row: VersionRow) -> ObjectVersion:
-    """Return the version of a row; raise `CorruptRecord` where row and record disagree."""
+    """Decode the version in a row. Raises `CorruptRecord` if the record is damaged or does not match the row."""
     version = VERSION_CODEC.decode(row.record)
     if (version.key, version.sequence, version.version_id) != row[:3]:
         raise CorruptRecord("row and record disagree", sequence=row.sequence)
@@ -206,7 +206,7 @@ def version_of(row: VersionRow) -> ObjectVersion:
 
 
 def part_row(part: Part, inline_id: int | None) -> PartRow:
-    """Return the row of a part; inline bytes stay out of its record."""
+    """Build the row for a part. Inline data is not included in its record."""
     body = part.body
     stored = (
         msgspec.structs.replace(part, body=EMPTY_INLINE)

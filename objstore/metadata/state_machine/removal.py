@@ -31,7 +31,9 @@ _UNKNOWN_LOCK: Final = (
 
 
 def version_unless_lost(shard: BucketPartition, row: VersionRow) -> ObjectVersion | None:
-    """Return the version of a row, or None if its record has final damage. Raises `CorruptRecord` for other damage."""
+    """Decode a row's version, or return None if its record is damaged beyond repair. Raises `CorruptRecord` if it is
+    repairable.
+    """
     try:
         return version_of(row)
     except CorruptRecord:
@@ -47,7 +49,7 @@ def removable_version(
     *,
     bypass_governance: bool = False,
 ) -> ObjectVersion | None:
-    """Return the version of a row that may be removed, or None if its record is damaged. Raises `ObjectLocked`."""
+    """Check that a row may be removed, and return its version, or None if its record is damaged. Raises `ObjectLocked`."""
     try:
         version = version_of(row)
     except CorruptRecord:

@@ -1,8 +1,8 @@
-"""Recognition of a client's write that arrives again after its result was forgotten. Pure.
+"""Detection of a client's write that is replayed after its stored result has expired. Pure.
 
-Results are kept for 20 seconds (`objstore.metadata.sqlite.results`), and a gateway that was suspended can retry later than that.
-The rows still show the write by its version ID, upload ID or data ID. Applying it again would duplicate a version or reopen a
-finished upload. Rejecting it would make the gateway delete data that is in use.
+Results are stored for 20 seconds (`objstore.metadata.sqlite.results`), and a gateway that was suspended can retry later than
+that. The rows still show the write by its version ID, upload ID or data ID. Applying it again would duplicate a version or
+reopen a finished upload. Rejecting it would make the gateway delete data that is in use.
 
 A write whose rows have since been replaced or deleted cannot be recognized. Only the limit on retries protects against that.
 """
@@ -88,6 +88,6 @@ def _create_upload(
 
 
 def _put_part(state: CatalogState, shard: BucketPartition, command: PutPart) -> Done | None:
-    """Recognize a part also after its upload was completed."""
+    """Detect a replayed part, even after its upload was completed."""
     row = state.part(shard, command.upload_id, command.part.number)
     return Done() if row is not None and is_same_write(row.record, command.part.body) else None

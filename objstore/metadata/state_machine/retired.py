@@ -1,10 +1,11 @@
-"""Retired versions: the rows that a restore window keeps instead of deleting them (`objstore.model.restore_window`). Pure.
+"""Retired versions: deleted or overwritten versions that are retained for point-in-time restore
+(`objstore.model.restore_window`).
 
-A retired row keeps its inline bytes, its extent and its parts, and remains their only owner. It has an entry in the due index,
-so the lifecycle job releases it when the window has passed in trusted time. Retired rows do not count as usage.
+A retired row keeps its inline bytes, its extent and its parts, and remains their only owner. It has an entry in the due
+index, so the lifecycle job releases it when the window has passed in trusted time. Retired rows do not count as usage.
 
-The totals row also has the time since which the partition has kept every removed version. A restore relies on that time, because
-it changes in the same command that releases a version.
+The totals row also has the time since which the partition has retained every removed version. A restore relies on that time,
+because it changes in the same command that releases a version. Pure.
 """
 
 from __future__ import annotations
@@ -47,7 +48,7 @@ __all__ = [
 _KIND: Final = 3
 """The stored `DueEntry.kind` of a retired row."""
 _LANE: Final = 0
-"""The lane of the lifecycle job."""
+"""The due index queue that the lifecycle job reads (`METADATA_LANE`)."""
 _SCAN_ROWS: Final = 200
 _RELEASED_AT_ONCE: Final = 1000
 _BEFORE_ALL: Final = -(2**62)
@@ -60,7 +61,7 @@ class _Totals(NamedTuple):
 
 
 def arrival_after(latest: VersionRow | None, at: Instant) -> Instant | None:
-    """Return the arrival of a local write whose date has to follow that of a merged version from the future, or else None."""
+    """Return the arrival time to record for a local write that follows a future-dated merged version; otherwise None."""
     if latest is None or latest.last_modified < at:
         return None
     try:
@@ -73,7 +74,7 @@ def arrival_after(latest: VersionRow | None, at: Instant) -> Instant | None:
 def follow_window(
     state: CatalogState, shard: BucketPartition, before: BucketSettings | None, at: Instant
 ) -> None:
-    """Update the time since which the partition is complete, after a change of its settings."""
+    """After a settings change, update the earliest time to which the bucket partition can be restored."""
     window = None if shard.settings is None else shard.settings.restore_window
     if window is None and not window_ms(before):
         return
@@ -85,13 +86,13 @@ def follow_window(
 
 
 def drop_totals(state: CatalogState, shard: BucketPartition) -> None:
-    """Remove the totals row of a bucket partition that is being dropped."""
+    """Remove the row that counts retired versions, when a bucket partition is dropped."""
     if window_ms(shard.settings):
         _save_totals(state, shard, _Totals())
 
 
 def retire(state: CatalogState, shard: BucketPartition, row: VersionRow, at: Instant) -> bool:
-    """Keep a version that is being removed. Return False if the bucket has no window."""
+    """Retain a removed version for point-in-time restore. Return False if the bucket has no restore window."""
     if not window_ms(shard.settings):
         return False
     version = version_unless_lost(shard, row)
@@ -102,7 +103,7 @@ def retire(state: CatalogState, shard: BucketPartition, row: VersionRow, at: Ins
     key, version_id = ObjectKey(RETIRED + row.key), retired_id(retired_at, sequence, row.version_id)
     if (
         version is None
-    ):  # A restore must fail for this version, and not conclude that the key did not exist.
+    ):  # Retain the damaged row, so that a restore fails instead of treating the key as absent.
         retired = row._replace(key=key, version_id=version_id, sequence=sequence)
     else:
         version = replace(version, key=key, version_id=version_id, sequence=sequence)
@@ -115,7 +116,7 @@ def retire(state: CatalogState, shard: BucketPartition, row: VersionRow, at: Ins
 
 
 def schedule_retired(state: CatalogState, shard: BucketPartition, row: VersionRow) -> None:
-    """Put a row with a reserved key into the due index, for the present window."""
+    """Schedule the release of a retired row for the end of the current restore window."""
     if row.key != TOTALS_KEY:
         entry = DueEntry(ObjectKey(row.key), _KIND, row.version_id, _LANE, _end(shard, row))
         state.put_due(shard, entry)
@@ -124,7 +125,7 @@ def schedule_retired(state: CatalogState, shard: BucketPartition, row: VersionRo
 def expire_retired(
     state: CatalogState, shard: BucketPartition, key: ObjectKey, entry_id: str, now: Instant
 ) -> None:
-    """Release a retired row if the window has passed at the trusted time `now`. Otherwise schedule it again."""
+    """Release a retired row if its restore window has passed at the trusted time `now`. Otherwise reschedule it."""
     row = state.noncurrent(shard, key, VersionId(entry_id))
     if row is None:
         state.remove_due(shard, key, _KIND, entry_id)
@@ -135,7 +136,7 @@ def expire_retired(
 
 
 def release_all(state: CatalogState, shard: BucketPartition, at: Instant) -> None:
-    """Prepare the deletion of an otherwise empty bucket partition. Raises `BucketNotEmpty` before any write."""
+    """Release all retired versions before a bucket is deleted. Raises `BucketNotEmpty`, before any write, if it cannot."""
     count = 0 if shard.settings is None else _totals(state, shard).versions
     if not count:
         return
@@ -157,7 +158,7 @@ def retired_owner(
 ) -> VersionRow | None:
     """Return the retired row that owns one of the data IDs, unless the row `named` does.
 
-    A repair or a move names the version that it has read, which may have been retired since.
+    A repair or migration refers to the version that it read, which may have been retired since.
     """
 
     def is_owner(row: VersionRow) -> bool:
@@ -213,7 +214,7 @@ def _totals(state: CatalogState, shard: BucketPartition) -> _Totals:
 
 
 def _save_totals(state: CatalogState, shard: BucketPartition, totals: _Totals) -> None:
-    """The totals are stored as a delete marker, so that a version listing returns those of every partition."""
+    """Store the totals of retired versions as a delete marker, so that a version listing returns those of every partition."""
     count, size, since = totals
     etag = totals_text(count, size)
     marker = ObjectVersion(

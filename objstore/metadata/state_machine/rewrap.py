@@ -54,7 +54,10 @@ def _rewrap_upload(
 
 
 def _is_pending(stored: Encryption | None, command: RewrapKey) -> bool:
-    """Return False for a replay. A record with any other wrapped key may have another data key, so it must not change."""
+    """Return whether the rewrap is still to be done, or False for a replay. Raises if the stored wrapped key is unexpected.
+
+    A record with another wrapped key may have another data key, so it must not change.
+    """
     if stored == command.encryption:
         return False
     if stored is None or stored.key != command.expected:

@@ -37,7 +37,7 @@ __all__ = ["BucketPartition", "CatalogState", "ChangeLog", "UsageCounters"]
 
 
 class UsageCounters(Struct):
-    """`objstore.model.objects.Usage` while it is being counted."""
+    """Mutable usage counters of a bucket partition, with the fields of `objstore.model.objects.Usage`."""
 
     objects: int = 0
     versions: int = 0
@@ -47,7 +47,6 @@ class UsageCounters(Struct):
     part_bytes: int = 0
 
     def freeze(self) -> Usage:
-        """Return the counters as a value."""
         return Usage(
             objects=self.objects,
             versions=self.versions,
@@ -75,69 +74,68 @@ class BucketPartition(Struct):
     versioning: Versioning = Versioning.UNSET
     usage: UsageCounters = field(default_factory=UsageCounters)
     deletion: int = 0
-    """The deletion that has fenced this partition of a spread bucket; 0 for none."""
+    """The ID of the DeleteBucket attempt that has fenced this partition of a spread bucket; 0 for none."""
     generation: int = 0
-    """Orders the versioning changes of a spread bucket."""
+    """A counter that orders the versioning changes of a bucket that is spread over several partitions."""
     settings: BucketSettings | None = None
     """None until the bucket's first `ApplySettings`."""
     log: ChangeLog | None = None
     """None until the change log is first enabled."""
     is_replicated: bool = False
-    """Whether other replicas apply the same commands. It is not stored."""
+    """Whether other replicas apply the same commands. Not persisted."""
 
 
 class CatalogState(Protocol):
-    """Read and write access to the catalog rows of one partition."""
+    """Read and write access to the catalog rows of one partition.
+
+    *Noncurrent* rows are those of the `versions` table: noncurrent objects and all delete markers, even current ones.
+    """
 
     @property
     def change_count(self) -> int:
-        """Number of writes so far; only ever compared with itself."""
+        """A counter of writes, used to detect whether a command has changed anything."""
         ...
 
     @property
     def fence(self) -> Instant:
-        """Data ids with an older stamp are refused (trap T9)."""
+        """The write fence: data IDs with an older timestamp are rejected (trap T9)."""
         ...
 
-    def raise_fence(self, stamp: Instant) -> None:
-        """Move the fence forward."""
-        ...
+    def raise_fence(self, stamp: Instant) -> None: ...
 
     def next_sequence(self) -> int:
-        """Return the next position in the order of commits."""
+        """Allocate the partition's next sequence number, which orders commits."""
         ...
 
-    # --- shards
+    # --- bucket partitions
 
     def shard(self, bucket_id: BucketId) -> BucketPartition | None:
-        """Return the shard of a bucket."""
+        """Return this partition's record of a bucket, if it has one."""
         ...
 
     def add_shard(self, bucket_id: BucketId) -> None:
-        """Create an open shard."""
+        """Create an empty, open bucket partition."""
         ...
 
     def save_shard(self, shard: BucketPartition) -> None:
-        """Keep what was changed in place."""
+        """Persist the changes that were made to a `BucketPartition` in place."""
         ...
 
     def drop_shard(self, shard: BucketPartition) -> None:
-        """Remove an empty shard, with its settings, its lifecycle schedule and the finished uploads that it remembers."""
+        """Remove an empty bucket partition with its settings, its due index entries and its records of completed uploads."""
         ...
 
     def save_settings(self, shard: BucketPartition) -> None:
-        """Store `settings`, which `save_shard` does not cover."""
+        """Persist the bucket settings, which `save_shard` does not write."""
         ...
 
     # --- change log
 
     def save_log(self, shard: BucketPartition) -> None:
-        """Store `log.state`."""
+        """Persist the change log's state, such as its cursors."""
         ...
 
-    def add_change(self, shard: BucketPartition, row: ChangeRow) -> None:
-        """Append a change."""
-        ...
+    def add_change(self, shard: BucketPartition, row: ChangeRow) -> None: ...
 
     def first_change(
         self, shard: BucketPartition, *, since: Instant, above_bytes: int, last: int
@@ -149,48 +147,48 @@ class CatalogState(Protocol):
         """Remove the changes up to and including a number, and return the last of them."""
         ...
 
-    # --- lifecycle schedule
+    # --- lifecycle due index
 
     def due(
         self, shard: BucketPartition, key: ObjectKey, kind: int, entry_id: str
     ) -> DueEntry | None:
-        """Return an entry of the lifecycle schedule."""
+        """Return an entry of the lifecycle due index."""
         ...
 
     def put_due(self, shard: BucketPartition, entry: DueEntry) -> None:
-        """Add or replace an entry of the lifecycle schedule."""
+        """Add or replace an entry of the lifecycle due index."""
         ...
 
     def remove_due(self, shard: BucketPartition, key: ObjectKey, kind: int, entry_id: str) -> None:
-        """Remove an entry of the lifecycle schedule, if it exists."""
+        """Remove an entry of the lifecycle due index, if it exists."""
         ...
 
     # --- versions
 
     def current(self, shard: BucketPartition, key: ObjectKey) -> VersionRow | None:
-        """Return the current version where it is an object."""
+        """Return a key's current version, or None if it has none or that is a delete marker."""
         ...
 
     def newest_noncurrent(self, shard: BucketPartition, key: ObjectKey) -> VersionRow | None:
-        """Return the newest of the other versions; it is the current one if it is a marker and `current` is None."""
+        """Return a key's newest noncurrent row. If `current` is None, this is the key's current delete marker."""
         ...
 
     def noncurrent(
         self, shard: BucketPartition, key: ObjectKey, version_id: VersionId
     ) -> VersionRow | None:
-        """Return one of the other versions by id."""
+        """Return a noncurrent version or a delete marker by its version ID."""
         ...
 
     def newest_noncurrents(
         self, shard: BucketPartition, key: ObjectKey, limit: int
     ) -> Sequence[VersionRow]:
-        """Return the other versions of a key, newest first."""
+        """Return a key's noncurrent versions and delete markers, newest first."""
         ...
 
     def newer_times(
         self, shard: BucketPartition, key: ObjectKey, sequence: int, limit: int
     ) -> Sequence[int]:
-        """Return `last_modified` of a key's other versions that have a higher sequence, oldest first."""
+        """Return `last_modified` of a key's noncurrent rows above a sequence number, oldest first."""
         ...
 
     def scan_current(
@@ -202,51 +200,47 @@ class CatalogState(Protocol):
     def scan_noncurrent(
         self, shard: BucketPartition, after: tuple[bytes, int] | None, limit: int
     ) -> Sequence[VersionRow]:
-        """Return the other versions after a (key, sequence), or from the start. Keys descend, and sequences ascend."""
+        """Return the noncurrent rows after a (key, sequence), or from the start. Keys descend, and sequences ascend."""
         ...
 
     def versions_of_size(self, shard: BucketPartition, size: int) -> Iterable[VersionRow]:
-        """Yield the current and other versions of a size that have no inline data. It scans the whole bucket partition."""
+        """Yield all versions of a given size that have no inline data. This scans the whole bucket partition."""
         ...
 
     def put_current(self, shard: BucketPartition, row: VersionRow) -> None:
-        """Make a row the current one in place of whatever is there."""
+        """Insert or replace the current version of a key."""
         ...
 
     def put_noncurrent(self, shard: BucketPartition, row: VersionRow) -> None:
-        """Add or replace one of the other versions."""
+        """Insert or replace a noncurrent version or a delete marker."""
         ...
 
-    def remove_current(self, shard: BucketPartition, key: ObjectKey) -> None:
-        """Remove the current version."""
-        ...
+    def remove_current(self, shard: BucketPartition, key: ObjectKey) -> None: ...
 
     def remove_noncurrent(self, shard: BucketPartition, row: VersionRow) -> None:
-        """Remove one of the other versions."""
+        """Remove a noncurrent version or a delete marker."""
         ...
 
     def add_inline(self, data: bytes) -> int:
-        """Keep inline bytes and return their id."""
+        """Store the data of a small object or part, and return its ID."""
         ...
 
     def remove_inline(self, inline_id: int) -> None:
-        """Forget inline bytes."""
+        """Delete the data of a small object or part."""
         ...
 
     # --- uploads and parts
 
     def upload(
         self, shard: BucketPartition, key: ObjectKey, upload_id: UploadId
-    ) -> UploadRow | None:
-        """Return an open upload."""
-        ...
+    ) -> UploadRow | None: ...
 
     def has_upload(self, shard: BucketPartition, key: ObjectKey, upload_id: UploadId) -> bool:
         """Return whether an upload is open, without decoding its record."""
         ...
 
     def completed_uploads(self, shard: BucketPartition, size: int) -> Sequence[UploadId]:
-        """Return the uploads that are not open, and whose parts add up to a size."""
+        """Return the completed uploads whose parts add up to a given size."""
         ...
 
     def scan_uploads(
@@ -259,36 +253,32 @@ class CatalogState(Protocol):
         """Return all parts of an upload, by number."""
         ...
 
-    def add_upload(self, shard: BucketPartition, upload: Upload) -> None:
-        """Open an upload."""
-        ...
+    def add_upload(self, shard: BucketPartition, upload: Upload) -> None: ...
 
     def save_upload(self, shard: BucketPartition, upload: Upload) -> None:
         """Replace the record of an open upload."""
         ...
 
     def touch_uploads(self, shard: BucketPartition, key: ObjectKey) -> None:
-        """Mark the open uploads of a key: it was written or deleted."""
+        """Flag the open uploads of a key to record that the key was written or deleted."""
         ...
 
     def remove_upload(self, shard: BucketPartition, key: ObjectKey, upload_id: UploadId) -> None:
-        """Close an upload; its parts stay."""
+        """Remove an upload's record. Its parts stay."""
         ...
 
     def remove_uploads(self, shard: BucketPartition, since: Instant) -> None:
-        """Close all uploads of a shard; their parts become garbage."""
+        """Abort all uploads of a bucket partition, and queue their parts for GC."""
         ...
 
     def part(self, shard: BucketPartition, upload_id: UploadId, number: int) -> PartRow | None:
-        """Return a part of an upload, open or finished."""
+        """Return a part of an open or completed upload."""
         ...
 
-    def put_part(self, shard: BucketPartition, upload_id: UploadId, row: PartRow) -> None:
-        """Add or replace a part."""
-        ...
+    def put_part(self, shard: BucketPartition, upload_id: UploadId, row: PartRow) -> None: ...
 
     def part_heads(self, shard: BucketPartition, upload_id: UploadId) -> Sequence[PartHead]:
-        """Return what Complete needs of all parts, by number."""
+        """Return the columns that CompleteMultipartUpload validates, for all parts in order."""
         ...
 
     def remove_parts(
@@ -299,43 +289,43 @@ class CatalogState(Protocol):
         numbers: Sequence[int] | None,
         since: Instant,
     ) -> None:
-        """Remove some parts (None = all): extents enter the GC queue by number, repairs end, inline bytes go."""
+        """Remove the given parts, or all for None. Inline data is deleted, and extents enter the GC queue in part order."""
         ...
 
     def finished(self, shard: BucketPartition, upload_id: UploadId) -> Finished | None:
-        """Return what is remembered of a finished upload."""
+        """Return the record of a completed upload, if it has not expired."""
         ...
 
     def add_finished(
         self, shard: BucketPartition, upload_id: UploadId, finished: Finished, at: Instant
     ) -> None:
-        """Remember a finished upload."""
+        """Record a completed upload, for retries."""
         ...
 
     def forget_finished(self, before: Instant) -> None:
-        """Forget uploads that were finished before a time; some of them if there are many."""
+        """Delete the records of uploads that were completed before a time, up to a limit per call."""
         ...
 
     # --- queues
 
     def add_garbage(self, extent: Extent, since: Instant) -> None:
-        """Queue an extent that nothing refers to any more, and end its repair."""
+        """Queue an unreferenced extent for GC, and remove it from the repair queue."""
         ...
 
     def remove_garbage(self, sequences: Sequence[int]) -> None:
-        """Take entries out of the GC queue."""
+        """Remove entries from the GC queue."""
         ...
 
     def put_repair(self, shard: BucketPartition, item: RepairItem) -> None:
-        """Queue, or update, the repair of an extent."""
+        """Add an extent to the repair queue, or update its entry."""
         ...
 
     def remove_repairs_of(
         self, shard: BucketPartition, key: ObjectKey, version_id: VersionId
     ) -> None:
-        """End the repair of a version whose extent is unknown."""
+        """Remove a version's entries from the repair queue, when its extent is unknown because its record is damaged."""
         ...
 
     def remove_repair(self, data_id: DataId, part: int) -> None:
-        """End the repair of an extent."""
+        """Remove an extent from the repair queue."""
         ...

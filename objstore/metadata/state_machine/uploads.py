@@ -55,7 +55,7 @@ DONE = Done()
 
 
 def create_upload(state: CatalogState, shard: BucketPartition, command: CreateUpload) -> Done:
-    """Open an upload; its id is fresh, so one that is known is the same command again."""
+    """Create a multipart upload. Upload IDs are unique, so an existing one means that the command is a replay."""
     upload = command.upload
     if upload.lock is not None:
         check_lockable(shard)
@@ -68,7 +68,7 @@ def create_upload(state: CatalogState, shard: BucketPartition, command: CreateUp
 
 
 def put_part(state: CatalogState, shard: BucketPartition, command: PutPart) -> Done:
-    """Add a part, or put it in the place of the one with its number."""
+    """Add a part, replacing any part with the same number."""
     part = command.part
     body = part.body
     if type(body) is ExtentBody:
@@ -106,7 +106,7 @@ def _judge_quota(command: PutPart, shard: BucketPartition, growth: int) -> None:
 
 
 def abort_upload(state: CatalogState, shard: BucketPartition, command: AbortUpload) -> Done:
-    """Drop an open upload; a finished one is no longer there to be aborted."""
+    """Abort an open upload. A completed one raises `NoSuchUpload`."""
     if not state.has_upload(shard, command.key, command.upload_id):
         raise NoSuchUpload(upload_id=command.upload_id)
     heads = state.part_heads(shard, command.upload_id)
@@ -119,7 +119,7 @@ def abort_upload(state: CatalogState, shard: BucketPartition, command: AbortUplo
 def complete_upload(
     state: CatalogState, shard: BucketPartition, command: CompleteUpload
 ) -> CompletedUpload:
-    """Turn an upload into an object, or answer a retry as the first time."""
+    """Assemble an upload into an object. A retry returns the result of the first completion."""
     parts_digest = _digest(command.parts)
     finished = state.finished(shard, command.upload_id)
     if finished is not None:
@@ -179,7 +179,7 @@ def complete_upload(
 
 
 def _judge_race(command: CompleteUpload, *, is_touched: bool) -> None:
-    """Refuse a conditional Complete whose key changed since the upload began (s3 rule 4.5.6)."""
+    """Reject a conditional completion if the key has changed since the upload began (s3 rule 4.5.6)."""
     if not is_touched or command.conditions == Conditions():
         return
     condition = "If-None-Match" if command.conditions.if_none_match else "If-Match"
