@@ -1,7 +1,8 @@
-"""The command applier of one partition: updates its state and its op-id results within the open transaction.
+"""The command applier of one partition: updates its state and its stored results within the open transaction.
 
-The replicated and the unreplicated catalog share it. A command is looked up by op-id, applied if it is new, and its result is
-staged. Each log entry ends with one row of results and advances the cursor and the rolling hash. A rejection is also a result.
+The replicated and the unreplicated catalog share it. A command is looked up by operation ID, applied if it is new, and its
+result is staged. Each log entry ends with one row of results and advances the cursor and the rolling hash. A rejection is
+also a result.
 """
 
 from __future__ import annotations
@@ -41,11 +42,11 @@ FAULTS_OF_COMMAND: Final = (
     apsw.RangeError,
     apsw.SQLError,
 )
-"""What SQLite raises for a statement or a value that should never have come to it."""
+"""SQLite errors that indicate an invalid statement or value, as opposed to a failing drive."""
 
 
 class Applier:
-    """One partition in one file. Made anew after a rollback."""
+    """Applies commands to one partition of one catalog file. It must be re-created after a rollback."""
 
     def __init__(
         self,
@@ -61,7 +62,7 @@ class Applier:
         self._results = OpResults(connection, partition)
 
     def read_ahead(self, commands: Sequence[Command]) -> None:
-        """Read at once what many commands will look at one by one; it changes no answer."""
+        """Prefetch the rows that a batch of commands will read. This does not affect their results."""
         keys: dict[BucketId, list[ObjectKey]] = {}
         for command in commands:
             if type(command) is PutVersion:
@@ -74,7 +75,7 @@ class Applier:
                 self.state.read_ahead(shard, wanted)
 
     def answer(self, command: Command) -> Answer:
-        """Apply a command, or find what it was answered before."""
+        """Apply a command, or return its stored result if it is a duplicate."""
         known = self._results.find(command.op_id)
         if known is not None:
             return _answer_of(known)
@@ -90,11 +91,13 @@ class Applier:
         return result
 
     def refuse(self, command: Command, error: ObjstoreError) -> None:
-        """Make an error the result of a command."""
+        """Record an error as the result of a command."""
         self._results.stage(command.op_id, Refused(*error.to_parts()))
 
     def finish_entry(self, index: int, at: Instant) -> None:
-        """Write the results and move cursor and hash; `state.flush` must follow before COMMIT."""
+        """Finish a log entry: store its results, and update the applied index and state hash. Call `state.flush` before
+        COMMIT.
+        """
         state = self.state
         state.applied = index
         record = self._results.write(index, at)

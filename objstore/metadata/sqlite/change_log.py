@@ -34,7 +34,7 @@ _LOGS: Final = (
 
 
 def load_log(connection: apsw.Connection, shard: int) -> ChangeLog | None:
-    """Return the log of a bucket partition, or None if it never had one."""
+    """Load the change log of a bucket partition, or return None if it never had one."""
     if format_of(connection) < CHANGES_FORMAT:
         return None
     record = connection.execute(_STATE, (shard,)).get
@@ -46,7 +46,7 @@ def load_log(connection: apsw.Connection, shard: int) -> ChangeLog | None:
 
 
 def active_logs(connection: apsw.Connection) -> list[LogPage]:
-    """Return an empty page of each log in the file that is enabled or still has changes."""
+    """Return the state, as an empty page, of each change log that is enabled or still has changes."""
     if format_of(connection) < CHANGES_FORMAT:
         return []
     rows: list[Any] = connection.execute(_LOGS).fetchall()
@@ -58,7 +58,7 @@ def read_page(
     connection: apsw.Connection, shard: int, place: Any, after: int, limit: int
 ) -> LogPage:
     """Return the changes after a position, or from the oldest one if it was trimmed. `place` is (bucket ID, partition)."""
-    with connection:  # One snapshot.
+    with connection:  # read from one snapshot
         log = load_log(connection, shard) or ChangeLog(LogState())
         state = log.state
         has_rows = log.end > state.trimmed

@@ -29,12 +29,12 @@ _UPLOADS: Final = "SELECT s.bucket_id, t.key, t.upload_id FROM uploads t JOIN sh
 
 
 class Owner(NamedTuple):
-    """An object version, or an open upload."""
+    """The object version or open upload that refers to an extent."""
 
     bucket_id: BucketId
     key: bytes
     version_id: str
-    """Empty for an upload."""
+    """Empty if the owner is an open upload."""
 
 
 def owners_of(

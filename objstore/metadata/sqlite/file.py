@@ -27,19 +27,19 @@ __all__ = [
 ]
 
 FileIdentity = tuple[tuple[int, int], ...]
-"""Device and inode of a database, its WAL and its index."""
+"""The device and inode numbers of a database, its WAL and its WAL index."""
 
 CATALOG_FILE_NAME: Final = "catalog.sqlite"
 APPLICATION_ID: Final = 0x6F626A63
-"""`objc`, shown by file(1) and checked at every start."""
+"""SQLite's application ID, `objc` in ASCII. file(1) shows it, and every startup checks it."""
 BASE_FORMAT: Final = 1
-"""The format of a new file, in `user_version`."""
+"""The format version of a new catalog file, stored in `user_version`."""
 SETTINGS_FORMAT: Final = 2
-"""Adds the tables `settings` and `due`. A file gets it with the first row of either."""
+"""Format version that adds the tables `settings` and `due`. A file is upgraded when the first row of either is written."""
 CHANGES_FORMAT: Final = 3
-"""Adds the tables of the change log and the restore window. A file gets it with the first row of any."""
+"""Format version that adds the change log and the restore window. A file is upgraded when either is first used."""
 FORMAT_VERSION: Final = CHANGES_FORMAT
-"""The newest format. A file of a later one is refused."""
+"""The newest supported format version. A file with a higher one is rejected."""
 
 
 def _schema(version: int) -> str:
@@ -54,15 +54,15 @@ FORMAT: Final = FileFormat(
     extensions={number: partial(_schema, number) for number in (SETTINGS_FORMAT, CHANGES_FORMAT)},
 )
 WRITER_CACHE_KIB: Final = 4 * 1024
-"""Small, because SQLite scans the whole cache in every commit, and most written pages are never read again."""
+"""The writer's page cache is small: SQLite scans all of it in every commit, and most written pages are never read again."""
 WRITER_SPILL_KIB: Final = 32 * 1024
-"""A transaction keeps this much in memory, so that applying a batch writes nothing before COMMIT."""
+"""Dirty pages stay in memory up to this size, so that applying a batch writes nothing before COMMIT."""
 READER_CACHE_KIB: Final = 2 * 1024
-"""Every process has a reader of each file, and every commit empties its cache. The kernel caches the file for all of them."""
+"""A reader's page cache is small: every process has one per file, and every commit invalidates it. The kernel caches the file."""
 
 
 def open_catalog_writer(path: Path, *, vfs: str | None = None) -> apsw.Connection:
-    """Open the catalogue for its one writer, created or migrated if need be; raise `UnknownFormat`."""
+    """Open the catalog for its single writer, creating or migrating it if necessary. Raises `UnknownFormat`."""
     connection = open_writer(
         path, application_id=APPLICATION_ID, cache_kib=WRITER_CACHE_KIB, vfs=vfs
     )
@@ -76,7 +76,7 @@ def open_catalog_writer(path: Path, *, vfs: str | None = None) -> apsw.Connectio
 
 
 def open_catalog_reader(path: Path) -> apsw.Connection:
-    """Open the catalogue for reading, from any process of this machine; the file must be there."""
+    """Open an existing catalog for reading, from any process on this machine."""
     connection = open_reader(path, cache_kib=READER_CACHE_KIB)
     found = connection.pragma("user_version")
     if not FORMAT.version <= found <= FORMAT.newest:
@@ -87,10 +87,10 @@ def open_catalog_reader(path: Path) -> apsw.Connection:
 
 
 def identity_of(path: Path) -> FileIdentity:
-    """Return which files the name of an open catalogue leads to; raise `OSError` where one of them is missing.
+    """Return the inodes that a catalog's paths currently refer to. Raises `OSError` if a file is missing.
 
-    In a directory that was wiped a name may lead to other files than those that are open, or to some of them: a database
-    without its WAL looks like an older state.
+    After a directory was wiped, the paths may refer to other files than the open ones. A database without its WAL looks like
+    an older state.
     """
     names = (f"{path}{suffix}" for suffix in ("", "-wal", "-shm"))
     return tuple((status.st_dev, status.st_ino) for status in map(os.stat, names))

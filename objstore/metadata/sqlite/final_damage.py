@@ -1,7 +1,7 @@
-"""Final damage as readers see it: a damaged record of which no intact copy exists (`objstore.metadata.state_machine.removal`).
+"""Handling of *final damage* by readers: a corrupt record with no intact copy (`objstore.metadata.state_machine.removal`).
 
-Scans continue past such a record, so that one lost object does not stop a listing or a job. They raise `CorruptRecord` for any
-other damage, which makes the catalog try another replica.
+Scans continue past such a record, so that one lost object does not stop a listing or a job. They raise `CorruptRecord` for
+any other damage, which makes the catalog try another replica.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _IS_REPLICATED: Final = "SELECT 1 FROM sqlite_schema WHERE name='replicas'"
 def decode_unless_lost(
     execute: Callable[..., Any], codec: RecordCodec[T], record: bytes
 ) -> T | None:
-    """Return None for final damage. `execute` runs a statement on the record's file."""
+    """Decode a record, or return None if it is damaged beyond repair. `execute` runs a statement on the record's database."""
     try:
         return codec.decode(record)
     except CorruptRecord:

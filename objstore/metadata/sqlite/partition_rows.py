@@ -1,9 +1,10 @@
 """Partition snapshots: reading the rows of one partition, staging them in another file, and their digest.
 
-A snapshot is read in one read transaction, so it is the state after one log entry. It is sent in slices. The target stores the
-rows under a hidden partition number (`staged`), while its replica keeps voting with the log and the state that it has. Installing
-is one short transaction that swaps numbers: the old rows become `doomed`, and the staged rows become the partition. Doomed rows
-are deleted in slices. A crash leaves either the old or the new state, plus rows that the next start deletes.
+A snapshot is read in one read transaction, so it is the state after one log entry. It is sent in slices. The target stores
+the rows under a hidden partition number (`staged`), while its replica keeps voting with the log and the state that it has.
+Installing is one short transaction that swaps numbers: the old rows become `doomed`, and the staged rows become the
+partition. Doomed rows are deleted in slices. A crash leaves either the old or the new state, plus rows that the next start
+deletes.
 
 Tables and columns come from the schema. A table with a `shard` column is copied per bucket, and one with only a `partition`
 column per partition. Row IDs are local to a file, so a snapshot carries the bucket ID and the inline bytes instead.
@@ -44,7 +45,7 @@ __all__ = [
 ]
 
 ROWS_MAX: Final = 250
-"""Rows of a slice: with the largest inline bytes 32 MiB, with usual ones far less."""
+"""Maximum number of rows per snapshot slice: 32 MiB with the largest inline objects, and usually far less."""
 PURGED_ROWS: Final = 500
 
 
@@ -53,16 +54,16 @@ class _Table(msgspec.Struct, frozen=True, array_like=True):
     columns: tuple[str, ...]
     primary_key: tuple[str, ...]
     file_format: int
-    """Files of an earlier format lack the table."""
+    """The format version that introduced the table. Older files lack it."""
 
     @property
     def key(self) -> str:
-        """The sort order within a bucket or a partition."""
+        """The SQL sort key of the rows within a bucket or a partition."""
         return ", ".join(f't."{name}"' for name in self.primary_key[1:])
 
     @property
     def copied(self) -> tuple[str, ...]:
-        """The columns that are not local to a file."""
+        """The columns that a snapshot includes: all except the IDs that are local to one file."""
         local = {"shard", "partition"} | _LOCAL.get(self.name, set())
         return tuple(name for name in self.columns if name not in local)
 
@@ -71,7 +72,7 @@ class _Table(msgspec.Struct, frozen=True, array_like=True):
         return "inline_id" in self.columns
 
     def select(self, owner: str) -> str:
-        """Return the query for the copied columns of one `shard` or `partition`. Inline bytes take the place of their ID."""
+        """Return the query for the snapshot columns, filtered by the column `owner`. Inline data replaces its ID."""
         columns = ", ".join(
             "i.digest, i.data" if name == "inline_id" else f't."{name}"' for name in self.copied
         )
@@ -92,7 +93,7 @@ _OF_SHARD: Final = sorted(
     key=lambda table: not table.has_inline,
 )
 _NUMBERED: Final = [table for table in _TABLES.values() if "partition" in table.columns]
-"""Tables whose rows name their partition."""
+"""Tables that have a `partition` column."""
 _OF_PARTITION: Final = [
     table
     for table in _TABLES.values()
@@ -101,11 +102,11 @@ _OF_PARTITION: Final = [
 
 
 CopyId: TypeAlias = tuple[ReplicaId, int]
-"""One attempt to copy a partition: the replica that sends, and the number of its attempt."""
+"""Identifies one snapshot transfer: the sending replica and its attempt number."""
 
 
 class Slice(NamedTuple):
-    """Rows of one table, of one shard or of the whole partition (an empty bucket id)."""
+    """A batch of snapshot rows from one table. `bucket_id` is empty for tables that belong to the whole partition."""
 
     table: str
     bucket_id: bytes
@@ -113,17 +114,17 @@ class Slice(NamedTuple):
 
 
 def staged(partition: int) -> PartitionId:
-    """Return the number under which rows of a partition wait for their installation."""
+    """Return the hidden partition number that holds a received snapshot until it is installed."""
     return PartitionId(-1 - partition)
 
 
 def doomed(partition: int) -> PartitionId:
-    """Return the number under which rows of a partition wait for their removal."""
+    """Return the hidden partition number that holds replaced rows until they are purged."""
     return PartitionId(-1_000_000 - partition)
 
 
 def read_slices(connection: apsw.Connection, partition: int) -> Iterator[Slice]:
-    """Yield all rows of a partition, always in the same order; within one read transaction of the caller."""
+    """Yield all rows of a partition in a deterministic order. The caller must hold a read transaction."""
     execute = connection.execute
     columns = ", ".join(_TABLES["shards"].copied)
     shards: list[Any] = execute(
@@ -153,7 +154,7 @@ def verify(piece: Slice) -> None:
 
 
 def digest_of(connection: apsw.Connection, partition: int) -> bytes:
-    """Return a digest of all rows of a partition: equal for equal state, in whichever file."""
+    """Return a digest of all rows of a partition. Replicas with the same state have the same digest."""
     digest = SliceDigest()
     connection.execute("BEGIN")
     try:
@@ -165,26 +166,24 @@ def digest_of(connection: apsw.Connection, partition: int) -> bytes:
 
 
 class SliceDigest:
-    """The digest of a snapshot while it passes."""
+    """Computes the digest of a snapshot incrementally, slice by slice."""
 
     def __init__(self) -> None:
         self._hash = xxhash.xxh3_128()
         self._encode = msgspec.msgpack.Encoder().encode
 
     def add(self, piece: Slice) -> None:
-        """Take the next slice in."""
         for row in piece.rows:
             self._hash.update(self._encode((piece.table, piece.bucket_id, row)))
 
     def value(self) -> bytes:
-        """Return the digest of what was taken in."""
         return self._hash.digest()
 
 
 class SnapshotStage:
-    """The receiving side, on the writer's connection and within its transactions.
+    """Receives and installs partition snapshots, using the writer's connection and transactions.
 
-    Two replicas may copy the same partition for a while, one that led and one that leads: who began last is heard.
+    A former and a current leader may both send a snapshot of the same partition. The transfer that began last wins.
     """
 
     def __init__(self, connection: apsw.Connection, inline_ids: InlineIds) -> None:
@@ -193,21 +192,21 @@ class SnapshotStage:
         self._inline_ids = inline_ids
         self._shards: dict[tuple[int, bytes], int] = {}
         self._copies: dict[int, CopyId] = {}
-        """Whose rows are under which number."""
+        """The active transfer for each staging partition number."""
 
     def begin(self, partition: int, copy: CopyId) -> None:
-        """Forget what is staged of a partition; from now on this copy is heard and no other."""
+        """Start a snapshot transfer. Rows staged by an earlier transfer are deleted, and its further slices are ignored."""
         target = staged(partition)
         while self.purge(target):
             pass
         self._copies[target] = copy
 
     def hears(self, partition: int, copy: CopyId) -> bool:
-        """Tell whether slices of a copy are taken: it has begun, and no other one has since."""
+        """Return whether a transfer is the active one for its partition."""
         return self._copies.get(staged(partition)) == copy
 
     def add(self, partition: int, copy: CopyId, piece: Slice) -> None:
-        """Keep a slice out of sight; one of a copy that is not heard goes nowhere."""
+        """Stage a slice of a snapshot. Slices of a superseded transfer are ignored."""
         if not self.hears(partition, copy):
             return
         target = staged(partition)
@@ -236,8 +235,8 @@ class SnapshotStage:
             self._shards[target, piece.bucket_id] = self._connection.last_insert_rowid()
 
     def install(self, partition: int) -> None:
-        """Swap what is staged with what is there; in the transaction that replaces the log."""
-        while self.purge(doomed(partition)):  # left by the one before, if no moment was quiet since
+        """Replace a partition's rows with the staged ones. Call this in the transaction that replaces the log."""
+        while self.purge(doomed(partition)):  # rows from the previous install, if not yet purged
             pass
         for table in _present(self._connection, _NUMBERED):
             move = f"UPDATE {table.name} SET partition=? WHERE partition=?"  # noqa: S608 - constants
@@ -246,19 +245,19 @@ class SnapshotStage:
         self._forget(staged(partition))
 
     def has_staged(self, partition: int, applied: int) -> bool:
-        """Tell whether a whole snapshot of that index waits to be installed."""
+        """Return whether a complete snapshot with this applied index is staged."""
         found = self._execute(
             "SELECT applied FROM partitions WHERE partition=?", (staged(partition),)
         ).get
         return bool(found == applied)
 
     def cursor_of(self, partition: int) -> int:
-        """Return up to which index the rows of a partition are applied; 0 where there are none."""
+        """Return a partition's applied index, or 0 if the file has no rows of it."""
         found = self._execute("SELECT applied FROM partitions WHERE partition=?", (partition,)).get
         return int(found or 0)
 
     def leftovers(self) -> list[PartitionId]:
-        """Return the numbers under which rows are left that belong to no partition any more."""
+        """Return the hidden partition numbers that still have staged or replaced rows."""
         found: set[int] = set()
         for table in _present(self._connection, _NUMBERED):
             rows: list[Any] = self._execute(
@@ -268,7 +267,7 @@ class SnapshotStage:
         return sorted(PartitionId(number) for number in found)
 
     def purge(self, number: int) -> bool:
-        """Remove a slice of what is kept under a number; False when nothing is left."""
+        """Delete one batch of the rows under a partition number. Return False once none are left."""
         shard = self._execute("SELECT number FROM shards WHERE partition=? LIMIT 1", (number,)).get
         if shard is not None:
             return self._purge_shard(shard)
@@ -316,7 +315,7 @@ class SnapshotStage:
 
 
 def _present(connection: apsw.Connection, tables: Sequence[_Table]) -> list[_Table]:
-    """Return those of the tables that the file has."""
+    """Return those of the tables that exist in the file's format version."""
     found = format_of(connection)
     return [table for table in tables if table.file_format <= found]
 

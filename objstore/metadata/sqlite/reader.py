@@ -78,19 +78,19 @@ class BucketPartitionView(NamedTuple):
 
 
 class CatalogReader:
-    """One reading connection. Not to be used by two threads at once."""
+    """Catalog queries on one read-only connection. Not thread-safe."""
 
     def __init__(self, path: Path) -> None:
         self._connection = open_catalog_reader(path)
         self._execute = self._connection.execute
 
     def close(self) -> None:
-        """Close the connection; one that another thread is reading from is closed when that one lets it go."""
+        """Close the connection. If another thread is still using it, it closes when it is garbage-collected."""
         with suppress(apsw.ThreadingViolationError):
             self._connection.close()
 
     def shard(self, bucket_id: BucketId, partition: PartitionId) -> BucketPartitionView:
-        """Return a shard; raise `NoSuchBucket` if it is not there or closed."""
+        """Return a bucket partition. Raises `NoSuchBucket` if it is missing or closed."""
         row = self._execute(sql.READ_SHARD, (bucket_id, partition)).get
         if row is None or not row[1]:
             raise NoSuchBucket
@@ -109,7 +109,7 @@ class CatalogReader:
         ]
 
     def shard_numbers(self, bucket_id: BucketId, partitions: Sequence[PartitionId]) -> list[int]:
-        """Return only the numbers of what `shards` returns."""
+        """Return only the row numbers of several partitions of a bucket. Raises `NoSuchBucket` if one is missing or closed."""
         rows: list[Any] = self._execute(sql.READ_SHARD_NUMBERS, (bucket_id,)).fetchall()
         return _each_of(dict(rows), partitions)
 
@@ -124,7 +124,7 @@ class CatalogReader:
         *,
         with_data: bool = True,
     ) -> tuple[Versioning, ObjectVersion | None]:
-        """Return the versioning state and the current or named version. See `Catalog.find`."""
+        """Return the bucket's versioning state, and the given version of a key or else its latest. See `Catalog.find`."""
         query = sql.FIND_CURRENT if with_data else sql.FIND_CURRENT_HEAD
         row = self._execute(query, (key, bucket_id, partition)).get
         if row is None or not row[0]:
@@ -142,7 +142,9 @@ class CatalogReader:
         partition: PartitionId,
         names: Sequence[tuple[ObjectKey, VersionId]],
     ) -> list[ObjectVersion | None]:
-        """Return named versions. The current ones are read in one transaction, which is faster than `find` for each."""
+        """Look up several versions by key and ID. Current ones are read in one transaction, which is faster than `find` for
+        each.
+        """
         terms = [(key, bucket_id, partition) for key, _ in names]
         with self._connection:
             rows: list[Any] = self._connection.executemany(sql.FIND_CURRENT, terms).fetchall()
@@ -162,7 +164,7 @@ class CatalogReader:
         key: ObjectKey,
         version_id: VersionId | None,
     ) -> tuple[Versioning, ObjectVersion | None]:
-        """Look into both tables in one snapshot: a version may move between them at any commit."""
+        """Search `objects` and `versions` in one snapshot, because any commit may move a version between them."""
         self._execute("SAVEPOINT look_up")
         try:
             row = self._execute(sql.FIND_CURRENT, (key, bucket_id, partition)).get
@@ -187,7 +189,7 @@ class CatalogReader:
         self, shards: Sequence[int], start: Position, upper: bytes, limit: int
     ) -> list[Row]:
         """Return rows of current objects, shaped as `ListRow`."""
-        # Keys are unique here: behind a row means behind its key.
+        # Keys are unique in `objects`, so continuing after a row means continuing after its key.
         key = start.key if start.sub is None else start.key + b"\x00"
         terms = (key, None, upper, limit, *shards)
         return self._execute(sql.list_current(len(shards)), terms).fetchall()
@@ -215,7 +217,7 @@ class CatalogReader:
     def scan_arrivals(
         self, shards: Sequence[int], start: Position, upper: bytes, limit: int
     ) -> list[Row]:
-        """Return the rows of `scan_versions`, with the time of arrival in place of the size."""
+        """Like `scan_versions`, but with each version's arrival time in place of its size."""
         rows = self.scan_versions(shards, start, upper, limit, sql.RECORD_COLUMNS)
         return [(*row[:3], _arrival(row[3]), *row[4:]) for row in rows]
 
@@ -228,31 +230,32 @@ class CatalogReader:
         return [self._listed_upload(*row) for row in rows]
 
     def _listed_upload(self, key: ObjectKey, record: bytes, upload_id: UploadId) -> Row:
-        """An upload whose record is lost is listed without attributes, so that a client can abort it."""
+        """Return an upload's listing row. One with a corrupt record is listed without attributes, so that a client can abort
+        it.
+        """
         if decode_unless_lost(self._execute, UPLOAD_CODEC, record) is None:
             unknown = CanonicalId("")
             record = UPLOAD_CODEC.encode(Upload(upload_id, key, Instant(0), unknown, unknown))
         return key, record, upload_id
 
     def sequence_of(self, shard: int, key: bytes, version_id: VersionId) -> int | None:
-        """Return the sequence of a version, None if it is not there."""
+        """Return the sequence number of a version, or None if it does not exist."""
         found: int | None = self._execute(sql.SEQUENCE_OF, (shard, key, version_id)).get
         return found
 
     # --- uploads and parts
 
     def upload(self, shard: int, key: ObjectKey, upload_id: UploadId) -> Upload | None:
-        """Return an open upload."""
         record = self._execute(sql.READ_UPLOAD, (shard, key, upload_id)).get
         return None if record is None else UPLOAD_CODEC.decode(record)
 
     def parts(self, shard: int, upload_id: UploadId, after: int, limit: int) -> list[Part]:
-        """Return parts by number, without inline bytes."""
+        """Return an upload's parts after a part number, in order and without inline data."""
         rows: list[Any] = self._execute(sql.READ_PARTS, (shard, upload_id, after, limit)).fetchall()
         return [PART_CODEC.decode(record) for (record,) in rows]
 
     def part(self, shard: int, upload_id: UploadId, number: int) -> Part | None:
-        """Return one part with its inline bytes."""
+        """Return one part with its inline data."""
         row = self._execute(sql.READ_PART, (shard, upload_id, number)).get
         if row is None:
             return None
@@ -267,20 +270,20 @@ class CatalogReader:
     def garbage(
         self, partition: PartitionId, before: Instant, after: int, limit: int
     ) -> list[Garbage]:
-        """Return entries of the GC queue that are older than a time, from behind a sequence on."""
+        """Return GC queue entries that are older than `before`, starting after the sequence number `after`."""
         terms = (partition, before, after, limit)
         rows: list[Any] = self._execute(sql.READ_GARBAGE, terms).fetchall()
         return [self._garbage(*row) for row in rows]
 
     def _garbage(self, sequence: int, since: int, is_part: int, record: bytes) -> Garbage:
-        """An entry whose record is lost has no blocks, so it leaves the queue. The sweep finds its shards."""
+        """Decode a GC entry. A corrupt one gets an empty extent, so that it leaves the queue; the sweep finds its shards."""
         extent = garbage_extent(self._execute, is_part, record)
         return Garbage(sequence, Instant(since), extent or _NO_BLOCKS)
 
     def repairs(
         self, partition: PartitionId, after: RepairPosition, limit: int
     ) -> list[RepairItem]:
-        """Return entries of the repair queue from behind a position on, oldest first."""
+        """Return the repair queue entries after a position, oldest first."""
         rows: list[Any] = self._execute(sql.READ_REPAIRS, (partition, *after, limit)).fetchall()
         return [RepairItem._make((*row[:5], EXTENT_CODEC.decode(row[5]))) for row in rows]
 
@@ -302,7 +305,7 @@ class CatalogReader:
     def due_shards(
         self, lane: int, until: Instant
     ) -> dict[PartitionId, list[tuple[int, BucketId]]]:
-        """Return, by partition, the number and bucket of each open bucket partition that has a due entry."""
+        """Return the number and ID of each open bucket partition with a lifecycle entry that is due, by partition."""
         found: dict[PartitionId, list[tuple[int, BucketId]]] = {}
         if format_of(self._connection) >= SETTINGS_FORMAT:
             rows: list[Any] = self._execute(sql.READ_DUE_SHARDS, (lane, until)).fetchall()
@@ -311,27 +314,27 @@ class CatalogReader:
         return found
 
     def due(self, shard: int, lane: int, until: Instant, limit: int) -> list[DueEntry]:
-        """Return the earliest entries of a bucket partition from `due_shards`."""
+        """Return a bucket partition's lifecycle entries that are due by `until`, earliest first."""
         rows = self._execute(sql.READ_DUE, (lane, shard, until, limit))
         return [DueEntry._make(row) for row in rows]
 
     def extents(
         self, partition: PartitionId, after: ReferencePosition | None, limit: int
     ) -> tuple[list[Extent], ReferencePosition | None]:
-        """Return a slice of all extents that can be read; see `objstore.metadata.sqlite.reference_walk`."""
+        """Return a page of the extents of all versions and parts, without the GC queue, and the position to continue from."""
         found, position = self.readable(partition, after, limit)
         return [reference.extent for reference in found], position
 
     def readable(
         self, partition: PartitionId, after: ReferencePosition | None, limit: int
     ) -> tuple[list[Reference], ReferencePosition | None]:
-        """Return the same with the records that refer to them."""
+        """Like `extents`, but also return the version or upload that refers to each extent."""
         return read_references(self._execute, partition, after, limit, with_garbage=False)
 
     def references(
         self, partition: PartitionId, after: ReferencePosition | None, limit: int
     ) -> tuple[list[Extent], ReferencePosition | None]:
-        """Return a slice of all extents that anything refers to; see `objstore.metadata.sqlite.reference_walk`."""
+        """Return a page of all referenced extents, including the GC queue, and the position to continue from."""
         found, position = read_references(self._execute, partition, after, limit)
         return [reference.extent for reference in found], position
 
@@ -340,7 +343,7 @@ class CatalogReader:
         return list(self.applied())
 
     def applied(self) -> dict[PartitionId, int]:
-        """Return the partitions that have state in this file, and how far each is."""
+        """Return the applied index of each partition in this file."""
         rows: list[Any] = self._execute(sql.SELECT_PARTITIONS).fetchall()
         return dict(rows)
 

@@ -3,14 +3,15 @@
     for each bucket partition, by bucket ID:   objects and versions by key, then parts of open and finished uploads
     then the GC queue
 
-A walk is many short reads with concurrent writers, so it would miss a reference that moved from the unvisited part to the visited
-part. That cannot happen. A version moves only between `objects` and `versions` *under the same key*, and one slice reads both
-tables over the same key range in one snapshot. Parts do not move, and a retired version moves to a later key.
-Anything that leaves these tables goes to the GC queue, which
-is read last. So every reference that exists during the whole walk is returned at least once; some are returned twice.
+A walk is many short reads with concurrent writers, so it would miss a reference that moved from the unvisited part to the
+visited part. That cannot happen. A version moves only between `objects` and `versions` *under the same key*, and one slice
+reads both tables over the same key range in one snapshot. Parts do not move, and a retired version moves to a later key.
+Anything that leaves these tables goes to the GC queue, which is read last. So every reference that exists during the whole
+walk is returned at least once; some are returned twice.
 
-A record with final damage refers to nothing that can be read. For the sweep, it keeps the extent that its damaged bytes still
-appear to name. If it is the record of a current object, the sweep fails instead, until the operator has dealt with the object.
+A record that is damaged beyond repair refers to nothing readable. For the sweep, it protects the extent that its damaged
+bytes still appear to name. If it is the record of a current object, the sweep fails instead, until the operator has dealt
+with the object.
 
 Positions hold IDs and keys but no row numbers, so they are valid in every replica's file.
 """
@@ -30,16 +31,16 @@ from objstore.model.versioned import ENVELOPE_BYTES, RecordCodec, is_sealed
 __all__ = ["Reference", "ReferencePosition", "garbage_extent", "read_references"]
 
 _LAST: Final = 2**62
-"""Larger than every sequence and every time."""
+"""An upper bound for all sequence numbers and timestamps."""
 _KEYS_END: Final = b"\xff\xff"
-"""Behind every object key, which is UTF-8, and behind the keys of retired versions."""
+"""Sorts after every object key, which is UTF-8, and after the keys of retired versions."""
 _VERSIONS, _PARTS, _GARBAGE = range(3)
 
 _Execute = Callable[..., Any]
 
 
 class ReferencePosition(NamedTuple):
-    """Where a walk stands: everything before it was returned."""
+    """The cursor of a reference walk. All references before it have been returned."""
 
     table: int = _VERSIONS
     bucket_id: bytes = b""
@@ -58,7 +59,7 @@ class Reference(NamedTuple):
 
 
 _Step = tuple[list[Reference], int, ReferencePosition | None]
-"""References, number of rows looked at, where to go on."""
+"""The references found, the number of rows read, and the next position."""
 
 
 def read_references(
@@ -69,9 +70,9 @@ def read_references(
     *,
     with_garbage: bool = True,
 ) -> tuple[list[Reference], ReferencePosition | None]:
-    """Return the references of a slice of at most `limit` rows a table, and where to go on; None at the end.
+    """Read the references in about `limit` rows per table. Return them and the next position, which is None at the end.
 
-    Without garbage it is a walk over what can still be read; an extent that is given up meanwhile may be left out.
+    With `with_garbage=False`, only live data is listed, and an extent that is deleted during the walk may be omitted.
     """
     position: ReferencePosition | None = after or ReferencePosition()
     found: list[Reference] = []
@@ -85,7 +86,7 @@ def read_references(
             found += references
             if not with_garbage and position is not None and position.table == _GARBAGE:
                 position = None
-            # Shards without rows cost a little, too.
+            # Empty bucket partitions also count toward the limit.
             left -= max(1, rows_count)
     finally:
         execute("RELEASE walk")
@@ -99,9 +100,9 @@ def _of_versions(
     limit: int,
     is_sweep: bool,  # noqa: FBT001 - see `_STEPS`
 ) -> _Step:
-    """Read objects and versions of one span of keys.
+    """Read the references of objects and versions in one key range.
 
-    Behind version `sub` of a key the object of that key is read again: a version behind it may have become the object.
+    When resuming within a key, its current object is read again, because an unvisited version may have become current.
     """
     row = execute(sql.WALK_NEXT_SHARD, (partition, position.bucket_id)).fetchone()
     if row is None:
@@ -166,7 +167,7 @@ def _of_garbage(
 
 
 def garbage_extent(execute: _Execute, is_part: int, record: bytes) -> Extent | None:
-    """Return the extent of a row of the GC queue, or None if its record has final damage."""
+    """Return the extent in a row of the GC queue, or None if its record is damaged beyond repair."""
     if is_part:
         return _extent(execute, PART_CODEC, record, None)
     return decode_unless_lost(execute, EXTENT_CODEC, record)

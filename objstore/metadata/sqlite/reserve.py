@@ -1,4 +1,4 @@
-"""The free-space check of an unreplicated catalog. The drive's reserve is kept for deletes, even against small objects."""
+"""The free-space check of an unreplicated catalog. It keeps small objects from using the drive's reserve, which deletes need."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ __all__ = ["Reserve"]
 
 LOOK_EVERY_S: Final = 0.5
 LOOK_EVERY_BYTES: Final = MIB
-"""Written since the last look: small filesystems are full within half a second."""
+"""Also measure free space after this many bytes, because a small filesystem can fill within one interval."""
 
 
 class Reserve:
-    """The reserve of the drive with the one catalogue of a store; asked before each command that needs room."""
+    """Tracks whether the drive of an unreplicated catalog has reached its free-space reserve."""
 
     def __init__(self, directory: Path, reserve_bytes: int | None, wal: WalLimiter) -> None:
-        """`reserve_bytes` is None for the rule of `objstore.storage.headroom`."""
+        """`reserve_bytes` is None for the default of `objstore.storage.headroom`."""
         self._directory = directory
         self._reserve_bytes = reserve_bytes
         self._wal = wal
@@ -30,7 +30,7 @@ class Reserve:
         self._is_reached = False
 
     def is_reached(self, weight_bytes: int) -> bool:
-        """Tell whether a command of that weight has to wait for room."""
+        """Return whether the reserve is reached. Call this with the size of each command that needs space."""
         now = monotonic()
         self._unseen_bytes += weight_bytes
         if now >= self._look_at_s or self._unseen_bytes >= LOOK_EVERY_BYTES:
@@ -43,5 +43,5 @@ class Reserve:
         try:
             usage = usage_of(self._directory, self._reserve_bytes)
         except OSError:
-            return False  # whoever writes meets the same fault, and tells it
+            return False  # the write will report the same error
         return not usage.takes_bytes(self._wal.growth_bytes)

@@ -1,10 +1,10 @@
-"""Command deduplication: the results of one partition by op-id, returned when a command is retried (trap T7).
+"""Command deduplication: the results of one partition by operation ID, returned when a command is retried (trap T7).
 
-A row holds the packed results of one log entry. An in-memory index, rebuilt on the first use of the partition, maps op-ids to
-entries. The last `RECENT_COUNT` results are kept, and older ones up to an age of `KEPT_MS`. A call is retried for 15 s; if its
-result were dropped meanwhile, it would run twice and could bring back old data. Age is measured between entry timestamps, so
-every replica drops the same results. `KEPT_COUNT` bounds memory if the clock is set back; it is three times the highest count
-measured in that period.
+A row holds the packed results of one log entry. An in-memory index, rebuilt on the first use of the partition, maps operation
+IDs to entries. The last `RECENT_COUNT` results are retained, and older ones up to an age of `KEPT_MS`. A call is retried for
+15 s; if its result were dropped meanwhile, it would run twice and could bring back old data. Age is measured between entry
+timestamps, so every replica drops the same results. `KEPT_COUNT` bounds memory if the clock is set back; it is three times
+the highest count measured in that period.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ KEPT_MS: Final = 20_000
 
 
 class OpResults:
-    """Results by op-id; staged ones count as kept until the transaction ends."""
+    """Command results by operation ID, including those staged in the open transaction."""
 
     def __init__(self, connection: apsw.Connection, partition: PartitionId) -> None:
         self._execute = connection.execute
@@ -41,7 +41,7 @@ class OpResults:
             self._remember(index, Instant(at), ids)
 
     def find(self, op_id: bytes) -> Outcome | None:
-        """Return what the command was answered the first time."""
+        """Return the stored result of an operation, or None if it is new."""
         staged = self._staged.get(op_id)
         if staged is not None:
             return staged
@@ -52,11 +52,11 @@ class OpResults:
         return dict(RESULTS_CODEC.decode(record))[op_id]
 
     def stage(self, op_id: bytes, outcome: Outcome) -> None:
-        """Note a result of the entry that is being applied."""
+        """Stage a command's result for the log entry that is being applied."""
         self._staged[op_id] = outcome
 
     def write(self, index: int, at: Instant) -> bytes:
-        """Write the staged results as those of an entry, forget old ones, and return the record."""
+        """Store the staged results under a log index, prune expired ones, and return the encoded record."""
         record = RESULTS_CODEC.encode(tuple(self._staged.items()))
         self._execute(sql.ADD_RESULTS, (self._partition, index, at, record))
         self._remember(index, at, tuple(self._staged))
@@ -74,7 +74,7 @@ class OpResults:
         while len(entries) > 1:
             index, at, ids = entries[0]
             left_count = len(entry_of) - len(ids)
-            # The time of a slow upload is that of its beginning: the next entry tells better when it was committed.
+            # A slow upload is stamped with its start time, so the next entry's time is a better estimate of its commit.
             at = max(at, entries[1][1])
             is_recent = left_count < RECENT_COUNT or now - at <= KEPT_MS
             if is_recent and left_count < KEPT_COUNT:

@@ -1,13 +1,13 @@
 """A read-ahead and write-behind buffer for the `objects`, `inline` and `changes` rows that the open transaction changes.
 
-The writer releases the GIL for every SQLite step and has to reacquire it from a busy event loop. With one statement per row, that
-is the largest cost of a small write. With one statement per 64 rows, it is negligible.
+The writer releases the GIL for every SQLite step and has to reacquire it from a busy event loop. With one statement per row,
+that is the largest cost of a small write. With one statement per 64 rows, it is negligible.
 
 Guarantees
     * Reads through the buffer see the changes made through it.
     * `write` leaves the file exactly as unbuffered statements would have. Until then the file has the old rows, so code that
       reads these tables directly must call `write` first.
-    * The buffer is empty after `write` and after `forget`, so a rolled-back transaction leaves nothing behind.
+    * The buffer is empty after `write` and after `clear`, so a rolled-back transaction leaves nothing behind.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ from objstore.metadata.state_machine.records import ChangeRow, VersionRow
 __all__ = ["RowBuffer"]
 
 _Place = tuple[int, bytes]
-"""Number of the shard, key."""
+"""A row's primary key: the bucket partition's number and the object key."""
 _UNREAD: Final = object()
 _T = TypeVar("_T")
 
 
 class RowBuffer:
-    """The changed rows of one partition in one transaction."""
+    """Buffers the rows that one transaction reads and changes in one partition."""
 
     __slots__ = ("_added", "_changed", "_changes", "_execute", "_known", "_removed")
 
@@ -43,7 +43,7 @@ class RowBuffer:
         self._changes: list[tuple[Any, ...]] = []
 
     def forget(self) -> None:
-        """Drop everything; what was not written is lost."""
+        """Empty the buffer, discarding unwritten changes."""
         self._known.clear()
         self._changed.clear()
         self._added.clear()
@@ -61,7 +61,7 @@ class RowBuffer:
     # --- `objects`
 
     def read_ahead(self, shard: int, keys: Iterable[bytes]) -> None:
-        """Read the rows of many keys that will be asked for, with few statements."""
+        """Prefetch the current rows of many keys with few statements."""
         known = self._known
         wanted = [key for key in dict.fromkeys(keys) if (shard, key) not in known]
         for chunk in _chunks(wanted):
@@ -71,7 +71,6 @@ class RowBuffer:
                 known[shard, row.key] = row
 
     def current(self, shard: int, key: bytes) -> VersionRow | None:
-        """Return the row of a key, None without one."""
         place = (shard, key)
         known: Any = self._known.get(place, _UNREAD)
         if known is not _UNREAD:
@@ -82,21 +81,18 @@ class RowBuffer:
         return row
 
     def put_current(self, shard: int, row: VersionRow) -> None:
-        """Set the row of a key."""
         self._known[shard, row.key] = self._changed[shard, row.key] = row
 
     def remove_current(self, shard: int, key: bytes) -> None:
-        """Remove the row of a key."""
         self._known[shard, key] = self._changed[shard, key] = None
 
     # --- `inline`
 
     def add_inline(self, inline_id: int, data: bytes) -> None:
-        """Keep bytes under a fresh id."""
         self._added[inline_id] = data
 
     def remove_inline(self, inline_id: int) -> None:
-        """Remove bytes, which may have been added in the same transaction."""
+        """Delete inline data, which may have been added in the same transaction."""
         if self._added.pop(inline_id, None) is None:
             self._removed.append(inline_id)
 
@@ -106,14 +102,14 @@ class RowBuffer:
         self._changes.append((shard, *row))
 
     def write_changes(self) -> None:
-        """Write only the rows of `changes`."""
+        """Flush only the buffered change log rows."""
         self._run(sql.ADD_CHANGE_ROWS, (), self._changes)
         self._changes.clear()
 
-    # --- to the file
+    # --- flushing
 
     def write(self) -> None:
-        """Write what changed, and forget it; raises `apsw.Error`."""
+        """Write all buffered changes to the database and empty the buffer. Raises `apsw.Error`."""
         if self._removed:
             self._run(sql.REMOVE_INLINE_ROWS, (), [(each,) for each in self._removed])
         if self._added:
@@ -156,7 +152,7 @@ def _with_text(row: VersionRow) -> VersionRow:
 
 
 def _chunks(items: Sequence[_T]) -> Iterator[Sequence[_T]]:
-    """Split rows into pieces of the sizes for which there are statements."""
+    """Split rows into batches of the sizes for which multi-row statements exist."""
     start = 0
     while left := len(items) - start:
         size = sql.ROWS_MANY if left >= sql.ROWS_MANY else min(left, sql.ROWS_FEW)

@@ -26,7 +26,7 @@ __all__ = ["DamagedRow", "scan_partition"]
 
 
 class DamagedRow(NamedTuple):
-    """A row, or the rest of a table, that cannot be read."""
+    """A damaged row, or the unreadable remainder of a table."""
 
     cause: str
     owner: Owner | None = None
@@ -53,7 +53,7 @@ def scan_partition(connection: apsw.Connection, partition: PartitionId) -> Itera
 
 def _scan(verifier: RowVerifier, scopes: list[Scope]) -> Iterator[_Finding]:
     damaged_parts: dict[str, str] = {}
-    """The cause by upload ID, until the row that owns the parts gives them a name."""
+    """Errors of damaged parts by upload ID, held until the version or upload that owns them is found."""
     for scope in scopes:
         try:
             for row in verifier.scan(scope):

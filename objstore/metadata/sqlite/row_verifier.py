@@ -1,7 +1,7 @@
-"""The row verifier of the catalog, which the scrub, `check`, `backup` and `restore` share. It follows the schema, and blocks.
+"""The row verifier of the catalog, which the scrub, `check`, `backup` and `restore` share. It is schema-driven and blocking.
 
-A row is intact if its record matches its checksum, and if its columns, its index entry, its inline data and its parts match the
-record. Damage can change the type of a value or make text undecodable, so text is read as bytes.
+A row is intact if its record matches its checksum, and if its columns, its index entry, its inline data and its parts match
+the record. Damage can change the type of a value or make text undecodable, so text is read as bytes.
 """
 
 from __future__ import annotations
@@ -46,9 +46,9 @@ __all__ = [
 READ_ERRORS: Final = (Corrupt, apsw.Error, ValueError, TypeError)
 """The exceptions that reading a damaged database can raise."""
 WRONG_INLINE_ID: Final = ("the inline data is missing", "the inline data belongs to another object")
-"""The causes for a row whose `inline_id` does not lead to its own data."""
+"""Error messages for a row whose `inline_id` does not refer to its own data."""
 OBJECT_TABLES: Final = ("parts", "uploads", "objects", "versions")
-"""The first of `TABLES`. Parts come before the rows that own them, so that a damaged part can be named."""
+"""The tables that are scanned first. Parts come before their owners, so that a damaged part can be attributed to its object."""
 
 _TEXT_COLUMNS: Final = (
     "SELECT t.name, c.name, c.type='TEXT' FROM sqlite_schema t, pragma_table_info(t.name) c "
@@ -71,7 +71,7 @@ _MISCOUNTED: Final = (
 
 
 class Table(msgspec.Struct, frozen=True, array_like=True):
-    """A table of the schema."""
+    """The name, columns and primary key of a catalog table."""
 
     name: str
     columns: tuple[str, ...]
@@ -129,7 +129,7 @@ class Scope(NamedTuple):
 
     table: Table
     owner: int
-    """The value of the first column of the primary key."""
+    """The bucket partition's number or the partition ID: the first column of the primary key."""
     bucket_id: bytes
 
 
@@ -145,7 +145,7 @@ class ScannedRow(NamedTuple):
 
     columns: dict[str, Any]
     key: tuple[Any, ...] | None
-    """None if the row is out of order."""
+    """The row's sort key, or None if the row is out of order."""
     result: Verified | Exception
 
 
@@ -156,7 +156,7 @@ class RowVerifier:
         self.execute = connection.execute
         self.partition = partition
         self._text: dict[str, set[str]] = {}
-        """The text columns of each table that the file has."""
+        """The names of the text columns of each table in the file."""
         row: Any
         for row in self.execute(_TEXT_COLUMNS).fetchall():
             self._text.setdefault(row[0], set()).update([row[1]] if row[2] else [])
@@ -289,7 +289,7 @@ def _key_after(
 
 
 def intact_version(row: Mapping[str, Any]) -> ObjectVersion | None:
-    """Return the version in a row's record, whatever its columns say."""
+    """Decode the version in a row's record, ignoring its other columns. Return None if the record is damaged or is no version."""
     try:
         return VERSION_CODEC.decode(row["record"]) if "is_delete_marker" in row else None
     except READ_ERRORS:
@@ -312,7 +312,7 @@ def verify_structure(connection: apsw.Connection, table: str = "") -> None:
 
 
 def verify_counters(connection: apsw.Connection, partition: int | None = None) -> None:
-    """Raise one of `READ_ERRORS` if a partition, or any in the file, has lost a version."""
+    """Raise one of `READ_ERRORS` if the version rows of a partition, or of the whole file, do not match the usage counters."""
     counts: Any = connection.execute(_MISCOUNTED, (partition,)).fetchone()
     if counts is not None:
         raise CorruptRecord(f"a bucket has {counts[0]} versions, but its counters say {counts[1]}")

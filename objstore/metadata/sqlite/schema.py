@@ -39,12 +39,12 @@ __all__ = ["METADATA", "ddl", "generated_files"]
 
 METADATA: Final = MetaData()
 REPLICA_METADATA: Final = MetaData()
-"""The tables that a replicated catalog adds."""
+"""The additional tables of a replicated catalog."""
 
 
 @compiles(PrimaryKeyConstraint, "sqlite")
 def _primary_key(constraint: PrimaryKeyConstraint, compiler: Any, **_: Any) -> str:
-    """Write a primary key whose last column descends where the table says so."""
+    """Compile a primary key, with its last column descending if the table is marked `newest_first`."""
     names = [compiler.preparer.format_column(column) for column in constraint.columns]
     if constraint.table.info.get("newest_first"):
         names[-1] += " DESC"

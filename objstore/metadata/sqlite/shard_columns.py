@@ -18,7 +18,6 @@ __all__ = ["deletion_in", "state_columns", "versioning_in"]
 
 
 def state_columns(shard: BucketPartition) -> tuple[int, str]:
-    """Return the values of `is_open` and `versioning`."""
     text = shard.versioning.value
     return (
         -shard.deletion if shard.deletion else int(shard.is_open),
@@ -27,12 +26,12 @@ def state_columns(shard: BucketPartition) -> tuple[int, str]:
 
 
 def deletion_in(is_open: int) -> int:
-    """Return the deletion that holds the fence, or 0."""
+    """Decode the `is_open` column: return the ID of the DeleteBucket attempt that holds the fence, or 0."""
     return max(0, -is_open)
 
 
 @lru_cache(maxsize=64)
 def versioning_in(text: str) -> tuple[Versioning, int]:
-    """Return the versioning state and its generation."""
+    """Decode the `versioning` column into the versioning state and its generation."""
     state, _, generation = text.partition("/")
     return Versioning(state), int(generation or 0)

@@ -48,7 +48,7 @@ _ABOVE_ALL_KEYS: Final = b"\xff" * (KEY_BYTES_MAX + 1)
 
 
 class InlineIds:
-    """Row ids of inline bytes, one sequence per file: new bytes always go to the right edge of their tree."""
+    """Allocates row IDs for inline data. They ascend across the file, so inserts always append to the B-tree."""
 
     __slots__ = ("last",)
 
@@ -56,13 +56,13 @@ class InlineIds:
         self.last: int = connection.execute(sql.MAX_INLINE).get
 
     def next(self) -> int:
-        """Return a fresh id. Ids of a transaction that was rolled back are not used again."""
+        """Return a new ID. The IDs of a rolled-back transaction are not reused."""
         self.last += 1
         return self.last
 
 
 class SqlState:
-    """The rows of one partition."""
+    """Implements `CatalogState` for one partition of a SQLite catalog file."""
 
     def __init__(
         self,
@@ -90,7 +90,7 @@ class SqlState:
         self.load()
 
     def load(self) -> None:
-        """Read the cursors, and forget what was changed in memory since the last commit."""
+        """Load the partition's cursors from the database, and discard all uncommitted changes in memory."""
         self._shards.clear()
         self._dirty.clear()
         self._rows.forget()
@@ -102,7 +102,7 @@ class SqlState:
         self.fence = Instant(fence)
 
     def flush(self) -> None:
-        """Write changed rows, shards and cursors; the last step before COMMIT."""
+        """Write buffered rows, changed bucket partitions and cursors. This is the last step before COMMIT."""
         self._rows.write()
         for shard in self._dirty.values():
             usage = shard.usage
@@ -133,21 +133,18 @@ class SqlState:
         )
 
     def next_sequence(self) -> int:
-        """See `CatalogState`."""
         self.change_count += 1
         sequence = self._sequence
         self._sequence = sequence + 1
         return sequence
 
     def raise_fence(self, stamp: Instant) -> None:
-        """See `CatalogState`."""
         self.change_count += 1
         self.fence = stamp
 
-    # --- shards
+    # --- bucket partitions
 
     def shard(self, bucket_id: BucketId) -> BucketPartition | None:
-        """See `CatalogState`."""
         shard = self._shards.get(bucket_id)
         if shard is None:
             row = self._execute(sql.SELECT_SHARD, (bucket_id, self.partition)).get
@@ -189,17 +186,14 @@ class SqlState:
             extend(self._connection, FORMAT, version)
 
     def add_shard(self, bucket_id: BucketId) -> None:
-        """See `CatalogState`."""
         self.change_count += 1
         self._execute(sql.ADD_SHARD, (bucket_id, self.partition))
 
     def save_shard(self, shard: BucketPartition) -> None:
-        """See `CatalogState`."""
         self.change_count += 1
         self._dirty[shard.bucket_id] = shard
 
     def drop_shard(self, shard: BucketPartition) -> None:
-        """See `CatalogState`."""
         self.change_count += 1
         if self._has_format(SETTINGS_FORMAT):
             self._execute(sql.DROP_DUE, (shard.number,))
@@ -217,7 +211,6 @@ class SqlState:
         self._dirty.pop(shard.bucket_id, None)
 
     def save_settings(self, shard: BucketPartition) -> None:
-        """See `CatalogState`."""
         self.change_count += 1
         if shard.settings is None:
             raise InvariantError("the bucket partition has no settings")
@@ -255,25 +248,22 @@ class SqlState:
         self._execute(sql.REMOVE_CHANGES, (shard.number, through))
         return ChangeRow._make(last)
 
-    # --- lifecycle schedule
+    # --- lifecycle due index
 
     def due(
         self, shard: BucketPartition, key: ObjectKey, kind: int, entry_id: str
     ) -> DueEntry | None:
-        """See `CatalogState`."""
         if not self._has_format(SETTINGS_FORMAT):
             return None
         row = self._execute(sql.SELECT_DUE, (shard.number, key, kind, entry_id)).get
         return None if row is None else DueEntry._make(row)
 
     def put_due(self, shard: BucketPartition, entry: DueEntry) -> None:
-        """See `CatalogState`."""
         self.change_count += 1
         self._extend(SETTINGS_FORMAT)
         self._execute(sql.PUT_DUE, (shard.number, *entry))
 
     def remove_due(self, shard: BucketPartition, key: ObjectKey, kind: int, entry_id: str) -> None:
-        """See `CatalogState`."""
         self.change_count += 1
         if self._has_format(SETTINGS_FORMAT):
             self._execute(sql.REMOVE_DUE, (shard.number, key, kind, entry_id))
@@ -281,35 +271,30 @@ class SqlState:
     # --- versions
 
     def current(self, shard: BucketPartition, key: ObjectKey) -> VersionRow | None:
-        """See `CatalogState`."""
         return self._rows.current(shard.number, key)
 
     def read_ahead(self, shard: BucketPartition, keys: Iterable[ObjectKey]) -> None:
-        """Read the current objects of many keys that commands are about to ask for."""
+        """Prefetch the current versions of keys that upcoming commands will read."""
         self._rows.read_ahead(shard.number, keys)
 
     def newest_noncurrent(self, shard: BucketPartition, key: ObjectKey) -> VersionRow | None:
-        """See `CatalogState`."""
         rows = self._rows.select(sql.SELECT_NEWEST, (shard.number, key))
         return rows[0] if rows else None
 
     def noncurrent(
         self, shard: BucketPartition, key: ObjectKey, version_id: VersionId
     ) -> VersionRow | None:
-        """See `CatalogState`."""
         rows = self._rows.select(sql.SELECT_NONCURRENT, (shard.number, key, version_id))
         return rows[0] if rows else None
 
     def newest_noncurrents(
         self, shard: BucketPartition, key: ObjectKey, limit: int
     ) -> Sequence[VersionRow]:
-        """See `CatalogState`."""
         return self._versions(sql.SELECT_NEWEST_ROWS, shard.number, key, limit)
 
     def newer_times(
         self, shard: BucketPartition, key: ObjectKey, sequence: int, limit: int
     ) -> Sequence[int]:
-        """See `CatalogState`."""
         terms = (shard.number, key, sequence, limit)
         rows: Iterable[Any] = self._execute(sql.SELECT_NEWER_TIMES, terms)
         return [at for (at,) in rows]
@@ -317,14 +302,12 @@ class SqlState:
     def scan_current(
         self, shard: BucketPartition, after: bytes, limit: int
     ) -> Sequence[VersionRow]:
-        """See `CatalogState`."""
-        self._rows.write()  # the statement reads `objects` in the file
+        self._rows.write()  # the query bypasses the buffer
         return self._versions(sql.SCAN_CURRENT, shard.number, after, limit)
 
     def scan_noncurrent(
         self, shard: BucketPartition, after: tuple[bytes, int] | None, limit: int
     ) -> Sequence[VersionRow]:
-        """See `CatalogState`."""
         rows = (
             []
             if after is None
@@ -337,38 +320,32 @@ class SqlState:
         return self._rows.select(query, terms)
 
     def versions_of_size(self, shard: BucketPartition, size: int) -> Iterable[VersionRow]:
-        self._rows.write()  # the statement reads `objects` in the file
+        self._rows.write()  # the query bypasses the buffer
         return map(VersionRow._make, self._execute(sql.SELECT_OF_SIZE, (shard.number, size)))
 
     def put_current(self, shard: BucketPartition, row: VersionRow) -> None:
-        """See `CatalogState`."""
         self.change_count += 1
         self._rows.put_current(shard.number, row)
 
     def put_noncurrent(self, shard: BucketPartition, row: VersionRow) -> None:
-        """See `CatalogState`."""
         self.change_count += 1
         self._execute(sql.PUT_NONCURRENT, (shard.number, *row))
 
     def remove_current(self, shard: BucketPartition, key: ObjectKey) -> None:
-        """See `CatalogState`."""
         self.change_count += 1
         self._rows.remove_current(shard.number, key)
 
     def remove_noncurrent(self, shard: BucketPartition, row: VersionRow) -> None:
-        """See `CatalogState`."""
         self.change_count += 1
         self._execute(sql.REMOVE_NONCURRENT, (shard.number, row.key, row.sequence))
 
     def add_inline(self, data: bytes) -> int:
-        """See `CatalogState`."""
         self.change_count += 1
         inline_id = self._inline_ids.next()
         self._rows.add_inline(inline_id, data)
         return inline_id
 
     def remove_inline(self, inline_id: int) -> None:
-        """See `CatalogState`."""
         self.change_count += 1
         self._rows.remove_inline(inline_id)
 
@@ -377,7 +354,6 @@ class SqlState:
     def upload(
         self, shard: BucketPartition, key: ObjectKey, upload_id: UploadId
     ) -> UploadRow | None:
-        """See `CatalogState`."""
         row = self._execute(sql.SELECT_UPLOAD, (shard.number, key, upload_id)).get
         return None if row is None else UploadRow(UPLOAD_CODEC.decode(row[0]), bool(row[1]))
 
@@ -391,57 +367,47 @@ class SqlState:
     def scan_uploads(
         self, shard: BucketPartition, after: tuple[bytes, str], limit: int
     ) -> Sequence[tuple[ObjectKey, UploadId]]:
-        """See `CatalogState`."""
         rows: list[Any] = self._execute(sql.SCAN_UPLOADS, (shard.number, *after, limit)).fetchall()
         return rows
 
     def part_rows(self, shard: BucketPartition, upload_id: UploadId) -> Sequence[PartRow]:
-        """See `CatalogState`."""
         return [
             PartRow._make(row) for row in self._execute(sql.SELECT_PARTS, (shard.number, upload_id))
         ]
 
     def add_upload(self, shard: BucketPartition, upload: Upload) -> None:
-        """See `CatalogState`."""
         self.change_count += 1
         record = UPLOAD_CODEC.encode(upload)
         self._execute(sql.ADD_UPLOAD, (shard.number, upload.key, upload.upload_id, record))
 
     def save_upload(self, shard: BucketPartition, upload: Upload) -> None:
-        """See `CatalogState`."""
         self.change_count += 1
         record = UPLOAD_CODEC.encode(upload)
         self._execute(sql.SAVE_UPLOAD, (record, shard.number, upload.key, upload.upload_id))
 
     def touch_uploads(self, shard: BucketPartition, key: ObjectKey) -> None:
-        """See `CatalogState`."""
         self.change_count += 1
         self._execute(sql.TOUCH_UPLOADS, (shard.number, key))
 
     def remove_upload(self, shard: BucketPartition, key: ObjectKey, upload_id: UploadId) -> None:
-        """See `CatalogState`."""
         self.change_count += 1
         self._execute(sql.REMOVE_UPLOAD, (shard.number, key, upload_id))
 
     def remove_uploads(self, shard: BucketPartition, since: Instant) -> None:
-        """See `CatalogState`."""
         rows: list[Any] = self._execute(sql.SELECT_SHARD_UPLOADS, (shard.number,)).fetchall()
         for key, upload_id in rows:
             self.remove_parts(shard, upload_id, numbers=None, since=since)
             self._execute(sql.REMOVE_UPLOAD, (shard.number, key, upload_id))
 
     def part(self, shard: BucketPartition, upload_id: UploadId, number: int) -> PartRow | None:
-        """See `CatalogState`."""
         row = self._execute(sql.SELECT_PART, (shard.number, upload_id, number)).get
         return None if row is None else PartRow._make(row)
 
     def put_part(self, shard: BucketPartition, upload_id: UploadId, row: PartRow) -> None:
-        """See `CatalogState`."""
         self.change_count += 1
         self._execute(sql.PUT_PART, (shard.number, upload_id, *row))
 
     def part_heads(self, shard: BucketPartition, upload_id: UploadId) -> Sequence[PartHead]:
-        """See `CatalogState`."""
         rows = self._execute(sql.SELECT_PART_HEADS, (shard.number, upload_id))
         return [PartHead._make(row) for row in rows]
 
@@ -453,9 +419,8 @@ class SqlState:
         numbers: Sequence[int] | None,
         since: Instant,
     ) -> None:
-        """See `CatalogState`."""
         self.change_count += 1
-        self._rows.write()  # the statements below look for the parts' bytes in the file
+        self._rows.write()  # the statements below read the `inline` table directly
         for first, last in (
             [(0, PARTS_MAX)] if numbers is None else zip(numbers, numbers, strict=True)
         ):
@@ -467,26 +432,22 @@ class SqlState:
             self._execute(sql.REMOVE_REPAIR_OF_PARTS, (self.partition, upload_id, first, last))
 
     def finished(self, shard: BucketPartition, upload_id: UploadId) -> Finished | None:
-        """See `CatalogState`."""
         record = self._execute(sql.SELECT_FINISHED, (shard.number, upload_id)).get
         return None if record is None else COMPLETED_CODEC.decode(record)
 
     def add_finished(
         self, shard: BucketPartition, upload_id: UploadId, finished: Finished, at: Instant
     ) -> None:
-        """See `CatalogState`."""
         self.change_count += 1
         record = COMPLETED_CODEC.encode(finished)
         self._execute(sql.ADD_FINISHED, (shard.number, upload_id, self.partition, at, record))
 
     def forget_finished(self, before: Instant) -> None:
-        """See `CatalogState`."""
         self._execute(sql.FORGET_FINISHED, (self.partition, before, FORGET_ROWS_MAX))
 
     # --- queues
 
     def add_garbage(self, extent: Extent, since: Instant) -> None:
-        """See `CatalogState`."""
         sequence = self.next_sequence()
         record = EXTENT_CODEC.encode(extent)
         self._execute(sql.ADD_GARBAGE, (self.partition, sequence, since, record))
@@ -494,13 +455,11 @@ class SqlState:
             self.remove_repair(extent.data_id, extent.part)
 
     def remove_garbage(self, sequences: Sequence[int]) -> None:
-        """See `CatalogState`."""
         self.change_count += 1
         for sequence in sequences:
             self._execute(sql.REMOVE_GARBAGE, (self.partition, sequence))
 
     def put_repair(self, shard: BucketPartition, item: RepairItem) -> None:
-        """See `CatalogState`."""
         self.change_count += 1
         check(item.bucket_id == shard.bucket_id, "a repair belongs to its shard")
         extent = item.extent
@@ -528,6 +487,5 @@ class SqlState:
         )
 
     def remove_repair(self, data_id: DataId, part: int) -> None:
-        """See `CatalogState`."""
         self.change_count += 1
         self._execute(sql.REMOVE_REPAIR, (self.partition, data_id, part))

@@ -1,4 +1,7 @@
-"""The SQL of the hot paths, as text: prepared once per connection by the driver's statement cache."""
+"""The SQL statements of the hot paths. APSW's statement cache prepares each once per connection.
+
+The table `shards` and the columns named `shard` refer to bucket partitions, not to data shards.
+"""
 
 # ruff: noqa: S608 - text is put together from constants of this module only
 
@@ -22,7 +25,7 @@ VERSION_TEXT: Final = (
 _VERSION_MARKS: Final = ",".join("?" * 14)
 _USAGE: Final = "objects, versions, delete_markers, size_bytes, uploads, part_bytes"
 
-# --- partitions, shards
+# --- partitions and bucket partitions
 
 SELECT_PARTITION: Final = (
     "SELECT epoch, applied, next_sequence, fence, state_hash FROM partitions WHERE partition=?"
@@ -47,7 +50,7 @@ DROP_INLINE_OF_PARTS: Final = (
 DROP_PARTS: Final = "DELETE FROM parts WHERE shard=?"
 DROP_FINISHED: Final = "DELETE FROM finished WHERE shard=?"
 
-# --- settings and lifecycle schedule, in files of `SETTINGS_FORMAT`
+# --- settings and lifecycle due index, in files of `SETTINGS_FORMAT`
 
 SELECT_SETTINGS: Final = "SELECT record FROM settings WHERE shard=?"
 PUT_SETTINGS: Final = "INSERT OR REPLACE INTO settings VALUES (?,?)"
@@ -75,7 +78,7 @@ READ_DUE: Final = (
 ROWS_FEW: Final = 16
 ROWS_MANY: Final = 64
 ROWS_AT_ONCE: Final = (ROWS_MANY, *range(ROWS_FEW, 0, -1))
-"""The numbers of rows for which there are statements. Other numbers take several, the largest first."""
+"""The row counts for which multi-row statements exist. Other counts are split into these, largest first."""
 
 
 def _marks(rows: int, each: str) -> str:
@@ -179,7 +182,7 @@ SELECT_PART_HEADS: Final = (
     "SELECT number, size, etag, checksum, crc64nvme FROM parts "
     "WHERE shard=? AND upload_id=? ORDER BY number"
 )
-# An extent has its own sequence in the queue: the parts are numbered on from the first.
+# Each part gets its own sequence number in the GC queue, counting up from the given one.
 GARBAGE_OF_PARTS: Final = (
     "INSERT INTO gc SELECT ?, ? + row_number() OVER (ORDER BY number), ?, 1, record FROM parts "
     "WHERE shard=? AND upload_id=? AND number BETWEEN ? AND ? AND inline_id IS NULL AND size>0"
@@ -218,7 +221,7 @@ REMOVE_RESULTS: Final = 'DELETE FROM results WHERE partition=? AND "index"<=?'
 SELECT_RESULT: Final = 'SELECT record FROM results WHERE partition=? AND "index"=?'
 SELECT_RESULTS: Final = 'SELECT "index", at, record FROM results WHERE partition=? ORDER BY "index"'
 
-# --- reads; the shard is in each, so that one statement is one snapshot
+# --- reads; each joins the bucket partition, so that a single statement gives a consistent snapshot
 
 _FOUND: Final = "s.is_open, s.versioning, o.sequence, o.version_id, o.record"
 _CURRENT_JOIN: Final = "FROM shards s LEFT JOIN objects o ON o.shard=s.number AND o.key=?"
@@ -311,7 +314,7 @@ def list_uploads(shards: int) -> str:
     return _merged(shards, "key, record, upload_id", "uploads", where, "key, upload_id")
 
 
-# --- a walk over everything that refers to bytes on drives (`objstore.metadata.sqlite.reference_walk`)
+# --- the scan of all references to shard data (`objstore.metadata.sqlite.reference_walk`)
 
 _WALK_RECORD: Final = "CASE WHEN inline_id IS NULL THEN record END"
 WALK_NEXT_SHARD: Final = (

@@ -1,4 +1,4 @@
-"""Superseded damage: a damaged version that the operator has dealt with, but that the bucket still keeps.
+"""Superseded damage: a damaged version that the operator has dealt with, but that the bucket still retains.
 
 It is reported as a note, and raises no alarm. A noncurrent or retired version is superseded if
 
@@ -26,7 +26,7 @@ from objstore.model.restore_window import RETIRED, parse_retired_id
 __all__ = ["DISMISSED", "DamageHistory", "former_name", "has_released_upload"]
 
 DISMISSED: Final = Instant(0)
-"""Replaces the time at which damage was found when the operator dismisses it."""
+"""Stored in place of the detection time when the operator dismisses a damaged version."""
 
 _OF_KEY: Final = (
     "shard IN (SELECT number FROM shards WHERE bucket_id=?1 AND partition>=0) AND key=?2"
@@ -42,13 +42,13 @@ _REFERS: Final = " UNION ALL ".join(
 
 
 class DamageHistory(NamedTuple):
-    """When the scrub first found each damaged version, and the present time."""
+    """The time at which the scrub first found each damaged version, and the current time."""
 
     found: Mapping[Owner, Instant] = MappingProxyType({})
     now: Instant = Instant(0)
 
     def is_superseded(self, connection: apsw.Connection, owner: Owner) -> bool:
-        """Decide from the columns of a catalog file, because the records may be damaged."""
+        """Return whether a damaged version is superseded. Uses only columns, because the records may be damaged."""
         with suppress(*READ_ERRORS):
             damaged: Any = connection.execute(_NONCURRENT, owner).get
             if damaged is None:
@@ -63,7 +63,7 @@ class DamageHistory(NamedTuple):
                 replaced = (
                     connection.execute(_SUCCESSOR, (*owner[:2], damaged[0])).get or current
                 )[1]
-            # Null versions share a name, so the damage must have been found during this one's lifetime.
+            # All null versions of a key share one ID, so the damage must have been found during this one's lifetime.
             earliest = damaged[1] if former != owner and former.version_id == "null" else DISMISSED
             times = (self.found[name] for name in (owner, former) if name in self.found)
             return any(earliest <= found < replaced <= self.now for found in times)
@@ -71,7 +71,7 @@ class DamageHistory(NamedTuple):
 
 
 def former_name(key: bytes, version_id: str) -> tuple[bytes, str]:
-    """Return the key and the version ID that a retired version had. Other names are returned unchanged."""
+    """Return the original key and version ID of a retired version. Those of other versions are returned unchanged."""
     if key.startswith(RETIRED):
         with suppress(ValueError):
             return key.removeprefix(RETIRED), parse_retired_id(version_id)[1]

@@ -1,9 +1,9 @@
 """The WAL size limit of a catalog file, enforced by its writer thread between transactions.
 
-A PASSIVE checkpoint runs above 16 MiB, and a complete one when the writer is idle or above 256 MiB. A blocking reader and a full
-drive are not errors; a drive failure is raised.
+A PASSIVE checkpoint runs above 16 MiB, and a complete one when the writer is idle or above 256 MiB. A blocking reader and a
+full drive are not errors; a drive failure is raised.
 
-After a complete checkpoint (`bring_in`) the WAL keeps its blocks, so deletes can be written even if another program fills the
+After a complete checkpoint (`restart`) the WAL keeps its blocks, so deletes can be written even if another program fills the
 drive; `truncate` releases them. If the database file has no blocks for the pages in the WAL, `make_room` releases the
 `BallastFile`.
 
@@ -28,10 +28,10 @@ __all__ = ["WalLimiter"]
 
 CHECKPOINT_BYTES: Final = 16 * MIB
 CHECKPOINT_STEP_BYTES: Final = 4 * MIB
-"""Growth after a checkpoint that readers held up, before the next attempt."""
+"""After a passive checkpoint, the WAL must grow by this much before the next attempt."""
 TRUNCATE_BYTES: Final = 256 * MIB
 IDLE_S: Final = 0.5
-"""The WAL is brought in when nothing was written for so long."""
+"""Idle time after which the WAL is fully checkpointed."""
 
 
 class WalLimiter:
@@ -53,32 +53,32 @@ class WalLimiter:
         self._page_bytes: int = connection.pragma("page_size")
         self._due_bytes = CHECKPOINT_BYTES
         self.begins_anew = True
-        """Whether the next commit writes over the WAL from its start; SQLite syncs the first page then, whoever else does."""
+        """Whether the WAL is fully checkpointed, so that the next commit restarts it from the beginning."""
         connection.set_wal_hook(self._on_wal)
 
     @property
     def is_empty(self) -> bool:
-        """Tell whether the WAL has nothing that the file has not."""
+        """Whether the WAL has been restarted or truncated and has no new frames."""
         return self._pages == 0
 
     @property
     def pages_count(self) -> int:
-        """How long the WAL is since it began anew."""
+        """Number of frames in the WAL since its last restart."""
         return self._pages
 
     def note_brought_in(self, pages_count: int) -> None:
-        """Hear how many pages of the WAL somebody else has brought into the file."""
+        """Record how many WAL frames another connection has checkpointed."""
         if pages_count == self._pages:
             self.begins_anew = True
 
     @property
     def is_flooded(self) -> bool:
-        """Tell whether it has to be truncated, though everybody waits for that."""
+        """Whether the WAL is so large that it must be truncated, even though that blocks writes."""
         return self._pages * self._page_bytes > TRUNCATE_BYTES
 
     @property
     def is_due(self) -> bool:
-        """Tell whether `checkpoint_if_due` has anything to do."""
+        """Whether the WAL has grown enough for `checkpoint_if_due` to run a checkpoint."""
         wal_bytes = self._pages * self._page_bytes
         if wal_bytes < CHECKPOINT_BYTES:
             self._due_bytes = CHECKPOINT_BYTES
@@ -86,30 +86,32 @@ class WalLimiter:
 
     @property
     def wait_s(self) -> float | None:
-        """Seconds after which an idle writer has something to do here; None for nothing."""
+        """Seconds after which an idle writer should run maintenance, or None if there is nothing to do."""
         if self._free_pages.is_due or not self.is_empty:
             return IDLE_S
         return self._ballast.wait_s
 
     @property
     def growth_bytes(self) -> int:
-        """What the file takes of its drive when the WAL is brought in, at most; below zero where it has room of its own."""
+        """Upper bound of the space that a checkpoint will allocate; negative if the database has enough reusable pages."""
         return self._pages * self._page_bytes - self._free_pages.room_bytes
 
     def tidy(self, is_wanted: Callable[[], bool]) -> None:
-        """Do what a quiet moment is good for, until somebody wants to write; raises `apsw.Error`."""
+        """Run idle maintenance: checkpoint, reclaim free pages until a write arrives, restore the ballast. Raises
+        `apsw.Error`.
+        """
         self.bring_in()
         self.give_back(is_wanted)
         self._ballast.take_if_due()
 
     def give_back(self, is_wanted: Callable[[], bool]) -> None:
-        """Give the filesystem what was deleted, if all of the WAL is in the file; raises `apsw.Error`."""
+        """Return free pages to the filesystem, if the WAL is fully checkpointed. Raises `apsw.Error`."""
         is_in = self.is_empty or self.begins_anew
         if is_in and self._bring_in(apsw.SQLITE_CHECKPOINT_RESTART) and self.begins_anew:
             self._free_pages.give_back(is_wanted)
 
     def checkpoint_if_due(self, is_wanted: Callable[[], bool]) -> None:
-        """Checkpoint where the WAL has grown, and use the moment after that; raises `apsw.Error`."""
+        """Run a checkpoint if the WAL has grown enough, then reclaim free pages. Raises `apsw.Error`."""
         wal_bytes = self._pages * self._page_bytes
         if not self.is_due:
             return
@@ -121,18 +123,20 @@ class WalLimiter:
         self.give_back(is_wanted)
 
     def truncate(self) -> None:
-        """Bring all of the WAL into the file, if no reader is in the way; raises `apsw.Error`."""
+        """Checkpoint the whole WAL and truncate it, unless a reader blocks that. Raises `apsw.Error`."""
         self._bring_in(apsw.SQLITE_CHECKPOINT_TRUNCATE)
 
     def bring_in(self) -> bool:
-        """Bring all of the WAL into the file and keep its blocks: the next frame is written over the first one.
+        """Checkpoint the whole WAL but keep its blocks, so that the next commit reuses them.
 
-        Tell whether that made room. Raises `apsw.Error`.
+        Return whether that freed space in the WAL. Raises `apsw.Error`.
         """
         return not self.is_empty and self._bring_in(apsw.SQLITE_CHECKPOINT_RESTART)
 
     def make_room(self) -> bool:
-        """Find room on a drive that has none; tell whether it is worth trying again. Raises `apsw.Error`."""
+        """On a full drive, free space by a checkpoint or by releasing the ballast. Return whether to retry. Raises
+        `apsw.Error`.
+        """
         if self.bring_in():
             return True
         if not self._ballast.give_up():
