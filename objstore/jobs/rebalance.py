@@ -9,12 +9,13 @@ time unless an operator sets another throttle. The control store records the las
 
 A walk sees applied writes only. In a cluster the ring changes while writes are in flight, so one that the old ring placed can be
 committed behind the walk. After a move the catalog is therefore checked again, at doubling intervals, for as long as such a write
-can still be committed.
+can still be committed. The control store records the start of that period, so a new coordinator continues the checks.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from enum import IntEnum
 from time import monotonic
 from typing import Final, Protocol
@@ -26,6 +27,7 @@ from objstore.cluster.control.store import ControlStore
 from objstore.cluster.rings import BALANCED_RING, is_balanced
 from objstore.jobs.extent_copy import RewritableStore, copy_extent
 from objstore.jobs.job import NO_BUCKET, Job, JobState, JobStatus, Pause, Scope
+from objstore.jobs.partition_walk import PartitionWalk
 from objstore.jobs.rebalance_progress import (
     THROTTLE_DEFAULT,
     MoveProgress,
@@ -42,35 +44,55 @@ from objstore.metadata.state_machine.commands import (
     MoveShards,
     ReplaceExtent,
 )
-from objstore.model.errors import DriveUnavailable, ObjstoreError, StorageFull
-from objstore.model.instant import Clock
+from objstore.model.errors import (
+    CorruptRecord,
+    DriveUnavailable,
+    ObjstoreError,
+    StorageFull,
+    UnknownFormat,
+)
+from objstore.model.instant import MS_PER_SECOND, Clock, Instant
 from objstore.model.names import NodeId, PartitionId
 from objstore.model.objects import Extent, Scheme
+from objstore.model.versioned import RecordCodec
 from objstore.observability.metrics import Gauge
 from objstore.replication.migration import ExtentPlacement
 from objstore.service.ports import Ids
 
 __all__ = ["MovableCatalog", "Rebalancer"]
 
-_BATCH: Final = 256
+_LATE_WRITES: Final = "jobs/late-writes"
 _IDLE_S: Final = 5.0
 _IDLE_S_MAX: Final = 600.0
-_PACE_S: Final = 1.0
-_NOTE_EVERY_S: Final = 2.0
+_THROTTLE_POLL_S: Final = 1.0
+_REPORT_EVERY_S: Final = 2.0
 _NO_NODE: Final = NodeId("")
 replace = msgspec.structs.replace
 _log = structlog.get_logger("objstore.mover")
 
 
 class Urgency(IntEnum):
-    """How much an extent wants to be moved."""
+    """The priority of moving an extent."""
 
     NONE = 0
     TIDY = 1
-    """It is as safe as new data."""
+    """It has full redundancy, but another scheme or placement than new data."""
     SHORT = 2
+    """It has less redundancy than new data."""
     LAST = 3
-    """The next loss would take it."""
+    """One more loss would destroy it."""
+
+
+class LateWriteWindow(msgspec.Struct, frozen=True, array_like=True):
+    """The period after a rebalance in which writes placed by an older ring can still be committed."""
+
+    ring_version: int
+    start: Instant
+    is_closed: bool = False
+    """A check that began after the period found no late write."""
+
+
+_WINDOW_CODEC: Final = RecordCodec(LateWriteWindow, version=1)
 
 
 class MovableCatalog(Protocol):
@@ -79,7 +101,7 @@ class MovableCatalog(Protocol):
     async def readable(
         self, partition: PartitionId, after: ReferencePosition | None, *, limit: int
     ) -> tuple[Sequence[Reference], ReferencePosition | None]:
-        """Return references in an order of their own, and where to go on; None at the end."""
+        """Return a slice of references and the next position, which is None at the end."""
         ...
 
     async def submit_to(self, partition: PartitionId, command: Command) -> CommandResult:
@@ -104,7 +126,7 @@ class Rebalancer(Job):
     title = "move"
     scope = Scope.COORDINATOR
 
-    def __init__(  # noqa: PLR0913 - what it works with, each named
+    def __init__(  # noqa: PLR0913 - its dependencies
         self,
         control: ControlStore,
         catalog: MovableCatalog,
@@ -121,9 +143,8 @@ class Rebalancer(Job):
         """`late_writes_s` is how long after a ring change a write placed by the old ring can still be committed."""
         super().__init__(pause)
         self._late_writes_s = late_writes_s
-        self._recheck_after_s = 0.0
-        """Time between the end of the last move and the next check for late writes; 0 for no check."""
-        self._moved_at_s = 0.0
+        self._checked_at = Instant(0)
+        """The start of this node's last complete check for late writes."""
         self._control = control
         self._catalog = catalog
         self._data = data
@@ -132,43 +153,42 @@ class Rebalancer(Job):
         self._clock = clock
         self._guard = guard
         self._node = node
-        self._in_place = 0
+        self._balanced_version = 0
         self.interval_s = _IDLE_S
-        self._noted_s = 0.0
-        self._asked_s = 0.0
-        self._pace = THROTTLE_DEFAULT
+        self._reported_s = 0.0
+        self._throttle_read_s = 0.0
+        self._duty_percent = THROTTLE_DEFAULT
         self.moved_bytes = 0
-        """Of objects, since the start."""
+        """Object bytes moved since the start."""
         self.progress = MoveProgress(ring_version=0)
-        """Of the move that is under way, or of the last one."""
+        """The progress of the current or last rebalance."""
 
     @property
     def is_done(self) -> bool:
-        """Whether all data is kept as new data is."""
-        return self._in_place == self._ring_version()
+        """Whether all data matches the current ring and scheme."""
+        return self._balanced_version == self._ring_version()
 
     async def work(self) -> JobState:
-        """Move everything that is not kept as new data is; nothing where that was done for the present ring."""
-        if self.is_done:
-            if not await self._has_late_writes():
+        """Move all data that does not match the current ring and scheme, unless the ring is recorded as balanced."""
+        version = self._ring_version()
+        if await is_balanced(self._control, version):
+            self._balanced_version = version
+            if not await self._has_late_writes(version):
                 return JobState.IDLE
             await self._control.delete(BALANCED_RING)
-            self._in_place = 0
-        version = self._ring_version()
-        if not await is_balanced(self._control, version):
-            if self.progress.ring_version != version:
-                self.progress = MoveProgress(ring_version=version, partitions=PARTITIONS_COUNT)
-            waits, left = 0, Urgency.LAST
-            while left is not Urgency.NONE:
-                waits, left = await self._move_all(left)
-            self.interval_s = min(_IDLE_S_MAX, self.interval_s * 2) if waits else _IDLE_S
-            await self._note(is_done=not waits, cause=self.progress.cause if waits else "")
-            if waits:
-                return JobState.IDLE
+        self._balanced_version = 0
+        if self.progress.ring_version != version:
+            self.progress = MoveProgress(ring_version=version, partitions=PARTITIONS_COUNT)
+        waits, left = 0, Urgency.LAST
+        while left is not Urgency.NONE:
+            waits, left = await self._move_all(left)
+        self.interval_s = min(_IDLE_S_MAX, self.interval_s * 2) if waits else _IDLE_S
+        await self._report(is_done=not waits, cause=self.progress.cause if waits else "")
+        if not waits:
+            if self._late_writes_s:
+                await self._save_window(LateWriteWindow(version, self._clock.now()))
             await self._control.put(BALANCED_RING, b"%d" % version)
-            self._moved_at_s = self._clock.monotonic_s()
-            self._recheck_after_s = min(_IDLE_S, self._late_writes_s)
-        self._in_place = version
+            self._balanced_version = version
         return JobState.IDLE
 
     async def wait_for_work(self) -> None:
@@ -180,24 +200,39 @@ class Rebalancer(Job):
             if before != (self._ring_version(), self._data.lives()):
                 return
 
-    async def _has_late_writes(self) -> bool:
+    async def _has_late_writes(self, version: int) -> bool:
         """If a check is due, look for an extent that an older ring placed and that has to move."""
-        elapsed_s = self._clock.monotonic_s() - self._moved_at_s
-        if not 0 < self._recheck_after_s <= elapsed_s:
+        if not self._late_writes_s or version <= 1:
             return False
-        for partition in map(PartitionId, range(PARTITIONS_COUNT)):
-            position = None
-            while True:
-                started_s = monotonic()
-                found, position = await self._catalog.readable(partition, position, limit=_BATCH)
-                for extent in (reference.extent for reference in found):
-                    if extent.ring_version < self._in_place and await self._urgency(extent):
-                        return True
-                await self.throttle(monotonic() - started_s)
-                if position is None:
-                    break
-        self._recheck_after_s = 2 * elapsed_s if elapsed_s < self._late_writes_s else 0.0
+        now = self._clock.now()
+        window = await self._load_window(version, now)
+        age_s = (now - window.start) / MS_PER_SECOND
+        checked_age_s = (self._checked_at - window.start) / MS_PER_SECOND
+        if window.is_closed or age_s < min(max(_IDLE_S, 2 * checked_age_s), self._late_writes_s):
+            return False
+        walk = PartitionWalk.start(PARTITIONS_COUNT)
+        async for _, _, references in walk.slices(self._catalog.readable, self.throttle):
+            for extent in (reference.extent for reference in references):
+                if extent.ring_version < version and await self._urgency(extent):
+                    return True
+        self._checked_at = now
+        if age_s >= self._late_writes_s:
+            await self._save_window(replace(window, is_closed=True))
         return False
+
+    async def _load_window(self, version: int, now: Instant) -> LateWriteWindow:
+        """Return the window of a balanced ring. It starts now if an older release did the move, or the clock went back."""
+        if (item := await self._control.get(_LATE_WRITES)) is not None:
+            with suppress(CorruptRecord, UnknownFormat):
+                window = _WINDOW_CODEC.decode(item.value)
+                if window.ring_version == version and (window.is_closed or window.start <= now):
+                    return window
+        window, self._checked_at = LateWriteWindow(version, now), Instant(0)
+        await self._save_window(window)
+        return window
+
+    async def _save_window(self, window: LateWriteWindow) -> None:
+        await self._control.put(_LATE_WRITES, _WINDOW_CODEC.encode(window))
 
     async def status(self) -> JobStatus:
         version = self._ring_version()
@@ -217,22 +252,19 @@ class Rebalancer(Job):
         )
 
     async def _move_all(self, urgency: Urgency) -> tuple[int, Urgency]:
-        """Move what is as urgent as that, or more; return how many extents have to wait, and how urgent the rest is."""
+        """Move the extents of at least this urgency. Return how many failed, and the highest urgency of the rest."""
         left = Urgency.NONE
-        await self._note(waiting=0, urgency=urgency.name.lower())
-        for number in range(PARTITIONS_COUNT):
-            partition, position = PartitionId(number), None
-            while True:
-                found, position = await self._catalog.readable(partition, position, limit=_BATCH)
-                for reference in found:
-                    wanted = await self._urgency(reference.extent)
-                    if wanted < urgency:
-                        left = max(left, wanted)
-                    elif wanted is not Urgency.NONE:
-                        await self._move(partition, reference)
-                if position is None:
-                    break
-            self.progress = replace(self.progress, partitions_done=number + 1)
+        await self._report(waiting=0, urgency=urgency.name.lower())
+        walk = PartitionWalk.start(PARTITIONS_COUNT)
+        async for partition, _, references in walk.slices(self._catalog.readable, self._yield_time):
+            self.progress = replace(self.progress, partitions_done=partition)
+            for reference in references:
+                found = await self._urgency(reference.extent)
+                if found < urgency:
+                    left = max(left, found)
+                elif found is not Urgency.NONE:
+                    await self._move(partition, reference)
+        self.progress = replace(self.progress, partitions_done=PARTITIONS_COUNT)
         done = self.progress
         if done.moved or done.waiting:
             _log.info(
@@ -244,35 +276,35 @@ class Rebalancer(Job):
             )
         return done.waiting, left
 
-    async def _note(self, **change: object) -> None:
-        """Change what is known of the move, and let others see it."""
+    async def _report(self, **change: object) -> None:
+        """Update the progress and publish it in the control store."""
         self.progress = replace(self.progress, **change)
-        self._noted_s = monotonic()
+        self._reported_s = monotonic()
         await note_progress(self._control, self._node, self.progress)
 
     async def _urgency(self, extent: Extent) -> Urgency:
         is_at_home, lost = await self._data.standing(extent)
-        wanted = self._wanted(extent)
+        target = self._target_scheme(extent)
         survives = extent.scheme.m - lost
-        if extent.scheme == wanted and is_at_home and not lost:
+        if extent.scheme == target and is_at_home and not lost:
             return Urgency.NONE
-        if survives >= wanted.m:
+        if survives >= target.m:
             return Urgency.TIDY
         return Urgency.SHORT if survives > 0 else Urgency.LAST
 
-    def _wanted(self, extent: Extent) -> Scheme:
-        """Return how an extent would be kept if it was uploaded now; its ring is known."""
+    def _target_scheme(self, extent: Extent) -> Scheme:
+        """Return the scheme that the extent would get if it were uploaded now. Its ring must be loaded."""
         return self._data.scheme_of(extent.size, is_reduced=self._data.is_reduced(extent))
 
     async def _move(self, partition: PartitionId, reference: Reference) -> None:
-        """Bring an extent to how new data is kept, as soon as that may be done."""
-        while await self._pace_now() == 0:
+        """Move one extent and count the result. Wait first while the rebalance is paused."""
+        while await self._current_throttle() == 0:
             if not self.progress.is_stopped:
-                await self._note(is_stopped=True)
-            await self.pause(_PACE_S)
-            self._asked_s = 0.0
+                await self._report(is_stopped=True)
+            await self.pause(_THROTTLE_POLL_S)
+            self._throttle_read_s = 0.0
         if self.progress.is_stopped:
-            await self._note(is_stopped=False)
+            await self._report(is_stopped=False)
         started_s, size = monotonic(), reference.extent.size
         is_done = await self._try(partition, reference)
         done = self.progress
@@ -283,31 +315,34 @@ class Rebalancer(Job):
             moved_bytes=done.moved_bytes + size * is_done,
             waiting=done.waiting + (not is_done),
         )
-        if monotonic() - self._noted_s > _NOTE_EVERY_S:
-            await self._note()
-        await self.throttle(monotonic() - started_s, max(1, self._pace))
+        if monotonic() - self._reported_s > _REPORT_EVERY_S:
+            await self._report()
+        await self._yield_time(monotonic() - started_s)
 
-    async def _pace_now(self) -> int:
-        """Return how much of the time may be taken, asked again after a moment: with several nodes that is a question to etcd."""
-        if monotonic() - self._asked_s > _PACE_S:
-            self._pace = await read_throttle(self._control)
-            self._asked_s = monotonic()
-        return self._pace
+    async def _yield_time(self, busy_s: float) -> None:
+        await self.throttle(busy_s, max(1, self._duty_percent))
+
+    async def _current_throttle(self) -> int:
+        """Return the duty cycle in percent. It is read from the control store at most once a second."""
+        if monotonic() - self._throttle_read_s > _THROTTLE_POLL_S:
+            self._duty_percent = await read_throttle(self._control)
+            self._throttle_read_s = monotonic()
+        return self._duty_percent
 
     async def _try(self, partition: PartitionId, reference: Reference) -> bool:
         """Move one extent. Return whether that succeeded."""
         old = reference.extent
-        has_scheme = old.scheme == self._wanted(old)
+        has_scheme = old.scheme == self._target_scheme(old)
         try:
             if has_scheme:
-                is_moved = await self._rehome(partition, reference)
+                is_moved = await self._migrate(partition, reference)
                 cause = "" if is_moved else "a destination drive is offline or full"
             else:
-                await self._write_anew(partition, reference)
+                await self._rewrite(partition, reference)
                 cause = ""
         except (StorageFull, DriveUnavailable) as error:
             if not has_scheme:  # The other extents would fail too. The runner retries the job.
-                await self._note(waiting=self.progress.waiting + 1, cause=str(error))
+                await self._report(waiting=self.progress.waiting + 1, cause=str(error))
                 raise
             cause = str(error)
         except ObjstoreError as error:
@@ -317,8 +352,8 @@ class Rebalancer(Job):
             self.progress = replace(self.progress, cause=cause)
         return not cause
 
-    async def _write_anew(self, partition: PartitionId, reference: Reference) -> None:
-        """Write an extent again, and let its record refer to that."""
+    async def _rewrite(self, partition: PartitionId, reference: Reference) -> None:
+        """Copy an extent with the current scheme, and point its record to the copy."""
         old, lives = reference.extent, self._data.lives()
         data_id = self._ids.data(self._clock.now())
         extent = await copy_extent(self._data, old, data_id, is_reduced=self._data.is_reduced(old))
@@ -336,8 +371,8 @@ class Rebalancer(Job):
         await self._catalog.submit_to(partition, command)
         self._data.report_replaced(extent, lives)
 
-    async def _rehome(self, partition: PartitionId, reference: Reference) -> bool:
-        """Move the shards of an extent that are not at home, and record that; tell whether all found their way."""
+    async def _migrate(self, partition: PartitionId, reference: Reference) -> bool:
+        """Move the misplaced shards of an extent and record that. Return whether all reached their primary drives."""
         old, lives = reference.extent, self._data.lives()
         async with self._guard.moving(old):
             extent = await self._data.rehome(old)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import anyio
 import pytest
 
-from objstore.cluster.rings import is_balanced
+from objstore.cluster.rings import BALANCED_RING, is_balanced
 from objstore.jobs.gc import GarbageCollector
 from objstore.jobs.rebalance import Rebalancer, Urgency
 from objstore.jobs.rebalance_progress import read_progress, set_throttle
@@ -119,29 +119,47 @@ def test_what_is_in_place_is_not_looked_at_again(grow):
     grow(story)
 
 
-def test_a_write_committed_behind_the_walk_is_moved_too(grow, monkeypatch):
+@pytest.mark.parametrize("coordinator", ["same", "new", "after an older release"])
+def test_late_write_is_moved_by_any_coordinator(grow, monkeypatch, coordinator):
     """In a cluster it began under the old ring, and would stay on a node that is about to be removed."""
 
     async def story(grown, bucket):
-        world, now_s = grown.world, 0.0
-        monkeypatch.setattr(world.clock, "monotonic_s", lambda: now_s)
-        mover = Grown(world, late_writes_s=100.0).mover
-        await mover.work()
-        now_s = 10.0
-        await mover.work()
+        world, start = grown.world, grown.world.clock.at
+        first = Grown(world, late_writes_s=100.0).mover
+
+        async def work_at(seconds):
+            world.clock.at = start + 1000 * seconds
+            mover = first if coordinator == "same" else Grown(world, late_writes_s=100.0).mover
+            await mover.work()
+
+        if coordinator == "after an older release":  # It records only the balanced ring.
+            await grown.mover.work()
+        await work_at(0)
+        await work_at(10)
         world.store._homes.scheme = OLD
         await world.put(bucket, b"late", BIG)
         world.store._homes.scheme = NEW
-        now_s = 20.0
-        await mover.work()
+        await work_at(21)
         assert await grown.schemes() == [NEW] * 5
         assert await is_balanced(world.control, 7)
-        now_s = 200.0
-        await mover.work()
+        await work_at(200)
         # No write can be that late, so the catalog is not read any more.
         monkeypatch.setattr(world.catalog, "readable", None)
-        now_s = 10_000.0
-        await mover.work()
+        await work_at(10_000)
+
+    grow(story)
+
+
+def test_reelected_coordinator_finishes_move_that_another_reopened(grow):
+    async def story(grown, bucket):
+        world = grown.world
+        await grown.mover.work()
+        world.store._homes.scheme = OLD
+        await world.put(bucket, b"late", BIG)
+        world.store._homes.scheme = NEW
+        await world.control.delete(BALANCED_RING)
+        await grown.mover.work()
+        assert await grown.schemes() == [NEW] * 5
 
     grow(story)
 

@@ -9,6 +9,7 @@ from structlog.testing import capture_logs
 from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.jobs.rebuild import Rebuilder, mark_for_rebuild
 from objstore.metadata.partitioning import PARTITIONS_COUNT
+from objstore.metadata.sqlite.reference_walk import ReferencePosition
 from objstore.model.errors import DriveUnavailable, QuorumNotReached, UnreadableData
 from objstore.model.names import DataId, DriveId
 from objstore.model.objects import Extent, Misplaced, Scheme
@@ -46,9 +47,11 @@ class World:
     async def extents(self, partition, after, *, limit):
         assert limit > 1
         found = self.extents_of.get(partition, [])
-        position = after or 0
-        rest = position + 2
-        return found[position:rest], rest if rest < len(found) else None
+        start = after.sub if after else 0
+        end = start + 2
+        return found[start:end], ReferencePosition(key=b"\xff", sub=end) if end < len(
+            found
+        ) else None
 
     async def repair(self, extent, block, *, expected):
         assert expected == SLOT
@@ -105,7 +108,7 @@ def test_every_block_that_belongs_there_is_repaired_once(world, story):
         assert not await is_marked(control)
         heard, *others = world.pauses
         assert heard > 0, "by then all processes know the new drive"
-        assert len(others) == len(ALL), "half of the time is for others"
+        assert len(others) == len(ALL) + 3, "it pauses after each block and each slice"
         await rebuilder.work()
         assert world.repaired == ALL
 
@@ -132,7 +135,7 @@ def test_it_is_not_over_before_every_shard_is_in_its_place(world, story, answer)
         assert await is_marked(control)
         world.answers = {}
         await rebuilder.work()
-        assert world.repaired == ALL * 2
+        assert world.repaired == [*ALL, (2, 0)], "only the failed partition, from its failed slice"
         assert not await is_marked(control)
 
     story(scenario)
@@ -159,7 +162,7 @@ def test_nothing_is_read_for_a_drive_that_is_away(world, story):
         assert await is_marked(control)
         world.drives, world.on_repair = there, lambda: None
         await rebuilder.work()
-        assert world.repaired == ALL[:1] + ALL
+        assert world.repaired == ALL
         assert not await is_marked(control)
 
     story(scenario)
@@ -278,5 +281,106 @@ def test_a_shard_of_another_drive_that_is_there_again_is_not_missed(world, story
         world.answers[0, 0] = (Misplaced(0, 1, SLOT),)
         await rebuilder.work()
         assert not await is_marked(control)
+
+    story(scenario)
+
+
+def new_coordinator(control, world):
+    return Rebuilder(control, world, world, Homes(), pause=world.pause)
+
+
+async def interrupt_at_last_partition(world, rebuilder):
+    """Run a rebuild that fails to read the last partition."""
+    read = world.extents
+
+    async def extents(partition, after, *, limit):
+        if partition == PARTITIONS_COUNT - 1:
+            raise DriveUnavailable("the partition has no leader")
+        return await read(partition, after, limit=limit)
+
+    world.extents = extents
+    with pytest.raises(DriveUnavailable):
+        await rebuilder.work()
+    world.extents = read
+    assert world.repaired == ALL[:2]
+    world.repaired.clear()
+
+
+def test_rebuild_after_catalog_error_skips_finished_partitions(world, story):
+    async def scenario(control, rebuilder):
+        await interrupt_at_last_partition(world, rebuilder)
+        await new_coordinator(control, world).work()
+        assert world.repaired == ALL[2:]
+        assert await control.list("") == []
+
+    story(scenario)
+
+
+def test_rebuild_after_election_resumes_within_partition(world, story, monkeypatch):
+    monkeypatch.setattr("objstore.jobs.rebuild._SAVE_EVERY_S", 0.0)
+
+    async def scenario(control, rebuilder):
+        with anyio.CancelScope() as role:
+
+            async def pause(_seconds):
+                if (2, 0) in world.repaired:
+                    role.cancel()
+                await anyio.lowlevel.checkpoint()
+
+            rebuilder.pause = pause
+            await rebuilder.work()
+        world.repaired.clear()
+        await new_coordinator(control, world).work()
+        assert world.repaired == ALL[1:]
+        assert not await is_marked(control)
+
+    story(scenario)
+
+
+def test_rebuild_with_unreadable_partition_continues_with_others(world, story):
+    async def scenario(control, rebuilder):
+        read = world.extents
+
+        async def extents(partition, after, *, limit):
+            if partition == 0:
+                raise DriveUnavailable("the partition has no leader")
+            return await read(partition, after, limit=limit)
+
+        world.extents = extents
+        with pytest.raises(DriveUnavailable):
+            await rebuilder.work()
+        await rebuilder.work()
+        assert world.repaired == ALL[2:]
+        assert await is_marked(control)
+        world.extents = read
+        await rebuilder.work()
+        assert world.repaired == ALL[2:] + ALL[:2]
+        assert not await is_marked(control)
+
+    story(scenario)
+
+
+@pytest.mark.parametrize("change", ["wiped again", "replaced", "second loss", "older release"])
+def test_rebuild_progress_after_another_loss_is_discarded(world, story, change):
+    async def scenario(control, rebuilder):
+        await interrupt_at_last_partition(world, rebuilder)
+        if change == "older release":  # It finishes the rebuild and leaves the progress behind.
+            await control.delete("rebuild/" + SLOT)
+        if change == "replaced":
+            world.drives = {SLOT: DriveId("new"), OTHER: OTHER}
+        else:
+            await mark_for_rebuild(control, SPARE if change == "second loss" else SLOT)
+        await new_coordinator(control, world).work()
+        assert world.repaired == ALL
+
+    story(scenario)
+
+
+def test_rebuild_with_damaged_progress_starts_again(world, story):
+    async def scenario(control, rebuilder):
+        await interrupt_at_last_partition(world, rebuilder)
+        await control.put("jobs/rebuild/" + SLOT, b"damaged")
+        await rebuilder.work()
+        assert world.repaired == ALL
 
     story(scenario)
