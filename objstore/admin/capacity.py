@@ -43,7 +43,7 @@ def capacity_operation(
     async def serve(_principal: AdminPrincipal, _: Nothing) -> Capacity:
         drives, counts = await list_drives(), await read_drive_counts(control)
         usages: list[Usage] = []
-        for bucket in await registry.list(prefix="", after="", limit=0):
+        async for bucket in registry.scan():
             with suppress(NoSuchBucket):  # It was deleted after the listing.
                 usages.append(await catalog.usage(bucket))
             await anyio.lowlevel.checkpoint()

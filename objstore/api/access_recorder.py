@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 from contextlib import suppress
 from typing import Any, Final
@@ -10,7 +9,6 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from objstore.api.exchange import Exchange
-from objstore.cluster.control.store import ControlStore
 from objstore.metadata.catalog import Catalog
 from objstore.model.errors import AccessDenied, ObjstoreError
 from objstore.model.instant import MS_PER_SECOND, Clock, Instant
@@ -27,7 +25,7 @@ from objstore.s3.outputs import DeleteObjectsOutput, ObjectHead, PostObjectOutpu
 from objstore.s3.request import S3Request
 from objstore.service.access_log import AccessLogBuffer, AccessLogTargets
 from objstore.service.objects import ObjectStream
-from objstore.service.registry import BUCKETS_AT_ONCE, BucketRegistry
+from objstore.service.registry import BucketRegistry
 
 __all__ = ["AccessRecorder", "is_logged"]
 
@@ -48,19 +46,14 @@ class AccessRecorder:
         targets: AccessLogTargets,
         *,
         registry: BucketRegistry,
-        control: ControlStore,
         catalog: Catalog,
         clock: Clock,
     ) -> None:
         self._buffer = buffer
         self._targets = targets
         self._registry = registry
-        self._control = control
         self._catalog = catalog
         self._clock = clock
-        self._logged: dict[BucketId, BucketRecord] = {}
-        self._generation = -1
-        self._indexing = asyncio.Lock()
 
     async def request(self, exchange: Exchange, host_id: str, seconds: float) -> None:
         """Log a finished request. A copy is also logged in its source bucket."""
@@ -84,7 +77,8 @@ class AccessRecorder:
     async def lifecycle(self, bucket_id: BucketId, key: bytes, entry_id: str, action: str) -> None:
         """Log a lifecycle action on a version or an upload."""
         with suppress(ObjstoreError):
-            if (bucket := await self._find_logged(bucket_id)) is None:
+            bucket = await self._registry.find_by_id(bucket_id)
+            if bucket is None or not is_logged(bucket):
                 return
             name = _ACTIONS.get(action, "S3.EXPIRE.OBJECT")
             is_current = action == Action.EXPIRE.value
@@ -100,21 +94,6 @@ class AccessRecorder:
                 version_id=entry_id if has_version else None,
             )
             await self._add(bucket, record)
-
-    async def _find_logged(self, bucket_id: BucketId) -> BucketRecord | None:
-        """The lifecycle job knows only the IDs of buckets. The index is rebuilt after a change of the control store."""
-        async with self._indexing:
-            if (generation := self._control.generation) != self._generation:
-                found: dict[BucketId, BucketRecord] = {}
-                after = ""
-                while page := await self._registry.list(
-                    prefix="", after=after, limit=BUCKETS_AT_ONCE
-                ):
-                    found |= {bucket.bucket_id: bucket for bucket in page if is_logged(bucket)}
-                    after = page[-1].name
-                    await asyncio.sleep(0)
-                self._logged, self._generation = found, generation
-            return self._logged.get(bucket_id)
 
     async def _add(self, bucket: BucketRecord, *records: AccessRecord) -> None:
         if (logging := await self._targets.saved(bucket)) is not None:

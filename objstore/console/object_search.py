@@ -13,7 +13,6 @@ from urllib.parse import unquote_to_bytes
 from weakref import WeakValueDictionary
 
 import anyio
-import anyio.lowlevel
 import msgspec
 
 from objstore.admin.errors import ConsoleError
@@ -24,6 +23,7 @@ from objstore.model.names import ObjectKey
 from objstore.s3.dates import iso_date
 from objstore.s3.outputs import ListRow
 from objstore.s3.uris import encode_key
+from objstore.service.listing import scan_objects
 from objstore.service.registry import BucketRegistry
 
 __all__ = ["Best", "Found", "FoundObject", "ObjectSearch", "SearchAsked", "key_contains"]
@@ -131,19 +131,12 @@ class ObjectSearch:
         principal.require("ListObjectsV2", bucket, query={"list-type": "2", "prefix": asked.prefix})
         prefix, word = asked.prefix.encode(), asked.contains.casefold()
         best = Best(asked.order, asked.limit, asked.after)
-        scanned, after = 0, b""
+        scanned = 0
         lock = self._running.setdefault(principal.caller.identity.access_key, anyio.Lock())
         async with lock:
-            while True:
-                page = await self._catalog.list_current(
-                    bucket, prefix=prefix, delimiter=b"", after=after, limit=_PAGE_ROWS
-                )
-                scanned += len(page.rows)
-                best.take(row for row in page.rows if key_contains(row[0], len(prefix), word))
-                if page.next_after is None:
-                    break
-                after = page.next_after
-                await anyio.lowlevel.checkpoint()
+            async for rows in scan_objects(self._catalog, bucket, prefix, _PAGE_ROWS):
+                scanned += len(rows)
+                best.take(row for row in rows if key_contains(row[0], len(prefix), word))
         objects = [_shown(row) for row in best.rows()]
         return Found(objects, scanned, best.found, best.bytes, best.cursor())
 

@@ -6,7 +6,6 @@ import asyncio
 from collections.abc import AsyncIterator
 from typing import Final, NamedTuple
 
-import anyio.lowlevel
 import msgspec
 
 from objstore.admin.errors import ConsoleError
@@ -19,6 +18,7 @@ from objstore.model.instant import Instant
 from objstore.model.names import ObjectKey
 from objstore.model.objects import BucketRecord, ObjectVersion
 from objstore.s3.uris import encode_key
+from objstore.service.listing import scan_objects
 from objstore.service.permits import FindVersion
 
 __all__ = ["Member", "Omitted", "Selection", "ZipPlan", "ZipPlanner"]
@@ -148,20 +148,14 @@ class ZipPlanner:
     async def _below(
         self, bucket: BucketRecord, prefix: bytes, word: str
     ) -> AsyncIterator[_Listed]:
-        after: bytes | None = b""
-        while after is not None:
-            page = await self._catalog.list_current(
-                bucket, prefix=prefix, delimiter=b"", after=after, limit=_PAGE_ROWS
-            )
-            rows = [row for row in page.rows if key_contains(row[0], len(prefix), word)]
+        async for page in scan_objects(self._catalog, bucket, prefix, _PAGE_ROWS):
+            rows = [row for row in page if key_contains(row[0], len(prefix), word)]
             for start in range(0, len(rows), _CONCURRENT_LOOKUPS):
                 batch = rows[start : start + _CONCURRENT_LOOKUPS]
                 # The listing index does not say how an object is encrypted.
                 lookups = (self._find_version(bucket, ObjectKey(row[0]), None) for row in batch)
                 for row, version in zip(batch, await asyncio.gather(*lookups), strict=True):
                     yield _Listed(*row[:4], _needs_key(version))
-            after = page.next_after
-            await anyio.lowlevel.checkpoint()
 
     async def _may_read(self, principal: AdminPrincipal, bucket: BucketRecord, key: bytes) -> bool:
         return await principal.may_on_object(_READ, bucket, key, self._find_version)

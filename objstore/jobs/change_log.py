@@ -78,7 +78,6 @@ class ChangeLogJob(Job):
         self._parts = parts
         self._consumers = {consumer.kind: consumer for consumer in consumers}
         self._logs: dict[_Place, _LedLog] = {}
-        self._names: dict[BucketId, str] = {}
         self._probed: set[_Place] = set()
         """Bucket partitions whose commits have already caused an early poll."""
         self._poll_now = asyncio.Event()
@@ -285,13 +284,8 @@ class ChangeLogJob(Job):
 
     async def _bucket(self, bucket_id: BucketId, revision: int) -> BucketRecord:
         """Wait briefly for this node's copy of the control store to reach a settings revision."""
-        registry = self._parts.registry
-        if bucket_id not in self._names:
-            records = await registry.list(prefix="", after="", limit=0)
-            self._names = {record.bucket_id: record.name for record in records}
         for wait_s in _MIRROR_WAITS_S:
-            record = await registry.find(self._names.get(bucket_id, ""))
-            if record is None or record.bucket_id != bucket_id:
+            if (record := await self._parts.registry.find_by_id(bucket_id)) is None:
                 raise NoSuchBucket
             if record.settings_revision >= revision:
                 return record

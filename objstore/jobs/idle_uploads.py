@@ -15,13 +15,13 @@ from objstore.metadata.catalog import Catalog
 from objstore.metadata.state_machine.commands import AbortIdleUpload
 from objstore.model.errors import NoSuchBucket, ObjstoreError
 from objstore.model.instant import MS_PER_SECOND, Instant
-from objstore.model.names import UploadId
 from objstore.model.objects import BucketRecord, Upload
+from objstore.service.listing import scan_uploads
 from objstore.service.registry import BucketRegistry
 
 __all__ = ["IdleUploadJob"]
 
-_PAGE: Final = 256
+_BUCKETS_PER_PAUSE: Final = 256
 _INTERVAL_S_MAX: Final = 60.0
 
 _log = structlog.get_logger("objstore.worker")
@@ -48,15 +48,18 @@ class IdleUploadJob(Job):
     async def work(self) -> JobState:
         """Check every bucket once. A bucket or an upload that fails does not keep the others from being checked."""
         errors: list[str] = []
-        monotonic_s, after = self._context.clock.monotonic_s, ""
-        while buckets := await self._registry.list(prefix="", after=after, limit=_PAGE):
-            after, started_s = buckets[-1].name, monotonic_s()
-            for bucket in buckets:
-                try:
-                    await self._check(bucket, errors)
-                except ObjstoreError as error:
-                    _note(errors, bucket, error)
-            await self.throttle(monotonic_s() - started_s)
+        monotonic_s = self._context.clock.monotonic_s
+        busy_s, count = 0.0, 0
+        async for bucket in self._registry.scan():
+            started_s = monotonic_s()
+            try:
+                await self._check(bucket, errors)
+            except ObjstoreError as error:
+                _note(errors, bucket, error)
+            busy_s, count = busy_s + monotonic_s() - started_s, count + 1
+            if count == _BUCKETS_PER_PAUSE:
+                await self.throttle(busy_s)
+                busy_s, count = 0.0, 0
         self._error = errors[0] if errors else ""
         return JobState.IDLE
 
@@ -65,18 +68,12 @@ class IdleUploadJob(Job):
 
     async def _check(self, bucket: BucketRecord, errors: list[str]) -> None:
         idle_since = Instant(self._context.trusted_now() - self._idle_ms)
-        after: tuple[bytes, UploadId | None] | None = (b"", None)
-        while after is not None:
-            page = await self._catalog.list_uploads(
-                bucket, prefix=b"", delimiter=b"", after=after, limit=_PAGE
-            )
-            for upload in page.uploads:
-                if upload.initiated <= idle_since:
-                    try:
-                        await self._abort(bucket, upload, idle_since)
-                    except ObjstoreError as error:
-                        _note(errors, bucket, error)
-            after = page.last_marker if page.is_truncated else None
+        async for upload in scan_uploads(self._catalog, bucket):
+            if upload.initiated <= idle_since:
+                try:
+                    await self._abort(bucket, upload, idle_since)
+                except ObjstoreError as error:
+                    _note(errors, bucket, error)
 
     async def _abort(self, bucket: BucketRecord, upload: Upload, idle_since: Instant) -> None:
         command = AbortIdleUpload(

@@ -394,8 +394,7 @@ class RestoreWindowGauges(Job):
     async def work(self) -> JobState:
         cached = self._buckets.entries()
         if "" not in cached:
-            buckets = await self._parts.registry.list(prefix="", after="", limit=0)
-            cached[""] = [bucket for bucket in buckets if has_window(bucket)]
+            cached[""] = [one async for one in self._parts.registry.scan() if has_window(one)]
         usages = []
         for bucket in cached[""]:
             with suppress(NoSuchBucket):

@@ -31,7 +31,6 @@ BUCKETS_MAX: Final = 20_000
 _HOUR_MS: Final = 3_600_000
 _FIRST_S: Final = 60
 """After a start there is more to do."""
-_PAGE: Final = 500
 
 
 class BucketUsage(msgspec.Struct, frozen=True, array_like=True):
@@ -144,16 +143,13 @@ class UsageSampler(Job):
         await self.pause(max(0.0, self._due_s - self._clock.monotonic_s()))
 
     async def _look(self) -> dict[BucketId, BucketUsage]:
-        """Ask what is in each bucket, and let others pass in between."""
+        """Read the usage of every bucket. Other tasks run between buckets."""
         held: dict[BucketId, BucketUsage] = {}
-        after = ""
-        while page := await self._registry.list(prefix="", after=after, limit=_PAGE):
-            for record in page:
-                with suppress(NoSuchBucket):  # it has just gone
-                    usage = await self._catalog.usage(record)
-                    held[record.bucket_id] = BucketUsage(usage.size_bytes, usage.objects)
-                await anyio.lowlevel.checkpoint()
-            after = page[-1].name
+        async for record in self._registry.scan():
+            with suppress(NoSuchBucket):  # It was deleted after the listing.
+                usage = await self._catalog.usage(record)
+                held[record.bucket_id] = BucketUsage(usage.size_bytes, usage.objects)
+            await anyio.lowlevel.checkpoint()
         return held
 
 

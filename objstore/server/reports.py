@@ -20,7 +20,6 @@ def attach_access_log(gateway: Gateway) -> AccessLogBuffer:
         buffer,
         targets,
         registry=gateway.registry,
-        control=parts.control,
         catalog=gateway.catalog,
         clock=parts.clock,
     )

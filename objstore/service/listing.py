@@ -1,21 +1,51 @@
-"""Listings of objects and versions (s3 rules 5.1 to 5.4)."""
+"""Listings of objects and versions (s3 rules 5.1 to 5.4), and scans of a whole prefix for jobs and the console."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
 from functools import partial
 from typing import Final
 
 from objstore.metadata.catalog import Catalog
-from objstore.model.names import ObjectKey, VersionId
+from objstore.model.names import ObjectKey, UploadId, VersionId
+from objstore.model.objects import BucketRecord, Upload
 from objstore.s3.inputs import ListObjectsInput, ListObjectVersionsInput
-from objstore.s3.outputs import ListedMetadata, ListObjectsOutput, ListObjectVersionsOutput
+from objstore.s3.outputs import ListedMetadata, ListObjectsOutput, ListObjectVersionsOutput, ListRow
 from objstore.service.ports import Call
 
-__all__ = ["ListingService"]
+__all__ = ["ListingService", "scan_objects", "scan_uploads"]
 
 _CONCURRENT_LOOKUPS: Final = 16
+_UPLOADS_PER_PAGE: Final = 256
+
+
+async def scan_objects(
+    catalog: Catalog, bucket: BucketRecord, prefix: bytes, page_rows: int
+) -> AsyncIterator[Sequence[ListRow]]:
+    """Yield the current objects below a prefix, one page at a time. Other tasks run between pages."""
+    after: bytes | None = b""
+    while after is not None:
+        page = await catalog.list_current(
+            bucket, prefix=prefix, delimiter=b"", after=after, limit=page_rows
+        )
+        yield page.rows
+        after = page.next_after
+        await asyncio.sleep(0)
+
+
+async def scan_uploads(
+    catalog: Catalog, bucket: BucketRecord, prefix: bytes = b""
+) -> AsyncIterator[Upload]:
+    """Yield the open multipart uploads below a prefix."""
+    after: tuple[bytes, UploadId | None] | None = (b"", None)
+    while after is not None:
+        page = await catalog.list_uploads(
+            bucket, prefix=prefix, delimiter=b"", after=after, limit=_UPLOADS_PER_PAGE
+        )
+        for upload in page.uploads:
+            yield upload
+        after = page.last_marker if page.is_truncated else None
 
 
 class ListingService:

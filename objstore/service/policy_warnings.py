@@ -16,7 +16,7 @@ from objstore.policy.document import BUCKET_ARN, compile_trust_policy
 from objstore.rpc.method import Method
 from objstore.rpc.router import Router
 from objstore.s3.access import policy_of
-from objstore.service.registry import BUCKETS_AT_ONCE, BucketRegistry
+from objstore.service.registry import BucketRegistry
 
 __all__ = [
     "POLICY_WARNINGS",
@@ -67,16 +67,11 @@ async def find_policy_warnings(
 ) -> list[PolicyWarning]:
     """Check the policies in force of one account, or of all. Compiling is slow, so other requests run between records."""
     found: list[PolicyWarning] = []
-    after = ""
-    while buckets := await registry.list(prefix="", after=after, limit=BUCKETS_AT_ONCE):
-        after = buckets[-1].name
-        for bucket in buckets:
-            if account in (None, bucket.owner) and (policy := policy_of(bucket)):
-                arn = BUCKET_ARN + bucket.name
-                found.append(
-                    PolicyWarning("bucket", bucket.owner_account, arn, "", policy.unsupported)
-                )
-                await anyio.lowlevel.checkpoint()
+    async for bucket in registry.scan():
+        if account in (None, bucket.owner) and (policy := policy_of(bucket)):
+            arn = BUCKET_ARN + bucket.name
+            found.append(PolicyWarning("bucket", bucket.owner_account, arn, "", policy.unsupported))
+            await anyio.lowlevel.checkpoint()
     for item in await control.list(PREFIX if account is None else f"{PREFIX}{account}/"):
         found += _of_iam_record(item)
         await anyio.lowlevel.checkpoint()

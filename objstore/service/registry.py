@@ -16,12 +16,12 @@ Every process caches records until the control store changes (`objstore.cluster.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+import asyncio
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import suppress
 from typing import Final
 
 import anyio
-import anyio.lowlevel
 import msgspec
 
 from objstore.cluster.control.cache import ControlCache
@@ -58,10 +58,10 @@ BUCKETS = "buckets/"
 CONFIGURATIONS: Final = "bucket-configurations/"
 _CODEC = RecordCodec(BucketRecord, version=1)
 BUCKETS_AT_ONCE: Final = 1_000
-"""Read before others get their turn: that takes 4 ms."""
+"""The page size of a scan. One page blocks the event loop for 4 ms."""
 _DELETION_TRIES: Final = 3
 _TRIES_MAX: Final = 16
-"""Of one change, where other processes change the same bucket."""
+"""Attempts of one change while other processes change the same bucket."""
 
 
 def read_buckets(reader: ControlReader) -> dict[BucketId, str]:
@@ -87,6 +87,8 @@ class BucketRegistry:
         self._changing = anyio.Lock()
         self._records = ControlCache[BucketRecord](control)
         self._owned = ControlCache[Sequence[BucketRecord]](control)
+        self._names: dict[BucketId, str] = {}
+        """Never stale: a bucket keeps its name, and no ID is reused."""
 
     async def find(self, name: str) -> BucketRecord | None:
         """Return the record of a bucket, or None. A cache hit does not suspend."""
@@ -95,6 +97,30 @@ class BucketRegistry:
         if record is None and (item := await self._control.get(BUCKETS + name)) is not None:
             record = records[name] = _CODEC.decode(item.value)
         return record
+
+    async def find_by_id(self, bucket_id: BucketId) -> BucketRecord | None:
+        """Return the record of a bucket, or None if it was deleted. An unknown ID costs a scan of all buckets."""
+        if bucket_id not in self._names:
+            self._names = {record.bucket_id: record.name async for record in self.scan()}
+        name = self._names.get(bucket_id)
+        record = None if name is None else await self.find(name)
+        return record if record is not None and record.bucket_id == bucket_id else None
+
+    async def scan(self) -> AsyncIterator[BucketRecord]:
+        """Yield all buckets in order of name. Other tasks run between pages."""
+        async for item in self._items():
+            yield _CODEC.decode(item.value)
+
+    async def _items(self) -> AsyncIterator[Item]:
+        after = ""
+        while True:
+            page = await self._control.list(BUCKETS, after=after, limit=BUCKETS_AT_ONCE)
+            for item in page:
+                yield item
+            if len(page) < BUCKETS_AT_ONCE:
+                return
+            after = page[-1].key
+            await asyncio.sleep(0)
 
     async def list(self, *, prefix: str, after: str, limit: int) -> Sequence[BucketRecord]:
         """Return records in order of name, strictly after `after`; limit 0 = all."""
@@ -110,19 +136,8 @@ class BucketRegistry:
         accounts = self._owned.entries()
         owned = accounts.get(owner)
         if owned is None:
-            owned = accounts[owner] = await self._look_through(owner)
+            owned = accounts[owner] = [one async for one in self.scan() if one.owner == owner]
         return owned
-
-    async def _look_through(self, owner: CanonicalId) -> Sequence[BucketRecord]:
-        found: list[BucketRecord] = []
-        after = ""
-        while True:
-            page = await self.list(prefix="", after=after, limit=BUCKETS_AT_ONCE)
-            found += [record for record in page if record.owner == owner]
-            if len(page) < BUCKETS_AT_ONCE:
-                return found
-            after = page[-1].name
-            await anyio.lowlevel.checkpoint()
 
     async def may_spread(self) -> bool:
         """Return whether the feature level allows a new bucket to have several partitions."""
@@ -193,14 +208,8 @@ class BucketRegistry:
 
     async def unfinished(self) -> Sequence[tuple[Item, BucketRecord]]:
         """Return the buckets whose removal or change of settings is in progress or was interrupted."""
-        found: list[tuple[Item, BucketRecord]] = []
-        after = ""
-        while page := await self._control.list(BUCKETS, after=after, limit=BUCKETS_AT_ONCE):
-            records = ((item, _CODEC.decode(item.value)) for item in page)
-            found += [(item, r) for item, r in records if r.is_deleting or r.has_pending_settings]
-            after = page[-1].key
-            await anyio.lowlevel.checkpoint()
-        return found
+        records = ((item, _CODEC.decode(item.value)) async for item in self._items())
+        return [(item, r) async for item, r in records if r.is_deleting or r.has_pending_settings]
 
     async def recover(self, now: Instant) -> Sequence[BucketName]:
         """Complete or roll back all removals, and return the bucket names. Call it only while no process serves requests."""

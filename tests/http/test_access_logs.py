@@ -13,6 +13,7 @@ import anyio
 import pytest
 
 from objstore.api.minio import app as minio_app
+from objstore.cluster.control.sqlite_store import SqliteControlStore
 from objstore.model.instant import MS_PER_DAY
 from objstore.server.node import open_node
 from objstore.service import access_log
@@ -470,5 +471,25 @@ def test_lifecycle_actions_are_logged(run):
         await run_due_actions(web.node)
         found = {(r.operation, r.key) for r in await records(web) if r.requester == "AmazonS3"}
         assert found == {("S3.EXPIRE.OBJECT", "old"), ("S3.DELETE.UPLOAD", "upload")}
+
+    run(story)
+
+
+def test_lifecycle_action_while_caching_is_forbidden_uses_current_logging(run, monkeypatch):
+    """The generation is 0 while a mirror is behind or a write is in flight."""
+    monkeypatch.setattr(SqliteControlStore, "generation", 0)
+
+    async def story(web):
+        rule = (
+            "<Rule><Filter/><Status>Enabled</Status><Expiration><Days>1</Days></Expiration></Rule>"
+        )
+        await send(web, "lifecycle", f"<LifecycleConfiguration>{rule}</LifecycleConfiguration>")
+        for key in ("unlogged", "logged"):
+            await web.ask("PUT", f"/box/{key}", body=b"x")
+            web.clock.at += 3 * MS_PER_DAY
+            await run_due_actions(web.node)
+            await enable(web)
+        await web.ask("GET", "/box")
+        assert [r.key for r in await records(web) if r.requester == "AmazonS3"] == ["logged"]
 
     run(story)

@@ -14,7 +14,6 @@ from objstore.iam.permission import question_of
 from objstore.iam.records import account_named
 from objstore.iam.resources import ANY_RESOURCE, Resource
 from objstore.model.errors import NoSuchBucket, Unavailable
-from objstore.model.limits import BUCKETS_PER_PAGE_MAX
 from objstore.model.objects import BucketRecord, Quota, Usage
 from objstore.policy.decision import Rights, decide
 from objstore.policy.document import BUCKET_ARN
@@ -86,12 +85,7 @@ async def _set_quota(request: AdminRequest) -> None:
 
 
 async def _all_buckets(request: AdminRequest) -> list[BucketRecord]:
-    buckets: list[BucketRecord] = []
-    while page := await request.backend.registry.list(
-        prefix="", after=buckets[-1].name if buckets else "", limit=BUCKETS_PER_PAGE_MAX
-    ):
-        buckets += page
-    return buckets
+    return [bucket async for bucket in request.backend.registry.scan()]
 
 
 async def _usage(request: AdminRequest, buckets: Sequence[BucketRecord]) -> dict[str, Usage]:

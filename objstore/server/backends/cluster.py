@@ -123,12 +123,10 @@ class ClusterBackend(Backend):
         peers, gateway = self.peers, path.gateway
 
         async def bucket_names() -> Mapping[BucketId, str]:
-            buckets = await gateway.registry.list(prefix="", after="", limit=0)
-            return {bucket.bucket_id: bucket.name for bucket in buckets}
+            return {bucket.bucket_id: bucket.name async for bucket in gateway.registry.scan()}
 
         async def stored_bytes() -> int:
-            buckets = await gateway.registry.list(prefix="", after="", limit=0)
-            usages = [await self.catalog.usage(bucket) for bucket in buckets]
+            usages = [await self.catalog.usage(bucket) async for bucket in gateway.registry.scan()]
             return sum(usage.size_bytes + usage.part_bytes for usage in usages)
 
         self.changes = RingChanges(

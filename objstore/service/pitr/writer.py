@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Awaitable, Callable
 from concurrent.futures import Executor
 from contextlib import aclosing, asynccontextmanager, suppress
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
 import xxhash
 from msgspec.structs import replace
@@ -47,6 +47,7 @@ from objstore.model.objects import (
 from objstore.service.copying import StoredSource
 from objstore.service.encryption import DataKeys, stored_checksum, stored_part
 from objstore.service.ingest import Ingest, Ingested
+from objstore.service.listing import scan_uploads
 from objstore.service.pitr.records import RestoreRun
 from objstore.service.ports import Call, Ids
 from objstore.service.reading import one_piece
@@ -54,8 +55,6 @@ from objstore.service.writes.path import WritePath
 from objstore.service.writes.validation import validate
 
 __all__ = ["Destination", "RestoreWriter"]
-
-_UPLOADS_PER_PAGE: Final = 1000
 
 
 class Destination(NamedTuple):
@@ -189,15 +188,9 @@ class RestoreWriter:
 
     async def abort_uploads(self, run: RestoreRun, bucket: BucketRecord) -> None:
         """Abort the uploads that a restore has left unfinished."""
-        after: tuple[bytes, UploadId | None] | None = (b"", None)
-        while after is not None:
-            page = await self._catalog.list_uploads(
-                bucket, prefix=run.prefix, delimiter=b"", after=after, limit=_UPLOADS_PER_PAGE
-            )
-            for upload in page.uploads:
-                if upload.upload_id == _upload_id(run, upload.key):
-                    await self._abort(run, bucket, upload.key)
-            after = page.last_marker if page.is_truncated else None
+        async for upload in scan_uploads(self._catalog, bucket, run.prefix):
+            if upload.upload_id == _upload_id(run, upload.key):
+                await self._abort(run, bucket, upload.key)
 
     async def _copy_parts(
         self, to: Destination, source: ObjectVersion, body: PartsBody, attributes: ObjectAttributes

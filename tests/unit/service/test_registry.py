@@ -583,17 +583,17 @@ def test_buckets_of_an_account_are_looked_for_once_until_something_changes(
         for number in range(10):
             await world.bucket(f"box{number}", who=ann if number in (3, 7) else ben)
         looks = []
-        whole = world.registry.list
+        whole = world.control.list
 
-        async def counted(**wanted):
-            looks.append(wanted["limit"])
-            return await whole(**wanted)
+        async def counted(prefix, **page):
+            looks.append(page.get("limit"))
+            return await whole(prefix, **page)
 
         async def owned():
             looks.clear()
             return [bucket.name for bucket in await world.registry.owned_by(ann.canonical_id)]
 
-        monkeypatch.setattr(world.registry, "list", counted)
+        monkeypatch.setattr(world.control, "list", counted)
         assert (await owned(), looks) == (["box3", "box7"], [4] * 3)
         assert (await owned(), looks) == (["box3", "box7"], [])
         await world.bucket("new", who=ann)
