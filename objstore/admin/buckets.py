@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterator, Sequence
 from typing import Annotated
 
-import anyio.lowlevel
 import msgspec
 
 from objstore.admin.permissions import may
@@ -147,7 +147,7 @@ class BucketViews:
                     or listable_prefixes(principal, record)
                 ):
                     shown.append(await self._shown(principal, record, samples))
-                await anyio.lowlevel.checkpoint()
+                await asyncio.sleep(0)
                 if len(shown) == asked.limit:
                     is_last = record is found.buckets[-1]
                     return Buckets(shown, found.next_after if is_last else record.name)

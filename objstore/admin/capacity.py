@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 
-import anyio.lowlevel
 import msgspec
 
 from objstore.admin.operation import Nothing, Operation
@@ -46,7 +46,7 @@ def capacity_operation(
         async for bucket in registry.scan():
             with suppress(NoSuchBucket):  # It was deleted after the listing.
                 usages.append(await catalog.usage(bucket))
-            await anyio.lowlevel.checkpoint()
+            await asyncio.sleep(0)
         return Capacity(
             size_bytes=sum_filesystems({one.slot: one.size_bytes for one in drives}, counts),
             free_bytes=sum_filesystems({one.slot: one.free_bytes for one in drives}, counts),

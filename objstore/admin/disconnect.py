@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
-import anyio
 from starlette.types import Receive
 
 from objstore.model.errors import ClientDisconnected
+from objstore.tasks import cancel_and_wait
 
 __all__ = ["until_disconnect"]
 
@@ -20,22 +21,17 @@ _GONE: Final = "gone"
 
 async def until_disconnect(receive: Receive, work: Callable[[], Awaitable[T]]) -> T:
     """Run `work` after the request body has been read. If the client disconnects, cancel it and raise `ClientDisconnected`."""
-    results: list[T] = []
-    errors: list[Exception] = []
+    task = asyncio.ensure_future(work())  # noqa: TID251 - awaited below
 
-    async def do() -> None:
-        try:
-            results.append(await work())
-        except Exception as error:  # noqa: BLE001 - raised below, as it is and not in a group
-            errors.append(error)
-        group.cancel_scope.cancel()
-
-    async with anyio.create_task_group() as group:
-        group.start_soon(do)
+    async def watch() -> None:
         if (await receive()).get("cause") == _GONE:
-            group.cancel_scope.cancel()
-    if errors:
-        raise errors[0]
-    if not results:
+            task.cancel()
+
+    watcher = asyncio.get_running_loop().create_task(watch())
+    try:
+        await asyncio.wait([task])
+    finally:
+        await cancel_and_wait([task, watcher])
+    if task.cancelled():
         raise ClientDisconnected("the client disconnected before the response")
-    return results[0]
+    return task.result()

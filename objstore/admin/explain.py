@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Final, Literal, Protocol, TypeAlias
 
-import anyio
 import msgspec
 import xxhash
 
@@ -20,6 +20,7 @@ from objstore.model.objects import BucketRecord, Extent, ExtentBody, ObjectVersi
 from objstore.replication.locations import ShardLocations, block_id, located, shard_ids
 from objstore.service.registry import BucketRegistry
 from objstore.storage import Drive, ShardId
+from objstore.tasks import gather
 
 __all__ = ["Block", "ExplainAsked", "Explainer", "Explanation", "Shard"]
 
@@ -146,14 +147,7 @@ class Explainer:
         name = block_id(extent.data_id, extent.part, number)
         slots = located(self._ring, extent, number)
         shards = shard_ids(extent, number)
-        states: list[State] = ["away"] * len(shards)
-
-        async def look(place: int) -> None:
-            states[place] = await self._state(slots[place], shards[place])
-
-        async with anyio.create_task_group() as group:
-            for place in range(len(shards)):
-                group.start_soon(look, place)
+        states = await gather(map(self._state, slots, shards))
         return Block(
             part=extent.part,
             number=number,
@@ -172,7 +166,7 @@ class Explainer:
         if drive is None:
             return "away"
         try:
-            with anyio.fail_after(_ANSWER_S):
+            async with asyncio.timeout(_ANSWER_S):
                 await drive.stat(shard)
         except ShardMissing:
             return "missing"

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
 
-import anyio.lowlevel
 from msgspec.structs import replace
 
 from objstore.model.errors import AccessDenied
@@ -51,7 +51,7 @@ async def list_accessible(
                 if len(shown) == limit:
                     return replace(page, buckets=shown, next_after=shown[-1].name)
                 shown.append(bucket)
-            await anyio.lowlevel.checkpoint()
+            await asyncio.sleep(0)
         after = page.next_after
         if after is None:
             break

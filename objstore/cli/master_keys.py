@@ -155,10 +155,10 @@ async def _follow_rewrap(client: AdminClient) -> int:
 
 
 async def _wait(client: AdminClient, state: Any) -> Any:
-    import anyio  # noqa: PLC0415 - `--help` does not need it
+    import asyncio  # noqa: PLC0415 - `--help` does not need it
 
     while state["rewrap"]["is_running"] and not (state["vault"] or {}).get("error"):
-        await anyio.sleep(_POLL_S)
+        await asyncio.sleep(_POLL_S)
         state = await client.api("GET", "master-keys")
     return state
 

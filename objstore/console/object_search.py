@@ -6,13 +6,13 @@ size. Other requests are served between pages. Each access key runs one search a
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Iterable
 from heapq import heappush, heappushpop
 from typing import Annotated, Final, Literal, TypeAlias
 from urllib.parse import unquote_to_bytes
 from weakref import WeakValueDictionary
 
-import anyio
 import msgspec
 
 from objstore.admin.errors import ConsoleError
@@ -121,7 +121,7 @@ class ObjectSearch:
     def __init__(self, registry: BucketRegistry, catalog: Catalog) -> None:
         self._registry = registry
         self._catalog = catalog
-        self._running: WeakValueDictionary[str, anyio.Lock] = WeakValueDictionary()
+        self._running: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     async def search(self, principal: AdminPrincipal, asked: SearchAsked) -> Found:
         """Scan a prefix. Raises `ConsoleError` if the caller may not list it."""
@@ -132,7 +132,7 @@ class ObjectSearch:
         prefix, word = asked.prefix.encode(), asked.contains.casefold()
         best = Best(asked.order, asked.limit, asked.after)
         scanned = 0
-        lock = self._running.setdefault(principal.caller.identity.access_key, anyio.Lock())
+        lock = self._running.setdefault(principal.caller.identity.access_key, asyncio.Lock())
         async with lock:
             async for rows in scan_objects(self._catalog, bucket, prefix, _PAGE_ROWS):
                 scanned += len(rows)

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any, Final
 from urllib.parse import parse_qs, quote
 from weakref import WeakValueDictionary
 
-import anyio
 import msgspec
 from starlette.requests import Request
 from starlette.types import Message, Receive, Scope, Send
@@ -49,7 +49,7 @@ class ZipRoute:
         self._s3 = s3
         self._registry = registry
         self._planner = ZipPlanner(catalog, find_version)
-        self._running: WeakValueDictionary[str, anyio.Semaphore] = WeakValueDictionary()
+        self._running: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Serve the page's download form. With `dry_run`, describe the archive instead of sending it."""
@@ -71,7 +71,7 @@ class ZipRoute:
             await JsonResponse(_summary(plan))(scope, receive, send)
             return
         name = selection.base.rstrip("/").rpartition("/")[2] or bucket.name
-        slot = self._running.setdefault(signed_in.session.access_key, anyio.Semaphore(_AT_ONCE))
+        slot = self._running.setdefault(signed_in.session.access_key, asyncio.Semaphore(_AT_ONCE))
         async with slot:
             await send(_response_start(name, plan))
             await self._send(request, send, signed_in, bucket, plan)

@@ -6,10 +6,9 @@ again. After a failed sync the process exits, as it does after a failed commit, 
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Sequence
 from typing import Final
-
-import anyio
 
 from objstore.jobs.job import Job, JobState, Scope
 from objstore.model.errors import DriveUnavailable, ObjstoreError
@@ -54,7 +53,7 @@ class CatalogDriveMonitor(Job):
 
 async def _answers(drive: PosixDrive) -> bool:
     try:
-        with anyio.fail_after(RETRY_TIMEOUT_S):
+        async with asyncio.timeout(RETRY_TIMEOUT_S):
             await drive.ping()
     except (ObjstoreError, TimeoutError):
         return False

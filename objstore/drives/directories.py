@@ -14,14 +14,13 @@ ID and a new copy of the catalog.
 
 from __future__ import annotations
 
+import asyncio
 import os
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from functools import partial
 from pathlib import Path
 from typing import Self, TypeAlias
 
-import anyio.to_thread
 import msgspec
 import structlog
 from msgspec import Struct
@@ -62,6 +61,7 @@ from objstore.storage.offline_drive import OfflineDrive
 from objstore.storage.posix_drive import DriveSettings, PosixDrive
 from objstore.storage.store_mark import StoreMark, read_mark, write_mark
 from objstore.storage.system import System
+from objstore.tasks import shielded
 
 __all__ = ["DataDirectories", "DataDirectory"]
 
@@ -261,13 +261,14 @@ class DataDirectories:
         there = [site for site in sites if site.drive is not None]
         with suppress(OSError, StorageFull):
             for site in there:
-                await anyio.to_thread.run_sync(partial(self._mark, site, is_closed=False))
+                # Shielded: a late write would overwrite the record of a clean shutdown.
+                await shielded(asyncio.to_thread(self._mark, site, is_closed=False))
             await _note_run(control, self._run, [site.drive_id for site in there])
 
     async def is_older(self, control: ControlStore, site: DataDirectory) -> bool:
         """Return whether a returning directory is a stale copy of its drive, and so may lack acknowledged writes."""
         recorded = (await _runs(control)).of_drives.get(site.drive_id, 0)
-        found = await anyio.to_thread.run_sync(read_mark, site.directory, site.drive_id)
+        found = await asyncio.to_thread(read_mark, site.directory, site.drive_id)
         if found is None:
             return recorded > 0
         mark, is_copied = found

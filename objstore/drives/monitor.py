@@ -30,8 +30,6 @@ from pathlib import Path
 from time import monotonic
 from typing import Final, NamedTuple, Protocol, TypeAlias, TypeVar
 
-import anyio
-import anyio.to_thread
 import apsw
 import structlog
 
@@ -54,6 +52,7 @@ from objstore.storage.layout import SHARDS_NAME, TMP_NAME, read_identity
 from objstore.storage.posix_drive import PosixDrive
 from objstore.storage.publish import replace_file
 from objstore.storage.system import FAILURES
+from objstore.tasks import gather, shielded
 
 __all__ = ["DriveMonitor", "DriveState", "guard_drives", "look_at", "prove"]
 
@@ -158,17 +157,15 @@ class DriveMonitor:
         self._control = control
         self._replicas = replicas
         self._on_return = on_return
-        self._returning = anyio.Lock()
+        self._returning = asyncio.Lock()
         self._noted: set[DriveId] = set()
         """Drives that are already recorded as suspect in the control store."""
         self._told: dict[str, str] = {}
         """The last logged recovery error of each path, to avoid repeating it."""
 
     async def run(self) -> None:
-        async with anyio.create_task_group() as group:
-            group.start_soon(guard_drives, self._in_service, len(self._sites.sites))
-            for site in self._sites.sites:
-                group.start_soon(self._watch, site)
+        sites = self._sites.sites
+        await gather([guard_drives(self._in_service, len(sites)), *map(self._watch, sites)])
 
     async def _watch(self, site: DataDirectory) -> None:
         thread = ThreadPool(1, thread_name_prefix=f"watch {site.directory.name}")
@@ -190,7 +187,7 @@ class DriveMonitor:
                     await self._try(site, step)
                 await self._note_doubt(site)
                 is_close = look.is_close or (look.lacks_room and count < CLOSE_LOOKS)
-                await anyio.sleep(CLOSE_LOOK_S if is_close else LOOK_EVERY_S)
+                await asyncio.sleep(CLOSE_LOOK_S if is_close else LOOK_EVERY_S)
         finally:
             thread.shutdown(wait=False)
 
@@ -235,7 +232,7 @@ class DriveMonitor:
     async def _note_failure(self, site: DataDirectory) -> None:
         site.failures += 1
         remember = partial(FailedMount, site.directory, failures=site.failures)
-        site.failed_mount = await anyio.to_thread.run_sync(remember)
+        site.failed_mount = await asyncio.to_thread(remember)
 
     async def _way_back(self, site: DataDirectory, state: DriveState, looks: int) -> _Step | None:
         """Return the recovery step for an offline directory, or None if it cannot return yet."""
@@ -286,12 +283,12 @@ class DriveMonitor:
 
     async def _start_anew(self, site: DataDirectory) -> None:
         site.replaces = site.replaces or site.drive_id
-        await anyio.to_thread.run_sync(self._sites.format, site)
+        await shielded(asyncio.to_thread(self._sites.format, site))
         await self._return(site, instead_of=site.replaces)
 
     async def _renew(self, site: DataDirectory) -> None:
         site.replaces = site.replaces or site.drive_id
-        await anyio.to_thread.run_sync(partial(self._prove_and, self._sites.renew, site))
+        await shielded(asyncio.to_thread(self._prove_and, self._sites.renew, site))
         await self._return(site, instead_of=site.replaces)
 
     async def _renew_if_spared(self, site: DataDirectory) -> None:
@@ -310,8 +307,7 @@ class DriveMonitor:
             # A suspect drive returns only as a new incarnation, once the other drives hold everything that is committed.
             site.is_doubted = True
             raise DriveUnavailable("directory is an outdated copy of the drive", drive=site.path)
-        reopen = partial(self._prove_and, self._sites.reopen, site, is_needed=True)
-        await anyio.to_thread.run_sync(reopen)
+        await shielded(asyncio.to_thread(self._prove_and, self._sites.reopen, site, is_needed=True))
         await self._return(site, instead_of=site.replaces or site.drive_id)
 
     async def _catch_up(self, site: DataDirectory) -> None:

@@ -9,6 +9,7 @@ keeps the cached keys for a limited time. Fetches are rate-limited: forged token
 
 from __future__ import annotations
 
+import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Collection, Iterator
 from dataclasses import dataclass, field
@@ -17,7 +18,6 @@ from math import inf
 from typing import Any, Final, NamedTuple
 from urllib.parse import SplitResult, urlsplit
 
-import anyio
 import msgspec
 import structlog
 
@@ -88,7 +88,7 @@ class _Cache:
     fetched_at: float = -inf
     tried_at: float = -inf
     error: str = ""
-    lock: anyio.Lock = field(default_factory=anyio.Lock)
+    lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
 
 class IssuerKeys:

@@ -16,7 +16,7 @@ from objstore.importer.plan import Action, Step, plan_key
 from objstore.importer.records import NULL, Claim, ItemError, Source, Version
 from objstore.importer.remote import RemoteBucket
 from objstore.importer.report import Report
-from objstore.importer.retry import Retry, Throttle, is_outage, run_all
+from objstore.importer.retry import Retry, Throttle, is_outage
 from objstore.importer.transfer import Transfer
 from objstore.importer.verify import compare_content, compare_listings
 from objstore.model.errors import ObjstoreError
@@ -24,6 +24,7 @@ from objstore.model.instant import Clock
 from objstore.model.limits import KEY_BYTES_MAX
 from objstore.outbound.errors import OutboundError
 from objstore.s3.xml import document, tag
+from objstore.tasks import gather
 
 __all__ = ["BucketPass", "Context"]
 
@@ -124,7 +125,7 @@ class BucketPass:
                 progress.versions_left -= versions
                 progress.bytes_left -= size
 
-        await run_all(work() for _ in range(self._options.parallel))
+        await gather(work() for _ in range(self._options.parallel))
         self._journal.commit()
         if configures and self.is_complete and not self._has_outage:
             await self._setup.copy(AFTER_OBJECTS)

@@ -1,16 +1,16 @@
-"""Control of requests: retries with backoff, concurrency and the bandwidth limit."""
+"""Control of requests: retries with backoff, and the bandwidth limit."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Coroutine, Iterable
-from typing import Any, Final, TypeVar
+from collections.abc import Awaitable, Callable
+from typing import Final, TypeVar
 
 from objstore.model.import_progress import TEXT_MAX, ImportProgress
 from objstore.model.instant import Clock
 from objstore.outbound.errors import OutboundError
 
-__all__ = ["Retry", "Throttle", "is_outage", "run_all"]
+__all__ = ["Retry", "Throttle", "is_outage"]
 
 _Result = TypeVar("_Result")
 _FIRST_DELAY_S: Final = 0.25
@@ -25,16 +25,6 @@ def is_outage(error: Exception) -> bool:
         (error.retryable and error.status in (0, 429, 502, 503, 504, 507))
         or error.code in _REJECTED_KEYS
     )
-
-
-async def run_all(coroutines: Iterable[Coroutine[Any, Any, None]]) -> None:
-    """Run coroutines concurrently. The first error cancels the others, and is raised without a group around it."""
-    try:
-        async with asyncio.TaskGroup() as group:
-            for coroutine in coroutines:
-                group.create_task(coroutine)
-    except ExceptionGroup as errors:
-        raise errors.exceptions[0] from None
 
 
 class Retry:

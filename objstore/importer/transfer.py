@@ -16,7 +16,7 @@ from objstore.importer.journal import Journal
 from objstore.importer.listing import lock_of
 from objstore.importer.records import Attributes, Claim, Content, ItemError, Piece, Source, Version
 from objstore.importer.report import Report
-from objstore.importer.retry import Retry, Throttle, run_all
+from objstore.importer.retry import Retry, Throttle
 from objstore.model.instant import Instant
 from objstore.model.limits import GIB, MIB
 from objstore.model.merge import Provenance
@@ -26,6 +26,7 @@ from objstore.outbound.s3 import Body, S3Client, Stream
 from objstore.s3.checksums import object_checksum
 from objstore.s3.merge import merge_headers
 from objstore.s3.merge_batch import EntryKind, MergeEntry
+from objstore.tasks import gather
 
 __all__ = ["PARTS_AT_ONCE", "Transfer", "metadata_of"]
 
@@ -167,7 +168,7 @@ class Transfer:
                 parts[piece.number] = await self.retry(partial(send, piece))
 
         try:
-            await run_all(work() for _ in range(PARTS_AT_ONCE))
+            await gather(work() for _ in range(PARTS_AT_ONCE))
             etags, digests, sizes = zip(*(parts[piece.number] for piece in pieces), strict=True)
             computed = f"{_md5(b''.join(digests)).hexdigest()}-{count}"
             if sum(sizes) != version.size or (is_checked and computed != version.etag):

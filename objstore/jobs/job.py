@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterable
 from enum import Enum, auto
 from typing import Final
 
-import anyio
 import msgspec
 
 from objstore.model.instant import Instant
@@ -98,7 +98,7 @@ class Job(ABC):
         return ()
 
     async def pause(self, seconds: float) -> None:
-        await (self._pause or anyio.sleep)(seconds)
+        await (self._pause or asyncio.sleep)(seconds)
 
     async def throttle(self, busy_s: float, duty_percent: int = 50) -> None:
         """Pause after a step that took `busy_s`, so that the job works only `duty_percent` of the time."""

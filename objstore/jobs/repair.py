@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from time import monotonic
 from typing import Final, Protocol
 
-import anyio
 import msgspec
 import structlog
 
@@ -62,7 +62,7 @@ class MoveGuard:
     """
 
     def __init__(self) -> None:
-        self._lock = anyio.Lock()
+        self._lock = asyncio.Lock()
         self._moved: set[tuple[DataId, int]] = set()
         self._is_overfull = False
 
@@ -110,7 +110,7 @@ class Repairer(Job):
         self._data: RepairableStore | None = None
         self._damaged: dict[tuple[DataId, int, int], Extent] = {}
         self._rounds: QueueScan[RepairPosition] = QueueScan(lambda at: (at[0], at[1], at[2] - 1))
-        self._wake = anyio.Event()
+        self._wake = asyncio.Event()
 
     def serve(self, data: RepairableStore) -> None:
         """Take the store to repair; it is built after its reporter."""
@@ -167,11 +167,15 @@ class Repairer(Job):
 
     async def wait_for_work(self) -> None:
         """Return when damage is reported, or after a while."""
-        with anyio.move_on_after(_IDLE_S) as pause:
-            await self._wake.wait()
-        self._wake = anyio.Event()
+        waited_s = 0.0
+        try:
+            async with asyncio.timeout(_IDLE_S):
+                await self._wake.wait()
+        except TimeoutError:
+            waited_s = _IDLE_S
+        self._wake = asyncio.Event()
         if self._data is not None:
-            self._rounds.rest(_IDLE_S if pause.cancelled_caught else 0.0, self._data.lives())
+            self._rounds.rest(waited_s, self._data.lives())
 
     async def status(self) -> JobStatus:
         return JobStatus.of_queue(len(await self._catalog.repairs(limit=COUNTED_MAX)))

@@ -16,11 +16,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Iterator, Mapping, Sequence
-from functools import partial
 from typing import Final, TypeVar
 
-import anyio
-import anyio.to_thread
 import structlog
 from msgspec import Struct, field
 
@@ -264,8 +261,8 @@ class Sweeper(Job):
                 self.report.skipped_drives.add(drive_id)
         self.report.scanned += sum(map(len, names.values()))
         # A directory of a large store has tens of thousands of names: too many for the event loop.
-        findings = await anyio.to_thread.run_sync(
-            partial(judge_directory, names, references.of(directory), before=self.report.before)
+        findings = await asyncio.to_thread(
+            judge_directory, names, references.of(directory), before=self.report.before
         )
         for drive_id, shards in findings.unreferenced.items():
             await self._trash(drive_id, shards)

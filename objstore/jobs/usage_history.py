@@ -6,13 +6,12 @@ storage is bounded and a crash leaves no garbage. In a cluster, one node takes t
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from heapq import nlargest
 from typing import Final
 
-import anyio
-import anyio.lowlevel
 import msgspec
 
 from objstore.cluster.control.store import ControlStore
@@ -149,7 +148,7 @@ class UsageSampler(Job):
             with suppress(NoSuchBucket):  # It was deleted after the listing.
                 usage = await self._catalog.usage(record)
                 held[record.bucket_id] = BucketUsage(usage.size_bytes, usage.objects)
-            await anyio.lowlevel.checkpoint()
+            await asyncio.sleep(0)
         return held
 
 

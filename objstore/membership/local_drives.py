@@ -8,13 +8,13 @@ records, and its drives are rebuilt from the other nodes.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from hashlib import blake2b
 from pathlib import Path
 from typing import Final, NamedTuple
 
-import anyio.to_thread
 import msgspec
 from msgspec.structs import replace
 
@@ -105,11 +105,11 @@ async def open_local_drives(
         if record.node in former
     }
     known = known._replace(records={**known.records, **inherited})
-    seen, known_here = await anyio.to_thread.run_sync(
+    seen, known_here = await asyncio.to_thread(
         lambda: discover_directories(directories, known, own=owner.node)
     )
     if inherited and not any(probe.drive for probe in seen):
-        seen = await anyio.to_thread.run_sync(_as_replacement, seen, inherited, replaced)
+        seen = await asyncio.to_thread(_as_replacement, seen, inherited, replaced)
     opening = decide(seen, known_here)
     if opening.store not in {"", owner.store}:
         raise StartupError(

@@ -3,8 +3,7 @@
 A request must not wait for a hung drive, and cancelling it must not cancel a write. So the data store owns such tasks, and the
 request holds a `Pending` to wait on. An error stays in the `Pending` and never affects other tasks.
 
-These are bare asyncio tasks, because each block needs several. An anyio task group with a scope and an event per task would cost
-a small upload as much event loop time as the rest of its request.
+These are bare asyncio tasks, because each block needs several, and anything heavier would slow down small uploads.
 """
 
 from __future__ import annotations
@@ -14,9 +13,8 @@ from collections.abc import Callable, Coroutine
 from types import TracebackType
 from typing import Any, Generic, Self, TypeVar
 
-import anyio
-
 from objstore.model.errors import InvariantError, check
+from objstore.tasks import cancel_and_wait
 
 __all__ = ["Background", "Pending"]
 
@@ -75,14 +73,12 @@ class Background:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        """End what is still under way: writes of drives that hang, and reads that nobody takes."""
+        """Cancel the remaining tasks, such as writes to hung drives, and any cleanup that they start."""
         check(self._is_open, "the background was never opened")
-        with anyio.CancelScope(shield=True):
-            while self._tasks:  # what ends may begin something: a failed write its clean-up
-                for task in tuple(self._tasks):
-                    task.cancel()
-                await asyncio.wait(self._tasks)
-        self._is_open = False
+        try:
+            await cancel_and_wait(self._tasks)
+        finally:
+            self._is_open = False
 
     def start(self, work: Callable[[], Coroutine[Any, Any, T]]) -> Pending[T]:
         """Begin work and return what to wait on."""

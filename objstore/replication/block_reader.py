@@ -16,8 +16,6 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final
 
-import anyio.to_thread
-
 from objstore.model.errors import (
     Corrupt,
     DriveUnavailable,
@@ -28,11 +26,11 @@ from objstore.model.errors import (
 from objstore.model.limits import MIB
 from objstore.model.names import DriveId
 from objstore.model.objects import Extent
-from objstore.replication.coding import rebuild, shard_bytes
-from objstore.replication.gather import gather
+from objstore.replication.coding import in_coding_thread, rebuild, shard_bytes
 from objstore.replication.hedged_read import hedged_read
 from objstore.replication.locations import DamageReport, Drives, ShardLocations, Ways, located
 from objstore.storage import Buffer, ShardId
+from objstore.tasks import gather
 
 __all__ = ["CODING_THREAD_BYTES_MIN", "BlockReader"]
 
@@ -80,7 +78,7 @@ class BlockReader:
         cached = [self._read_cached_shard(block, *each) for each in ranges]
         if all(cached):
             return b"".join(filter(None, cached))
-        return b"".join(await gather(partial(self._read_coded, block, *each) for each in ranges))
+        return b"".join(await gather(self._read_coded(block, *each) for each in ranges))
 
     def read_cached(self, block: int, *, start: int, length: int) -> Buffer | None:
         """Return verified bytes that need no wait, as many of them as lie in one shard; None where `read` has to look."""
@@ -192,7 +190,7 @@ class BlockReader:
         work = partial(rebuild, self._extent.scheme, payloads, [shard])
         if length < CODING_THREAD_BYTES_MIN:
             return work()[shard]
-        return (await anyio.to_thread.run_sync(work))[shard]
+        return (await in_coding_thread(work))[shard]
 
     async def _read_others(
         self, block: int, lost: int, start: int, length: int, cause: ObjstoreError
@@ -208,9 +206,7 @@ class BlockReader:
         while len(payloads) < scheme.k and rest:
             wanted = scheme.k - len(payloads)
             batch, rest = rest[:wanted], rest[wanted:]
-            results = await gather(
-                partial(self._try_shard, block, shard, start, length) for shard in batch
-            )
+            results = await gather(self._try_shard(block, shard, start, length) for shard in batch)
             for shard, result in zip(batch, results, strict=True):
                 if isinstance(result, ObjstoreError):
                     errors.append(result)

@@ -10,16 +10,37 @@ The code is part of the shard format. There is no fallback to another code, beca
 
 from __future__ import annotations
 
+import asyncio
 import functools
 from collections.abc import Callable, Iterable, Mapping
+from typing import Final, TypeVar
 
+from objstore.machine import ThreadPool
 from objstore.model.errors import UnreadableData, check
 from objstore.model.objects import Scheme
 from objstore.replication import isal
 from objstore.storage.aligned import ALIGNMENT_BYTES
 from objstore.storage.format import Buffer
 
-__all__ = ["decode", "encode", "has_code", "rebuild", "require_code", "shard_bytes"]
+__all__ = [
+    "decode",
+    "encode",
+    "has_code",
+    "in_coding_thread",
+    "rebuild",
+    "require_code",
+    "shard_bytes",
+]
+
+T = TypeVar("T")
+
+_THREADS: Final = ThreadPool(40, thread_name_prefix="coding")
+"""Separate from the event loop's default pool, whose threads a hung drive can block."""
+
+
+async def in_coding_thread(work: Callable[[], T]) -> T:
+    """Run encoding or decoding that would block the event loop for too long."""
+    return await asyncio.get_running_loop().run_in_executor(_THREADS, work)
 
 
 def require_code(scheme: Scheme) -> None:

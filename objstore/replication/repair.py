@@ -19,7 +19,6 @@ from __future__ import annotations
 from contextlib import suppress
 from functools import partial
 
-import anyio.to_thread
 import msgspec
 import xxhash
 
@@ -35,9 +34,8 @@ from objstore.model.errors import (
 )
 from objstore.model.names import DriveId
 from objstore.model.objects import Extent, Misplaced
-from objstore.replication.coding import decode, encode, rebuild
+from objstore.replication.coding import decode, encode, in_coding_thread, rebuild
 from objstore.replication.domains import count_by_node, count_by_zone, node_of
-from objstore.replication.gather import gather
 from objstore.replication.locations import (
     Drives,
     ShardLocations,
@@ -48,6 +46,7 @@ from objstore.replication.locations import (
 )
 from objstore.storage import Buffer, Drive, NewShard, ShardHeader
 from objstore.storage.format import CHUNK_BYTES
+from objstore.tasks import gather
 
 __all__ = ["BlockRepair"]
 
@@ -82,9 +81,7 @@ class BlockRepair:
     async def run(self, expected: DriveId | None = None) -> tuple[Misplaced, ...]:
         """Repair and return the misplaced shards of the block; see `DataStore.repair`."""
         self._expected = expected
-        states = await gather(
-            partial(self._examine, shard) for shard in range(self._extent.scheme.width)
-        )
+        states = await gather(map(self._examine, range(self._extent.scheme.width)))
         good = {
             shard: state for shard, state in enumerate(states) if isinstance(state, ShardHeader)
         }
@@ -136,9 +133,9 @@ class BlockRepair:
         else:
             header = good[min(good)]
             sources = sorted(good)[: scheme.k]
-            fetched = await gather(partial(self._fetch, shard, good[shard]) for shard in sources)
+            fetched = await gather(self._fetch(shard, good[shard]) for shard in sources)
             payloads = dict(zip(sources, fetched, strict=True))
-        shards = await anyio.to_thread.run_sync(partial(self._recode, header, payloads))
+        shards = await in_coding_thread(partial(self._recode, header, payloads))
         for shard in wanted:
             new = NewShard(
                 msgspec.structs.replace(header, shard_id=self._ids[shard]), shards[shard]

@@ -20,8 +20,6 @@ from functools import partial
 from types import TracebackType
 from typing import Final, Protocol, Self
 
-import anyio
-import anyio.to_thread
 import msgspec
 import xxhash
 
@@ -40,9 +38,14 @@ from objstore.model.objects import Extent, Misplaced, Scheme
 from objstore.replication.background import Background, Pending
 from objstore.replication.block_reader import CODING_THREAD_BYTES_MIN, BlockReader
 from objstore.replication.block_writer import BlockWriter, WriteTimes
-from objstore.replication.coding import encode, has_code, require_code, shard_bytes
+from objstore.replication.coding import (
+    encode,
+    has_code,
+    in_coding_thread,
+    require_code,
+    shard_bytes,
+)
 from objstore.replication.domains import is_safe
-from objstore.replication.gather import gather
 from objstore.replication.locations import (
     DamageReport,
     Drives,
@@ -71,6 +74,7 @@ from objstore.replication.scheme import (
 )
 from objstore.storage import BUFFERS, Buffer, NewShard, ShardHeader, ShardId
 from objstore.storage.offline_drive import OfflineDrive
+from objstore.tasks import gather, shielded
 
 __all__ = ["READ_PIECE_BYTES", "BodyReader", "DataStore"]
 
@@ -144,7 +148,7 @@ class DataStore:
         usual = self._homes.scheme
         if usual.k == 1 and scheme_of_reduced(usual).k > 1:
             # Copies need nothing of it, and a start does not wait for what some uploads want.
-            self._background.start(partial(anyio.to_thread.run_sync, has_code))
+            self._background.start(partial(in_coding_thread, has_code))
         return self
 
     async def __aexit__(
@@ -292,8 +296,7 @@ class DataStore:
         stored = tuple(entry for entry in extent.misplaced if entry.drive is not None)
         by_drive = _shards_by_drive(self._homes, msgspec.structs.replace(extent, misplaced=stored))
         failed = await gather(
-            partial(self._remove_from, drive, ids, at_once=at_once)
-            for drive, ids in by_drive.items()
+            self._remove_from(drive, ids, at_once=at_once) for drive, ids in by_drive.items()
         )
         has_late = not at_once and len(stored) < len(extent.misplaced)
         recorded = _shards_by_drive(self._homes, extent) if has_late else by_drive
@@ -357,7 +360,7 @@ class DataStore:
         """Move the shards to the trash that were moved on; what cannot be reached is left to the sweep."""
         by_drive = left_behind(before, after, self._homes)
         await gather(
-            partial(self._remove_from, drive, ids, at_once=False) for drive, ids in by_drive.items()
+            self._remove_from(drive, ids, at_once=False) for drive, ids in by_drive.items()
         )
 
     async def _write_blocks(self, upload: _Upload, source: BodyReader) -> None:
@@ -409,7 +412,7 @@ class DataStore:
         extent = upload.blank
         make = partial(_make_shards, extent, block, data)
         if extent.scheme.k > 1 and len(data) >= CODING_THREAD_BYTES_MIN:
-            shards = await anyio.to_thread.run_sync(make)
+            shards = await in_coding_thread(make)
         else:
             shards = make()
         name = block_id(extent.data_id, extent.part, block)
@@ -428,8 +431,7 @@ class DataStore:
     async def _abandon(self, upload: _Upload) -> None:
         """Remove what a failed write stored. Waits a little, then leaves it to the background."""
         clean_up = self._background.start(partial(self._remove_upload, upload))
-        with anyio.move_on_after(_CLEAN_UP_S, shield=True):
-            await clean_up.settled()
+        await shielded(clean_up.settled(), timeout_s=_CLEAN_UP_S)
 
     async def _remove_upload(self, upload: _Upload) -> None:
         for pending in upload.pending:

@@ -13,7 +13,6 @@ from itertools import count
 from typing import TypeVar
 
 import msgspec
-from anyio import CancelScope
 
 from objstore.metadata.catalog import Catalog
 from objstore.model.errors import QuotaExceeded
@@ -22,6 +21,7 @@ from objstore.model.names import BucketId, CanonicalId
 from objstore.model.objects import BucketRecord, Quota
 from objstore.service.registry import BucketRegistry
 from objstore.service.writes_in_flight import InFlight, WritesInFlight
+from objstore.tasks import shielded
 
 __all__ = ["AccountQuotas"]
 
@@ -74,8 +74,7 @@ class AccountQuotas:
             if self.under_way is self.own_writes:
                 self.own_writes.remove(owner, number)
             else:
-                with CancelScope(shield=True):
-                    await self.under_way.end(owner, number)
+                await shielded(self.under_way.end(owner, number))
 
     async def _look(
         self, bucket: BucketRecord, write: str, quota: Quota, size: int | None

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 
-import anyio
-import anyio.lowlevel
 import msgspec
 
 from objstore.metadata.catalog import Catalog
@@ -117,7 +116,7 @@ class BucketService:
                 break
             # Longer pages, the more are elsewhere, or as many looks would be needed as there are buckets.
             after, wanted = page[-1].name, min(wanted * _PAGE_GROWTH, BUCKETS_AT_ONCE)
-            await anyio.lowlevel.checkpoint()
+            await asyncio.sleep(0)
         return found
 
     def _region_asked(self, region: str | None) -> str | None:

@@ -12,7 +12,6 @@ from collections.abc import Mapping
 from types import TracebackType
 from typing import Final
 
-import anyio
 import msgspec
 
 from objstore.encryption.cipher import DataKey, new_salt
@@ -22,6 +21,7 @@ from objstore.model.names import DataId, DriveId
 from objstore.model.objects import Extent, ExtentBody, InlineBody
 from objstore.s3.storage_class import REDUCED, STANDARD
 from objstore.service.ports import BodyDigests, BodySource, Buffer, DataSource, DataStore
+from objstore.tasks import shielded
 
 __all__ = ["Ingest", "Ingested"]
 
@@ -69,8 +69,7 @@ class Ingest:
 
     async def discard(self, extent: Extent) -> None:
         """Delete unreferenced data, even if the caller has been cancelled."""
-        with anyio.move_on_after(_DISCARD_S, shield=True):
-            await self.data.discard(extent)
+        await shielded(self.data.discard(extent), timeout_s=_DISCARD_S)
 
 
 class _Ingestion(msgspec.Struct):

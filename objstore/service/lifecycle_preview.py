@@ -6,11 +6,11 @@ next page.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Iterable
+from time import monotonic
 from typing import Final, TypeAlias
 
-import anyio
-import anyio.lowlevel
 from msgspec import Struct
 
 from objstore.metadata.catalog import Catalog
@@ -68,7 +68,7 @@ class PreviewScan:
         self._report = report
         self._may_be_locked = scope.bucket.has_configuration("object-lock")
         self._forecast = None if position.summary is None else self._open(position.summary)
-        self._deadline = anyio.current_time() + _PAGE_S
+        self._deadline = monotonic() + _PAGE_S
         self._next_pause = 0.0
         self.scanned = 0
 
@@ -90,10 +90,10 @@ class PreviewScan:
         return True
 
     async def _is_spent(self) -> bool:
-        now = anyio.current_time()
+        now = monotonic()
         if now >= self._next_pause:
-            await anyio.lowlevel.checkpoint()
-            self._next_pause = anyio.current_time() + _SLICE_S
+            await asyncio.sleep(0)
+            self._next_pause = monotonic() + _SLICE_S
         return now >= self._deadline or self.scanned >= _PAGE_ROWS
 
     async def _versions(self, prefix: bytes) -> bool:

@@ -6,7 +6,6 @@ from collections.abc import AsyncGenerator, Iterable, Sequence
 from functools import partial
 from urllib.parse import quote
 
-import anyio
 import msgspec
 
 from objstore.encryption.cipher import DataKey
@@ -71,6 +70,7 @@ from objstore.service.reading import ObjectReader, part_span
 from objstore.service.versions import shown_id, visible, written_id
 from objstore.service.writes.objects import ObjectWriter, judge_early
 from objstore.service.writes.path import WritePath
+from objstore.tasks import gather
 
 __all__ = ["ObjectService", "ObjectStream"]
 
@@ -178,9 +178,7 @@ class ObjectService:
                         call, entries[index], bypasses=bypasses
                     )
 
-        async with anyio.create_task_group() as group:
-            for _ in range(min(at_once, len(entries))):
-                group.start_soon(delete)
+        await gather(delete() for _ in range(min(at_once, len(entries))))
         return DeleteObjectsOutput([r for r in results if r is not None], request.is_quiet)
 
     async def get_object_attributes(

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterator
 from typing import Final, Literal
 
-import anyio.lowlevel
 import msgspec
 
 from objstore.cluster.control.store import ControlStore, Item
@@ -71,10 +71,10 @@ async def find_policy_warnings(
         if account in (None, bucket.owner) and (policy := policy_of(bucket)):
             arn = BUCKET_ARN + bucket.name
             found.append(PolicyWarning("bucket", bucket.owner_account, arn, "", policy.unsupported))
-            await anyio.lowlevel.checkpoint()
+            await asyncio.sleep(0)
     for item in await control.list(PREFIX if account is None else f"{PREFIX}{account}/"):
         found += _of_iam_record(item)
-        await anyio.lowlevel.checkpoint()
+        await asyncio.sleep(0)
     return [warning for warning in found if warning.unsupported]
 
 

@@ -21,7 +21,6 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import suppress
 from typing import Final
 
-import anyio
 import msgspec
 
 from objstore.cluster.control.cache import ControlCache
@@ -84,7 +83,7 @@ class BucketRegistry:
         self._ids = ids
         self._features = FeatureGate(control)
         self.versioning = BucketVersioning(control, catalog, ids)
-        self._changing = anyio.Lock()
+        self._changing = asyncio.Lock()
         self._records = ControlCache[BucketRecord](control)
         self._owned = ControlCache[Sequence[BucketRecord]](control)
         self._names: dict[BucketId, str] = {}

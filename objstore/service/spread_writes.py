@@ -10,10 +10,11 @@ all nodes respond. Otherwise it can be exceeded by the writes that unresponsive 
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
+from time import monotonic
 from typing import Final, TypeVar, cast
 
-import anyio
 from msgspec.structs import replace
 
 from objstore.metadata.catalog import Catalog
@@ -33,6 +34,7 @@ from objstore.service.catalog_wrapper import CatalogWrapper
 from objstore.service.ports import Ids
 from objstore.service.spread_deletion import SpreadDeletion, fence_holder
 from objstore.service.writes_in_flight import InFlight
+from objstore.tasks import shielded
 
 __all__ = ["with_spread_writes"]
 
@@ -87,7 +89,7 @@ class _SpreadWrites(CatalogWrapper):
         writes, write = self._in_flight(), command.op_id.hex()
         scope = CanonicalId(f"bucket/{bucket.bucket_id.hex()}")
         partition = partition_of(bucket.bucket_id, bucket.spread, key)
-        deadline = anyio.current_time() + QUOTA_WAIT_S
+        deadline = monotonic() + QUOTA_WAIT_S
         try:
             # Before usage is read, so that a commit that ends in between is counted twice and never missed.
             earlier = await writes.begin(scope, write, _size_of(command))
@@ -106,8 +108,7 @@ class _SpreadWrites(CatalogWrapper):
                         raise QuotaExceeded(**{limit: getattr(quota, limit)}) from error
                 earlier = await _fewer(writes, scope, write, earlier, deadline)
         finally:
-            with anyio.CancelScope(shield=True):
-                await writes.end(scope, write)
+            await shielded(writes.end(scope, write))
 
 
 async def _fewer(
@@ -116,9 +117,9 @@ async def _fewer(
     """Wait until an earlier commit has ended, and return the rest."""
     pause_s = QUOTA_POLL_S
     while (left := await writes.before(scope, write))[1] >= earlier[1]:
-        if anyio.current_time() > deadline:
+        if monotonic() > deadline:
             raise SlowDown("the bucket is near its quota, and earlier writes are still in flight")
-        await anyio.sleep(pause_s)
+        await asyncio.sleep(pause_s)
         pause_s *= 1.5
     return left
 

@@ -1,4 +1,4 @@
-"""Background loops end with their block, and their failures are never lost."""
+"""Supervised tasks end before their caller continues, and their failures are never lost."""
 
 from __future__ import annotations
 
@@ -8,11 +8,15 @@ from contextlib import suppress
 import pytest
 
 from objstore import tasks
-from objstore.tasks import background
+from objstore.tasks import background, gather, shielded
 
 
 async def forever():
     await asyncio.Event().wait()
+
+
+async def fail():
+    raise KeyError
 
 
 def test_an_error_of_the_block_is_not_wrapped():
@@ -25,9 +29,6 @@ def test_an_error_of_the_block_is_not_wrapped():
 
 
 def test_a_failing_loop_cancels_the_block():
-    async def fail():
-        raise KeyError
-
     async def scenario():
         async with background(fail, forever):
             await forever()
@@ -51,3 +52,84 @@ def test_a_loop_that_misses_one_cancellation_still_ends(monkeypatch):
         return len(asyncio.all_tasks())
 
     assert asyncio.run(scenario()) == 1
+
+
+def test_gather_results_keep_the_order_of_the_calls():
+    async def scenario():
+        turns = [asyncio.Event() for _ in range(4)]
+        turns[3].set()
+
+        async def work(number):
+            await turns[number].wait()
+            turns[number - 1].set()
+            return number
+
+        return await gather(map(work, range(4))), await gather([])
+
+    assert asyncio.run(scenario()) == ([0, 1, 2, 3], [])
+
+
+def test_gather_first_error_ends_the_others():
+    async def scenario():
+        with pytest.raises(KeyError):
+            await gather([forever(), fail(), fail()])
+        return len(asyncio.all_tasks()), asyncio.current_task().cancelling()
+
+    assert asyncio.run(scenario()) == (1, 0)
+
+
+def test_gather_without_cancel_on_error_finishes_the_others():
+    finished = []
+
+    async def slow():
+        await asyncio.sleep(0.01)
+        finished.append(True)
+
+    with pytest.raises(KeyError):
+        asyncio.run(gather([fail(), slow()], cancel_on_error=False))
+    assert finished
+
+
+def test_shielded_cleanup_in_a_gathered_loop_survives_repeated_cancellation(monkeypatch):
+    monkeypatch.setattr(tasks, "_CANCEL_AGAIN_S", 0.0)
+    finished = []
+
+    async def clean_up():
+        await asyncio.sleep(0.02)
+        finished.append(True)
+
+    async def loop():
+        try:
+            await forever()
+        finally:
+            await shielded(clean_up())
+
+    async def scenario():
+        async with background(lambda: gather([loop(), loop()])):
+            await asyncio.sleep(0.01)
+        return len(asyncio.all_tasks())
+
+    assert asyncio.run(scenario()) == 1
+    assert finished == [True, True]
+
+
+def test_shielded_timeout_cancels_the_work_without_an_error():
+    async def scenario():
+        await shielded(forever(), timeout_s=0.01)
+        return len(asyncio.all_tasks())
+
+    assert asyncio.run(scenario()) == 1
+
+
+def test_shielded_error_is_raised():
+    with pytest.raises(KeyError):
+        asyncio.run(shielded(fail()))
+
+
+def test_shielded_delays_the_timeout_of_its_caller():
+    async def scenario():
+        async with asyncio.timeout(0):
+            await shielded(asyncio.sleep(0.01))
+
+    with pytest.raises(TimeoutError):
+        asyncio.run(scenario())

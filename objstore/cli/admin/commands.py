@@ -77,7 +77,7 @@ def _run(
     *,
     reads: bool,
 ) -> int:
-    import anyio  # noqa: PLC0415 - see the module docstring
+    import asyncio  # noqa: PLC0415 - see the module docstring
 
     from objstore.cli.admin.client import RequestError, administration  # noqa: PLC0415
 
@@ -93,7 +93,7 @@ def _run(
                 return 1
 
     try:
-        return anyio.run(main)
+        return asyncio.run(main())
     except StartupError as error:
         return print_startup_error(error, "objstore-node cannot reach the store:")
 

@@ -161,7 +161,7 @@ def _print(response: Any, lines: Iterator[str], *, is_json: bool) -> None:
 
 async def _wait(client: AdminClient, run: Any) -> Any:
     """Poll until a restore ends. Progress goes to standard error if that is a terminal; the cause of a retry always does."""
-    import anyio  # noqa: PLC0415 - `--help` does not need it
+    import asyncio  # noqa: PLC0415 - `--help` does not need it
 
     await client.run_job("restore", run["id"])
     clear, error = "\r\x1b[K" if sys.stderr.isatty() else "", ""
@@ -173,7 +173,7 @@ async def _wait(client: AdminClient, run: Any) -> Any:
             click.echo(
                 f"{clear}{_PHASES[run.get('phase', 'copy')]}: {_counts(run)}", nl=False, err=True
             )
-        await anyio.sleep(_POLL_S)
+        await asyncio.sleep(_POLL_S)
         run = await client.api("GET", _path(run["id"]), query={"bucket": run["bucket"]})
     click.echo(clear, nl=False, err=True)
     return run

@@ -65,7 +65,7 @@ async def status(client: AdminClient, /, *, bucket: str, is_json: bool) -> int:
 @click.option("--wait", is_flag=True, help="Wait for the report. Exit with 1 if it fails.")
 @click.option("--json", "is_json", is_flag=True, help="Output JSON.")
 async def run(client: AdminClient, /, *, bucket: str, name: str, wait: bool, is_json: bool) -> int:
-    import anyio  # noqa: PLC0415 - `--help` does not need it
+    import asyncio  # noqa: PLC0415 - `--help` does not need it
 
     inventory = await client.api("POST", "inventories/run", {"bucket": bucket, "id": name})
     if wait:
@@ -73,7 +73,7 @@ async def run(client: AdminClient, /, *, bucket: str, name: str, wait: bool, is_
     elif client.has_store_open:
         echo("The server is stopped, so the report starts with it. --wait runs it now.", err=True)
     while wait and inventory["state"] == "running":
-        await anyio.sleep(_POLL_S)
+        await asyncio.sleep(_POLL_S)
         deleted = inventory | {"state": "disabled", "error": "The configuration was deleted."}
         inventory = {one["id"]: one for one in await _inventories(client, bucket)}.get(
             name, deleted

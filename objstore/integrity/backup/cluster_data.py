@@ -26,6 +26,7 @@ from objstore.replication.block_reader import BlockReader
 from objstore.storage.format import Buffer, NewShard, ShardHeader, ShardId, encode_prefix
 from objstore.storage.layout import SHARDS_NAME, shard_path
 from objstore.storage.shard_directory import verify_file
+from objstore.tasks import gather
 
 __all__ = ["BlockSaver", "Failures", "single_copy"]
 
@@ -78,12 +79,7 @@ class BlockSaver:
                     failures.add((partition, extent.data_id))
                 in_flight.remove(shard_id)
 
-        try:
-            async with asyncio.TaskGroup() as group:
-                for _ in range(_BLOCKS_AT_ONCE):
-                    group.create_task(work())
-        except ExceptionGroup as errors:
-            raise errors.exceptions[0] from None
+        await gather(work() for _ in range(_BLOCKS_AT_ONCE))
         return failures
 
     def keep_only(self, extents: Iterable[tuple[PartitionId, Extent]]) -> None:

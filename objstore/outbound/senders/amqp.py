@@ -13,7 +13,8 @@ import aio_pika
 import msgspec
 
 from objstore.model.targets import Target
-from objstore.outbound.senders.sender import Message, Sender, finish_all
+from objstore.outbound.senders.sender import Message, Sender
+from objstore.tasks import gather
 
 __all__ = ["SENDER"]
 
@@ -60,9 +61,12 @@ class AmqpSender(Sender):
     async def send(self, messages: Sequence[Message]) -> None:
         key, mandatory = self.target.option("routing_key"), self.target.flag("mandatory")
         try:
-            await finish_all(
-                self._exchange.publish(self._encoded(one), key, mandatory=mandatory)
-                for one in messages
+            await gather(
+                [
+                    self._exchange.publish(self._encoded(one), key, mandatory=mandatory)
+                    for one in messages
+                ],
+                cancel_on_error=False,
             )
         except aio_pika.exceptions.PublishError as error:
             raise ConnectionError(f"no queue is bound to the routing key {key!r}") from error

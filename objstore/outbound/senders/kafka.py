@@ -12,7 +12,8 @@ from aiokafka import AIOKafkaProducer
 from aiokafka.errors import KafkaConnectionError, UnknownTopicOrPartitionError
 
 from objstore.model.targets import Target
-from objstore.outbound.senders.sender import Message, Sender, finish_all
+from objstore.outbound.senders.sender import Message, Sender
+from objstore.tasks import gather
 
 __all__ = ["SENDER"]
 
@@ -73,7 +74,7 @@ class KafkaSender(Sender):
             ]
         except UnknownTopicOrPartitionError as error:
             raise ConnectionError(f"the topic {topic} does not exist") from error
-        await finish_all(pending)
+        await gather(pending, cancel_on_error=False)
 
     def deadline_s(self) -> float:
         """The library looks for a missing topic until the timeout, and then reports it."""

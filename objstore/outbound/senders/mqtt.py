@@ -10,7 +10,8 @@ from typing import Final
 import aiomqtt
 
 from objstore.model.targets import Target
-from objstore.outbound.senders.sender import Message, Sender, finish_all
+from objstore.outbound.senders.sender import Message, Sender
+from objstore.tasks import gather
 
 __all__ = ["SENDER"]
 
@@ -42,7 +43,8 @@ class MqttSender(Sender):
 
     async def send(self, messages: Sequence[Message]) -> None:
         topic, qos = self.target.option("topic"), int(self.target.option("qos"))
-        await finish_all([self._client.publish(topic, one.body, qos) for one in messages])
+        publishes = [self._client.publish(topic, one.body, qos) for one in messages]
+        await gather(publishes, cancel_on_error=False)
 
     async def close(self) -> None:
         await self._stack.aclose()

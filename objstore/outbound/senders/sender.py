@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import asyncio
 import ssl
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Iterable, Sequence
+from collections.abc import Sequence
 from urllib.parse import unquote, urlsplit
 
 import msgspec
@@ -13,18 +12,7 @@ import msgspec
 from objstore.model.targets import Target
 from objstore.outbound.errors import OutboundError
 
-__all__ = ["Message", "Sender", "finish_all"]
-
-
-async def finish_all(calls: Iterable[Awaitable[object]]) -> None:
-    """Wait for all calls, then raise the first error.
-
-    Do not use `asyncio.TaskGroup` here. Before Python 3.13, a failed child can hide the caller's cancellation, or leave the
-    caller marked as cancelled.
-    """
-    for result in await asyncio.gather(*calls, return_exceptions=True):
-        if isinstance(result, BaseException):
-            raise result
+__all__ = ["Message", "Sender"]
 
 
 class Message(msgspec.Struct, gc=False):

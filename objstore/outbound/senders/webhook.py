@@ -17,7 +17,8 @@ import httptools
 from objstore import __version__
 from objstore.model.targets import Target
 from objstore.outbound.errors import OutboundError
-from objstore.outbound.senders.sender import Message, Sender, finish_all
+from objstore.outbound.senders.sender import Message, Sender
+from objstore.tasks import gather
 
 __all__ = ["SENDER"]
 
@@ -150,7 +151,7 @@ class WebhookSender(Sender):
         if lanes == 1:
             await self._post_all(groups)
             return
-        await finish_all([self._post_all(groups) for _ in range(lanes)])
+        await gather([self._post_all(groups) for _ in range(lanes)], cancel_on_error=False)
 
     async def close(self) -> None:
         self._is_closed = True

@@ -62,7 +62,6 @@ IMPORTED = (
     "objstore.server.backends.single",
     "objstore.server.process.terminal",
     "objstore.server.workers.group",
-    "anyio._backends._asyncio",
     "encodings.idna",
     "prometheus_client.core",
     "uvicorn.lifespan.off",

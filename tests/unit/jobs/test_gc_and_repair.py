@@ -9,7 +9,7 @@ import pytest
 
 from objstore.jobs import gc, queue_scan, repair
 from objstore.jobs.gc import GarbageCollector, TrashPurger
-from objstore.jobs.job import JobState
+from objstore.jobs.job import Job, JobState
 from objstore.jobs.repair import Repairer
 from objstore.metadata.state_machine.commands import ForgetGarbage
 from objstore.model.errors import CorruptShard, DriveUnavailable, QuorumNotReached
@@ -221,7 +221,7 @@ def test_collector_is_patient_while_drives_are_away(run, monkeypatch):
     monkeypatch.setattr(queue_scan, "monotonic", lambda: 0.0)
     pauses = []
 
-    async def sleep(seconds):
+    async def sleep(_job, seconds):
         pauses.append(seconds)
 
     async def story(world):
@@ -229,7 +229,7 @@ def test_collector_is_patient_while_drives_are_away(run, monkeypatch):
         await _deleted(world, bucket)
         world.clock.at = Instant(world.clock.at + 1)
         collector = collector_of(world)
-        monkeypatch.setattr(anyio, "sleep", sleep)
+        monkeypatch.setattr(Job, "pause", sleep)
         world.drives[0].is_away = True
         await collector.work()
         await collector.wait_for_work()
@@ -296,10 +296,10 @@ def test_what_waits_for_a_drive_that_hung_goes_on_soon(run, monkeypatch):
     monkeypatch.setattr(repair, "_IDLE_S", 0.0)
     pauses = []
 
-    async def pause(seconds):
+    async def pause(_job, seconds):
         pauses.append(seconds)
 
-    monkeypatch.setattr(anyio, "sleep", pause)
+    monkeypatch.setattr(Job, "pause", pause)
 
     async def story(world):
         bucket, repairer = await world.bucket(), repairer_of(world)
@@ -346,10 +346,10 @@ def test_purger_looks_again_in_time(monkeypatch, retention_s, pause_s):
     """A short retention is kept nearly to the second, a long one costs no work."""
     pauses = []
 
-    async def sleep(seconds):
+    async def sleep(_job, seconds):
         pauses.append(seconds)
 
-    monkeypatch.setattr(anyio, "sleep", sleep)
+    monkeypatch.setattr(Job, "pause", sleep)
     anyio.run(TrashPurger([], None, retention_s=retention_s).wait_for_work)
     assert pauses == [pause_s]
 
@@ -449,13 +449,13 @@ def test_what_has_lost_most_is_repaired_first(run, monkeypatch):
             drive.is_away = False
         repairer = repairer_of(world)
 
-        async def pause(_seconds):
+        async def pause(_job, _seconds):
             repaired.append("pause")
 
         async def note(_data, _partition, item):
             repaired.append(item.key)
 
-        monkeypatch.setattr(anyio, "sleep", pause)
+        monkeypatch.setattr(Job, "pause", pause)
         monkeypatch.setattr(repairer, "_repair", note)
         await repairer.work()
         assert repaired == [b"last", "pause", b"short", "pause"]
