@@ -57,6 +57,7 @@ ADDED = {
     "clock.accept": (Method, [b""], [b""]),
     "clock.estimate": (Method, [b""], [pack(1_800_000_000_000)]),
     "clock.trusted": (Method, [b""], [pack([1_800_000_000_000, 1_800_000_000_001])]),
+    "replicas.intact": (Method, [pack(7)], [pack(["d"])]),
     "drive.trash-bytes": (BulkMethod, [pack(["d"])], [pack(7)]),
     "control.updates": (
         SizedMethod,

@@ -15,7 +15,6 @@ import apsw
 from objstore.consensus import ReplicaId
 from objstore.drives.directories import DataDirectory
 from objstore.integrity.scrub import calls, files, rows
-from objstore.metadata.replicas.events import Resume
 from objstore.metadata.replicas.host import ReplicaHost
 from objstore.metadata.replicas.store import ReplicaStore
 from objstore.metadata.sqlite.file import CATALOG_FILE_NAME, open_catalog_reader
@@ -156,8 +155,8 @@ class LocalScrub:
                 is_written = await store.between_rounds(write)
         except TimeoutError as error:
             raise DriveUnavailable("the catalog replica does not respond") from error
-        if is_written:
-            store.post(Resume(patch.address.partition))
+        if is_written and self._host is not None:
+            self._host.note_repaired(store, patch.address.partition)
         return is_written
 
     def _store(self, drive: DriveId) -> ReplicaStore:

@@ -48,6 +48,11 @@ class Survey(NamedTuple):
         summary = None if file is None else file.partitions.get(partition)
         return 0 if summary is None else summary.applied
 
+    def is_blank(self, drive: DriveId, partition: PartitionId) -> bool:
+        """Return whether a drive's file can be read, and has not received a partition yet."""
+        file = self.files.get(drive)
+        return file is not None and not file.damage and not self.applied(drive, partition)
+
     def partitions(self) -> list[PartitionId]:
         """Return the partitions that have rows to verify."""
         summaries = (item for file in self.files.values() for item in file.partitions.items())

@@ -50,11 +50,18 @@ def replaceable(survey: Survey, record: PassRecord) -> list[DriveId]:
 
 
 def _is_settled(survey: Survey, record: PassRecord) -> bool:
-    """Return whether no replacement is in progress: no further drive is offline, and the new files have all their partitions."""
+    """Return whether no replacement is in progress: no further drive is offline, and new files have all that can be copied."""
     offline = set(record.unverified) - record.damaged.keys()
+
+    def can_be_copied(partition: PartitionId) -> bool:
+        return partition not in record.lost_partitions and any(
+            survey.applied(drive, partition) and partition not in record.damaged.get(drive, ())
+            for drive in survey.holders(partition)
+        )
+
     return survey.missing().keys() <= offline and all(
         drive in offline or drive in record.damaged or survey.applied(drive, partition)
-        for partition in survey.partitions()
+        for partition in filter(can_be_copied, survey.partitions())
         for drive in survey.homes(partition)
     )
 
@@ -84,6 +91,9 @@ async def replace_files(
                 await nodes.call(drive, calls.REPLACE_FILE, drive)
         await throttle.step()
         await throttle.wait(_POLL_S)
+    if record.damaged and record.unverified:
+        record.skip("a damaged catalog file is not replaced until the other replicas are verified")
+        return
     for drive, partitions in record.damaged.items():
         cause = f"{survey.files[drive].path} is damaged and cannot be replaced: a partition has no other verified replica"
         await report.add(PartitionId(partitions[0]), calls.Subject(), cause)

@@ -187,7 +187,12 @@ class ReplicaScrub:
         self, survey: Survey, partition: PartitionId, slices: Mapping[DriveId, RowSlice]
     ) -> None:
         """List the faults that every replica has as unrecoverable, and mark the files with any other fault."""
-        has_all = slices.keys() >= set(survey.homes(partition))
+        has_all = all(
+            drive in slices or survey.is_blank(drive, partition)
+            for drive in survey.homes(partition)
+        )
+        filled = {drive: one for drive, one in slices.items() if one.applied or one.faults}
+        slices = filled or slices  # A replica that still waits for its snapshot has no intact row.
         common = set.intersection(*({_identity(f) for f in s.faults} for s in slices.values()))
         lost: dict[object, RowFault] = {}
         for drive, one in slices.items():
@@ -212,7 +217,9 @@ class ReplicaScrub:
         if survey.ring is None:
             return False
         addresses = [
-            calls.RowAddress(drive, partition, position) for drive in survey.holders(partition)
+            calls.RowAddress(drive, partition, position)
+            for drive in survey.holders(partition)
+            if not survey.is_blank(drive, partition)
         ]
         try:
             rows = [await self._nodes.call(one.drive, calls.READ_ROW, one) for one in addresses]

@@ -171,15 +171,15 @@ class _ScrubStatus(Job):
         super().__init__()
         self._scrub = scrub
         self._after = ""
-        self._stopped: set[PartitionId] = set()
+        self._damaged: set[PartitionId] = set()
         self._scrubbed: set[PartitionId] = set()
 
-    async def _scrub_stopped_replicas(self) -> None:
-        """Start one pass for replicas that stay stopped, because their files cannot be replaced."""
+    async def _scrub_damaged_replicas(self) -> None:
+        """Start one pass for replicas that stay damaged, because their files cannot be replaced."""
         scrub = self._scrub
-        stopped = set() if scrub.parts.host is None else scrub.parts.host.stopped_partitions()
-        lasting, self._stopped = stopped & self._stopped, stopped
-        self._scrubbed &= stopped
+        damaged = set() if scrub.parts.host is None else scrub.parts.host.damaged_partitions()
+        lasting, self._damaged = damaged & self._damaged, damaged
+        self._scrubbed &= damaged
 
         def start(state: ScrubState) -> None:
             if state.current is None and not state.is_paused:
@@ -192,7 +192,7 @@ class _ScrubStatus(Job):
     async def work(self) -> JobState:
         scrub = self._scrub
         await scrub.refresh()
-        await self._scrub_stopped_replicas()
+        await self._scrub_damaged_replicas()
         if scrub.unrecoverable_count and scrub.parts.is_coordinator():
             self._after = (await scrub.unrecoverable(self._after))[1] or ""
         return JobState.IDLE

@@ -16,6 +16,7 @@ import msgspec
 from objstore.consensus import ReplicaId
 from objstore.consensus.quorum import has_majority
 from objstore.metadata.coordinator.connectivity import Connectivity, is_quorum
+from objstore.metadata.nodes.copy_sources import CopySources
 from objstore.metadata.nodes.host import NodeHost
 from objstore.metadata.nodes.partition_map import PartitionMap
 from objstore.metadata.replicas.survey import ON_THE_WAY_S, ReplicaProgress, standings
@@ -109,9 +110,11 @@ class ReplicationStatusBoard:
         self._map = partitions
         self._host = host
         self._peers = peers
+        self._sources = CopySources(host, peers)
 
     def register(self, router: Router) -> None:
         router.register(REPLICATION_STATUS, lambda _: self._local_status())
+        self._sources.register(router)
 
     @property
     def partitions_count(self) -> int:
@@ -134,6 +137,8 @@ class ReplicationStatusBoard:
         return True
 
     async def _can_spare(self, replica: ReplicaId) -> bool:
+        if not await self._sources.can_refill(replica):
+            return False
         statuses = list((await self._collect()).values())
         return self._map.ring is not None and can_spare(replica, self.partitions_count, statuses)
 

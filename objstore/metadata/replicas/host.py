@@ -26,6 +26,7 @@ from objstore.metadata.replicas.events import (
     Reconfigured,
     Rejoined,
     Report,
+    Resume,
     Resumed,
     Serving,
     SteppedDown,
@@ -236,11 +237,23 @@ class ReplicaHost:
                 return fault
         return None
 
-    def stopped_partitions(self) -> set[PartitionId]:
-        """Return the partitions in which a local replica has stopped at damage."""
+    def unreadable_in(self, replica: ReplicaId) -> list[PartitionId]:
+        """Return the partitions in which reads found damage in a store that still holds them."""
+        found = self._trust.unreadable_of(replica, monotonic())
+        return [partition for partition, _ in found if replica in self._voters[partition].members]
+
+    def damaged_partitions(self) -> set[PartitionId]:
+        """Return the partitions in which a local replica is unreadable, or has stopped at damage."""
         return {
-            partition for replica in self._stores for partition in self._trust.damaged_of(replica)
+            partition
+            for replica in self._stores
+            for partition in (*self._trust.damaged_of(replica), *self.unreadable_in(replica))
         }
+
+    def note_repaired(self, store: ReplicaStore, partition: PartitionId) -> None:
+        """Trust a replica again after the scrub has rewritten one of its rows. Further damage is found again."""
+        self._trust.note_repaired(store.replica, partition)
+        store.post(Resume(partition))
 
     def voted_by(self, replica: ReplicaId) -> list[PartitionId]:
         """Return the partitions in which a store votes."""

@@ -5,9 +5,9 @@
                   replica is left
     hopeless      a lookup found damage on every replica: neither another replica nor a new copy would help
 
-A replica stays unreadable until its store is replaced. The replacement waits until lookups have had time to try all other
-replicas, because a discarded store cannot be refilled if the same row is damaged everywhere. A hopeless partition is served as it
-is, so its other rows stay available, and is reassessed after a while.
+A replica stays unreadable until it is repaired or its store is replaced. The replacement waits until lookups have had time to try
+all other replicas, because a discarded store cannot be refilled if the same row is damaged everywhere. A hopeless partition is
+served as it is, so its other rows stay available, and is reassessed after a while.
 """
 
 from __future__ import annotations
@@ -70,6 +70,9 @@ class ReplicaTrust:
 
     def note_resumed(self, replica: ReplicaId, partition: PartitionId) -> None:
         self._damaged.discard((replica, partition))
+
+    def note_repaired(self, replica: ReplicaId, partition: PartitionId) -> None:
+        self._unreadable.pop((replica, partition), None)
 
     def note_unreadable(
         self,

@@ -1,0 +1,97 @@
+"""The check that another node can supply a partition, before a catalog file is discarded for damage in that partition.
+
+A row can be damaged in every replica. A new file could then not be filled, because a snapshot transfer verifies each row. The
+damaged file therefore stays in service, and the scrub repairs or seals the row.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import closing
+from pathlib import Path
+from time import monotonic
+from typing import Final
+
+from objstore.consensus import ReplicaId
+from objstore.metadata.nodes.host import NodeHost
+from objstore.metadata.sqlite.file import open_catalog_reader
+from objstore.metadata.sqlite.partition_rows import read_slices, verify
+from objstore.metadata.sqlite.row_verifier import READ_ERRORS
+from objstore.model.names import PartitionId
+from objstore.rpc.client import RemoteNode
+from objstore.rpc.method import Method
+from objstore.rpc.router import Router, is_unknown_method
+
+__all__ = ["INTACT_REPLICAS", "CopySources"]
+
+RESULT_S: Final = 15.0
+"""How long a result is reused, and how long a scan continues after the last request for it."""
+
+INTACT_REPLICAS: Final = Method[PartitionId, list[ReplicaId]]("replicas.intact", 3.0)
+"""Returns the node's replicas of a partition that passed verification. The first call starts the scans; callers poll."""
+
+
+class _Scan:
+    """The verification of one replica, in a thread."""
+
+    def __init__(self, path: Path, partition: PartitionId) -> None:
+        self.expires_at = monotonic() + RESULT_S
+        self.result = asyncio.get_running_loop().run_in_executor(None, self._run, path, partition)
+
+    def poll(self) -> bool:
+        """Return whether the replica is known to be intact."""
+        if self.result.done():
+            return self.result.result()
+        self.expires_at = monotonic() + RESULT_S
+        return False
+
+    def _run(self, path: Path, partition: PartitionId) -> bool:
+        try:
+            with closing(open_catalog_reader(path)) as connection:
+                connection.execute("BEGIN")
+                for piece in read_slices(connection, partition):
+                    verify(piece)
+                    if monotonic() > self.expires_at:
+                        return False
+        except (*READ_ERRORS, OSError):
+            return False
+        return True
+
+
+class CopySources:
+    """The caller and the handler of `INTACT_REPLICAS`."""
+
+    def __init__(self, host: NodeHost, peers: Sequence[RemoteNode]) -> None:
+        self._host = host
+        self._peers = peers
+        self._scans: dict[tuple[ReplicaId, PartitionId], _Scan] = {}
+
+    def register(self, router: Router) -> None:
+        router.register(INTACT_REPLICAS, self._intact)
+
+    async def can_refill(self, replica: ReplicaId) -> bool:
+        """Return whether each partition that is unreadable in a local store has another replica that is intact."""
+        results = [await self._has_source(p, replica) for p in self._host.unreadable_in(replica)]
+        return all(results)
+
+    async def _has_source(self, partition: PartitionId, damaged: ReplicaId) -> bool:
+        remote = await INTACT_REPLICAS.broadcast(self._peers, partition)
+        if any(remote.responses.values()):
+            return True
+        # A node of an older release cannot verify its replica, and is trusted.
+        is_mixed = any(map(is_unknown_method, remote.errors.values()))
+        return is_mixed or bool(set(await self._intact(partition)) - {damaged})
+
+    async def _intact(self, partition: PartitionId) -> list[ReplicaId]:
+        now = monotonic()
+        self._scans = {key: scan for key, scan in self._scans.items() if now < scan.expires_at}
+        intact = []
+        for store in self._host.stores:
+            if store.is_usable and partition in self._host.voted_by(store.replica):
+                key = store.replica, partition
+                if key not in self._scans:
+                    self._scans[key] = _Scan(store.path, partition)
+                if self._scans[key].poll():
+                    intact.append(store.replica)
+        return intact
