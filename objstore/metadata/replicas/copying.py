@@ -11,6 +11,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from itertools import count
 from pathlib import Path
+from threading import Event as ThreadEvent
 from typing import Final
 
 import apsw
@@ -34,6 +35,8 @@ from objstore.model.names import PartitionId
 __all__ = ["SnapshotCopies"]
 
 COPIES_MAX: Final = 2
+DAMAGE_RETRY_S: Final = 1.0
+"""The pause after a repeated failure to read a partition. The leader retries a failed transfer immediately."""
 
 _NUMBERS: Final = count()
 """One row for all stores of the process: a store that returned must not be taken for the one before it."""
@@ -59,12 +62,19 @@ class SnapshotCopies:
         self._threads = ThreadPool(COPIES_MAX, thread_name_prefix="snapshot")
         self._waiting: deque[tuple[PartitionId, ReplicaId]] = deque()
         self._running: set[tuple[PartitionId, ReplicaId]] = set()
+        self._damaged: dict[PartitionId, ThreadEvent] = {}
+        """Partitions that could not be read. The event is set when a row is repaired."""
         self.copied_rows = 0
         """Rows sent so far (for metrics)."""
 
     def close(self) -> None:
         """Begin no more copies."""
         self._threads.shutdown(wait=False, cancel_futures=True)
+
+    def note_repaired(self, partition: PartitionId) -> None:
+        """Discard the damage that a running transfer finds, because its snapshot is older than the repair."""
+        if (repaired := self._damaged.pop(partition, None)) is not None:
+            repaired.set()
 
     def start(
         self, partition: PartitionId, target: ReplicaId, point: Snapshot, post: _Post
@@ -107,7 +117,7 @@ class SnapshotCopies:
         post: _Post,
     ) -> None:
         done: Snapshot | None = point
-        damage = None
+        damage, repaired = None, self._damaged.get(partition)
         try:
             self._send(connection, partition, target)
         except _SourceError as error:
@@ -116,6 +126,10 @@ class SnapshotCopies:
             done = None
         finally:
             connection.close()
+        if damage is not None and repaired is None:
+            self._damaged[partition] = ThreadEvent()
+        elif damage is not None and repaired is not None and repaired.wait(DAMAGE_RETRY_S):
+            damage = None
         post(SnapshotRead(partition, target, done, damage))
 
     def _send(self, connection: apsw.Connection, partition: PartitionId, target: ReplicaId) -> None:

@@ -253,6 +253,7 @@ class ReplicaHost:
     def note_repaired(self, store: ReplicaStore, partition: PartitionId) -> None:
         """Trust a replica again after the scrub has rewritten one of its rows. Further damage is found again."""
         self._trust.note_repaired(store.replica, partition)
+        store.copies.note_repaired(partition)
         store.post(Resume(partition))
 
     def voted_by(self, replica: ReplicaId) -> list[PartitionId]:
