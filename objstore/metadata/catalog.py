@@ -17,7 +17,7 @@ from typing import Final, Protocol, TypeAlias
 
 from msgspec import Struct
 
-from objstore.metadata.sqlite.reference_walk import ReferencePosition
+from objstore.metadata.sqlite.reference_walk import Reference, ReferencePosition
 from objstore.metadata.state_machine.commands import Command, CommandResult, Garbage
 from objstore.metadata.state_machine.records import DueEntry, RepairItem, RepairPosition
 from objstore.model.changes import LogPage
@@ -238,6 +238,18 @@ class Catalog(Protocol):
         This covers the partitions that this node leads. Each bucket partition with due entries returns its earliest ones, up to
         an equal share of `limit` and at least one.
         """
+        ...
+
+    async def extents(
+        self, partition: PartitionId, after: ReferencePosition | None, *, limit: int
+    ) -> tuple[Sequence[Extent], ReferencePosition | None]:
+        """Return a slice of the extents that clients can read in a partition, and the next position, or None at the end."""
+        ...
+
+    async def readable(
+        self, partition: PartitionId, after: ReferencePosition | None, *, limit: int
+    ) -> tuple[Sequence[Reference], ReferencePosition | None]:
+        """Like `extents`, but return each extent with the record that refers to it."""
         ...
 
     async def references(

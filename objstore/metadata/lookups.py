@@ -61,7 +61,7 @@ from objstore.model.objects import (
     Versioning,
 )
 
-__all__ = ["SqlCatalog", "sum_usages"]
+__all__ = ["SqlCatalog", "submit_to_each", "sum_usages"]
 
 P = TypeVar("P")
 
@@ -95,7 +95,6 @@ class SqlCatalog:
         self._stores = FixedStores(stores) if isinstance(stores, Sequence) else stores
 
     async def submit(self, bucket: BucketRecord, key: ObjectKey, command: Command) -> CommandResult:
-        """See `Catalog`."""
         partition = partition_of(bucket.bucket_id, bucket.spread, key)
         try:
             return await self._stores.at(partition).writer.submit(partition, command)
@@ -103,21 +102,8 @@ class SqlCatalog:
             raise _no_bucket(bucket) from error
 
     async def submit_all(self, bucket: BucketRecord, make: type[Command], **fields: Any) -> None:
-        """See `Catalog`. Fields are those of the command but `bucket_id`; the op-ids of the shards follow from `op_id`."""
-        op_id: bytes = fields.pop("op_id")
-        pending = []
-        for partition in partitions_of(bucket.bucket_id, bucket.spread):
-            shard_op = OpId(xxhash.xxh3_128_digest(op_id + partition.to_bytes(2, "big")))
-            command = make(op_id=shard_op, bucket_id=bucket.bucket_id, **fields)
-            store = self._stores.at(partition)
-            pending.append(store.writer.submit(partition, command))
-        errors = [
-            outcome
-            for outcome in await asyncio.gather(*pending, return_exceptions=True)
-            if isinstance(outcome, BaseException)
-        ]
-        for error in errors:
-            raise _named(error, bucket)
+        stores = self._stores
+        await submit_to_each(lambda p, c: stores.at(p).writer.submit(p, c), bucket, make, fields)
 
     async def submit_to(self, partition: PartitionId, command: Command) -> CommandResult:
         """Propose a command of the background work (`ForgetGarbage`, `RaiseFence`) to one partition."""
@@ -131,7 +117,6 @@ class SqlCatalog:
         *,
         with_data: bool = True,
     ) -> VersionState:
-        """See `Catalog`."""
         partition = partition_of(bucket.bucket_id, bucket.spread, key)
         reader = self._stores.at(partition).reader
         try:
@@ -143,7 +128,6 @@ class SqlCatalog:
     async def list_current(
         self, bucket: BucketRecord, *, prefix: bytes, delimiter: bytes, after: bytes, limit: int
     ) -> ListPage:
-        """See `Catalog`."""
 
         async def read(partitions: Sequence[PartitionId], after: bytes, limit: int) -> ListPage:
             cursor = self._cursor(bucket, partitions, CatalogReader.scan_current)
@@ -214,7 +198,6 @@ class SqlCatalog:
         after: tuple[bytes, UploadId | None],
         limit: int,
     ) -> UploadsPage:
-        """See `Catalog`."""
 
         async def read(
             partitions: Sequence[PartitionId], after: tuple[bytes, UploadId | None], limit: int
@@ -251,7 +234,6 @@ class SqlCatalog:
     async def find_upload(
         self, bucket: BucketRecord, key: ObjectKey, upload_id: UploadId
     ) -> Upload:
-        """See `Catalog`."""
         reader, shard = self._place(bucket, key)
         upload = reader.upload(shard, key, upload_id)
         if upload is None:
@@ -279,16 +261,13 @@ class SqlCatalog:
         return parts
 
     async def versioning(self, bucket: BucketRecord) -> Versioning:
-        """See `Catalog`."""
         partition = partitions_of(bucket.bucket_id, bucket.spread)[0]
         return self._view(bucket, partition).versioning
 
     async def usage(self, bucket: BucketRecord) -> Usage:
-        """See `Catalog`."""
         return sum_usages(state.usage for state in await self.partition_states(bucket))
 
     async def partition_states(self, bucket: BucketRecord) -> Sequence[PartitionState]:
-        """See `Catalog`."""
         states = []
         for group in self._by_file(bucket):
             try:
@@ -304,7 +283,6 @@ class SqlCatalog:
     async def garbage(
         self, *, before_ms: int, limit: int, after: Mapping[PartitionId, int] = _START
     ) -> Sequence[tuple[PartitionId, Garbage]]:
-        """See `Catalog`."""
         queues = [
             Queue(
                 partition,
@@ -334,7 +312,6 @@ class SqlCatalog:
     async def changes(
         self, bucket: BucketRecord, after: Mapping[PartitionId, int], limit: int
     ) -> Sequence[LogPage]:
-        """See `Catalog`."""
         try:
             return [
                 await self.local_changes(bucket.bucket_id, partition, after[partition], limit)
@@ -346,7 +323,6 @@ class SqlCatalog:
     async def local_changes(
         self, bucket_id: BucketId, partition: PartitionId, after: int, limit: int
     ) -> LogPage:
-        """See `Catalog`."""
         return self._stores.at(partition).reader.changes(bucket_id, partition, after, limit)
 
     async def local_versions(
@@ -355,7 +331,6 @@ class SqlCatalog:
         partition: PartitionId,
         names: Sequence[tuple[ObjectKey, VersionId]],
     ) -> Sequence[ObjectVersion | None]:
-        """See `Catalog`."""
         return self._stores.at(partition).reader.find_all(bucket_id, partition, names)
 
     async def local_version_names(
@@ -365,14 +340,12 @@ class SqlCatalog:
         after: tuple[bytes, int] | None,
         limit: int,
     ) -> Sequence[tuple[ObjectKey, VersionId, int]]:
-        """See `Catalog`."""
         reader = self._stores.at(partition).reader
         shards = [reader.shard(bucket_id, partition).number]
         rows = reader.scan_versions(shards, Position(*(after or (b"",))), KEY_END, limit)
         return [(row[0], row[8], row[-1]) for row in rows]
 
     async def change_logs(self) -> Sequence[LogPage]:
-        """See `Catalog`."""
         by_file: dict[CatalogReader, dict[PartitionId, list[LogPage]]] = {}
         found: list[LogPage] = []
         for reader, partition in self._stores.scans():
@@ -384,7 +357,6 @@ class SqlCatalog:
         return found
 
     async def due(self, *, lane: int, until: Instant, limit: int) -> Sequence[DueItem]:
-        """See `Catalog`."""
         by_file: dict[CatalogReader, Mapping[PartitionId, Sequence[tuple[int, BucketId]]]] = {}
         count = 0
         for reader, partition in self._stores.scans():
@@ -415,7 +387,6 @@ class SqlCatalog:
     async def references(
         self, partition: PartitionId, after: ReferencePosition | None, *, limit: int
     ) -> tuple[Sequence[Extent], ReferencePosition | None]:
-        """See `Catalog`."""
         return self._stores.at(partition).reader.references(partition, after, limit)
 
     def _view(self, bucket: BucketRecord, partition: PartitionId) -> BucketPartitionView:
@@ -465,6 +436,27 @@ SEQUENCE_END: Final = 2**62
 """Larger than every sequence."""
 
 
+async def submit_to_each(
+    submit: Callable[[PartitionId, Command], Awaitable[CommandResult]],
+    bucket: BucketRecord,
+    make: type[Command],
+    fields: Mapping[str, Any],
+) -> None:
+    """Implement `Catalog.submit_all`. Each partition's operation ID is derived from `fields["op_id"]`, so a retry repeats it."""
+    pending = []
+    for partition in partitions_of(bucket.bucket_id, bucket.spread):
+        op_id = OpId(xxhash.xxh3_128_digest(fields["op_id"] + partition.to_bytes(2, "big")))
+        command = make(**{**fields, "op_id": op_id}, bucket_id=bucket.bucket_id)
+        pending.append(submit(partition, command))
+    for error in await asyncio.gather(*pending, return_exceptions=True):
+        if isinstance(
+            error, NoSuchBucket | BucketNotEmpty
+        ):  # a partition does not know the bucket's name
+            raise type(error)(**{**error.detail, "bucket_name": bucket.name})
+        if isinstance(error, BaseException):
+            raise error
+
+
 async def _page(steps: Steps) -> Page:
     """Run a walk; let the event loop go on between scans."""
     count = 0
@@ -510,10 +502,3 @@ def sum_usages(usages: Iterable[Usage]) -> Usage:
 
 def _no_bucket(bucket: BucketRecord) -> ObjstoreError:
     return NoSuchBucket(bucket_name=bucket.name)
-
-
-def _named(error: BaseException, bucket: BucketRecord) -> BaseException:
-    """Add the bucket's name, which a shard does not know."""
-    if isinstance(error, NoSuchBucket | BucketNotEmpty):
-        return type(error)(**{**error.detail, "bucket_name": bucket.name})
-    return error

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import inspect
 from functools import cache
-from typing import Final, get_type_hints
+from types import GenericAlias
+from typing import Any, get_args, get_type_hints
 
 import msgspec
 
@@ -16,12 +17,7 @@ from objstore.metadata.catalog import Catalog
 from objstore.metadata.sqlite.reference_walk import ReferencePosition
 from objstore.model.names import PartitionId
 
-__all__ = ["LARGE", "Walk", "arguments_decoder", "position_bytes", "position_of"]
-
-LARGE: Final = frozenset(
-    {"changes", "find_parts", "list_current", "list_parts", "list_uploads", "list_versions"}
-)
-"""Reads whose response can exceed a frame."""
+__all__ = ["Walk", "arguments_decoder", "position_bytes", "position_of", "result_decoder"]
 
 
 class Walk(msgspec.Struct, frozen=True):
@@ -55,3 +51,12 @@ def arguments_decoder(name: str) -> msgspec.msgpack.Decoder[msgspec.Struct]:
         else:
             optional.append((field.name, kind, field.default))
     return msgspec.msgpack.Decoder(msgspec.defstruct(name, [*required, *optional], frozen=True))
+
+
+@cache
+def result_decoder(name: str, *, is_walk: bool = False) -> msgspec.msgpack.Decoder[Any]:
+    """Return the decoder for the return value of a `Catalog` method. A walk sends its position as bytes."""
+    kind = get_type_hints(getattr(Catalog, name))["return"]
+    return msgspec.msgpack.Decoder(
+        GenericAlias(tuple, (get_args(kind)[0], bytes)) if is_walk else kind
+    )

@@ -9,29 +9,20 @@ as long as an intact replica may exist.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from time import monotonic
-from types import MappingProxyType
 from typing import Any, Final, Protocol, TypeVar
 
-from objstore.metadata.catalog import (
-    DueItem,
-    ListPage,
-    PartitionState,
-    UploadsPage,
-    VersionsPage,
-    VersionState,
-)
+from objstore.metadata.catalog import DueItem
 from objstore.metadata.lookups import SqlCatalog
 from objstore.metadata.partitioning import partition_of, partitions_of
 from objstore.metadata.replicas.host import RETRY_TIMEOUT_S
 from objstore.metadata.replicas.read_lane import FileFault, ReadLane
+from objstore.metadata.routing import Read, RoutedCatalog
 from objstore.metadata.sqlite.reader import CatalogReader
-from objstore.metadata.sqlite.reference_walk import Reference, ReferencePosition
-from objstore.metadata.state_machine.commands import Command, CommandResult, Garbage
-from objstore.metadata.state_machine.records import RepairItem, RepairPosition
+from objstore.metadata.state_machine.commands import Command, CommandResult
 from objstore.metadata.stores import Store, Stores
 from objstore.model.changes import LogPage
 from objstore.model.errors import (
@@ -44,22 +35,12 @@ from objstore.model.errors import (
     Unavailable,
 )
 from objstore.model.instant import Instant
-from objstore.model.names import BucketId, ObjectKey, PartitionId, UploadId, VersionId
-from objstore.model.objects import (
-    BucketRecord,
-    Extent,
-    ObjectVersion,
-    Part,
-    Upload,
-    Usage,
-    Versioning,
-)
+from objstore.model.names import ObjectKey, PartitionId
+from objstore.model.objects import BucketRecord
 
 __all__ = ["Replicas", "ReplicatedCatalog", "given_up", "turned_away"]
 
 T = TypeVar("T")
-
-_START: Final[Mapping[PartitionId, Any]] = MappingProxyType({})
 
 _PASSING: Final = (DriveUnavailable, NotLeader, TimeoutError)
 """Errors after which the outcome is unknown, and another leader may know it."""
@@ -131,8 +112,8 @@ class _Seen:
                 yield self.at(partition).reader
 
 
-class ReplicatedCatalog:
-    """Satisfies `Catalog`."""
+class ReplicatedCatalog(RoutedCatalog):
+    """`Catalog` over the replicas of one node. Reads run in a dedicated thread."""
 
     def __init__(self, replicas: Replicas) -> None:
         self._replicas = replicas
@@ -147,170 +128,22 @@ class ReplicatedCatalog:
         self._lane.close()
 
     async def submit(self, bucket: BucketRecord, key: ObjectKey, command: Command) -> CommandResult:
-        """See `Catalog`."""
         partition = partition_of(bucket.bucket_id, bucket.spread, key)
         return await self._change((partition,), partial(self._inner.submit, bucket, key, command))
 
     async def submit_all(self, bucket: BucketRecord, make: type[Command], **fields: Any) -> None:
-        """See `Catalog`."""
         partitions = partitions_of(bucket.bucket_id, bucket.spread)
         await self._change(partitions, partial(self._inner.submit_all, bucket, make, **fields))
 
     async def submit_to(self, partition: PartitionId, command: Command) -> CommandResult:
-        """See `Catalog`."""
         return await self._change((partition,), lambda: self._inner.submit_to(partition, command))
 
-    async def find(
-        self,
-        bucket: BucketRecord,
-        key: ObjectKey,
-        version_id: VersionId | None = None,
-        *,
-        with_data: bool = True,
-    ) -> VersionState:
-        """See `Catalog`."""
-        call = partial(self._reads.find, bucket, key, version_id, with_data=with_data)
-        return await self._look_up(bucket, key, call)
-
-    async def list_current(
-        self, bucket: BucketRecord, *, prefix: bytes, delimiter: bytes, after: bytes, limit: int
-    ) -> ListPage:
-        """See `Catalog`."""
-        return await self._look_through(
-            bucket,
-            lambda: self._reads.list_current(
-                bucket, prefix=prefix, delimiter=delimiter, after=after, limit=limit
-            ),
-        )
-
-    async def list_versions(
-        self,
-        bucket: BucketRecord,
-        *,
-        prefix: bytes,
-        delimiter: bytes,
-        after: tuple[bytes, VersionId | None],
-        limit: int,
-        with_arrivals: bool = False,
-    ) -> VersionsPage:
-        """See `Catalog`."""
-        return await self._look_through(
-            bucket,
-            lambda: self._reads.list_versions(
-                bucket,
-                prefix=prefix,
-                delimiter=delimiter,
-                after=after,
-                limit=limit,
-                with_arrivals=with_arrivals,
-            ),
-        )
-
-    async def list_uploads(
-        self,
-        bucket: BucketRecord,
-        *,
-        prefix: bytes,
-        delimiter: bytes,
-        after: tuple[bytes, UploadId | None],
-        limit: int,
-    ) -> UploadsPage:
-        """See `Catalog`."""
-        return await self._look_through(
-            bucket,
-            lambda: self._reads.list_uploads(
-                bucket, prefix=prefix, delimiter=delimiter, after=after, limit=limit
-            ),
-        )
-
-    async def find_upload(
-        self, bucket: BucketRecord, key: ObjectKey, upload_id: UploadId
-    ) -> Upload:
-        """See `Catalog`."""
-        return await self._look_up(
-            bucket, key, lambda: self._reads.find_upload(bucket, key, upload_id)
-        )
-
-    async def list_parts(
-        self, bucket: BucketRecord, key: ObjectKey, upload_id: UploadId, *, after: int, limit: int
-    ) -> Sequence[Part]:
-        """See `Catalog`."""
-        return await self._look_up(
-            bucket,
-            key,
-            lambda: self._reads.list_parts(bucket, key, upload_id, after=after, limit=limit),
-        )
-
-    async def find_parts(
-        self, bucket: BucketRecord, key: ObjectKey, upload_id: UploadId, numbers: Sequence[int]
-    ) -> Sequence[Part]:
-        """See `Catalog`."""
-        return await self._look_up(
-            bucket, key, lambda: self._reads.find_parts(bucket, key, upload_id, numbers)
-        )
-
-    async def versioning(self, bucket: BucketRecord) -> Versioning:
-        """See `Catalog`."""
-        return await self._look_through(bucket, lambda: self._reads.versioning(bucket))
-
-    async def usage(self, bucket: BucketRecord) -> Usage:
-        """See `Catalog`."""
-        return await self._look_through(bucket, lambda: self._reads.usage(bucket))
-
-    async def partition_states(self, bucket: BucketRecord) -> Sequence[PartitionState]:
-        """See `Catalog`."""
-        return await self._look_through(bucket, lambda: self._reads.partition_states(bucket))
-
-    async def garbage(
-        self, *, before_ms: int, limit: int, after: Mapping[PartitionId, int] = _START
-    ) -> Sequence[tuple[PartitionId, Garbage]]:
-        """See `Catalog`; of the partitions that are served at the moment."""
-        return await self._read(
-            (), lambda: self._reads.garbage(before_ms=before_ms, limit=limit, after=after)
-        )
-
-    async def repairs(
-        self, *, limit: int, after: Mapping[PartitionId, RepairPosition] = _START
-    ) -> Sequence[tuple[PartitionId, RepairItem]]:
-        """See `Catalog`; of the partitions that are served at the moment."""
-        return await self._read((), lambda: self._reads.repairs(limit=limit, after=after))
-
-    async def changes(
-        self, bucket: BucketRecord, after: Mapping[PartitionId, int], limit: int
-    ) -> Sequence[LogPage]:
-        """See `Catalog`."""
-        return await self._read(list(after), lambda: self._reads.changes(bucket, after, limit))
-
-    async def local_changes(
-        self, bucket_id: BucketId, partition: PartitionId, after: int, limit: int
-    ) -> LogPage:
-        """See `Catalog`."""
-        call = partial(self._reads.local_changes, bucket_id, partition, after, limit)
-        return await self._read((partition,), call)
-
-    async def local_versions(
-        self,
-        bucket_id: BucketId,
-        partition: PartitionId,
-        names: Sequence[tuple[ObjectKey, VersionId]],
-    ) -> Sequence[ObjectVersion | None]:
-        """See `Catalog`."""
-        call = partial(self._reads.local_versions, bucket_id, partition, names)
-        return await self._read((partition,), call)
-
-    async def local_version_names(
-        self,
-        bucket_id: BucketId,
-        partition: PartitionId,
-        after: tuple[bytes, int] | None,
-        limit: int,
-    ) -> Sequence[tuple[ObjectKey, VersionId, int]]:
-        """See `Catalog`."""
-        call = partial(self._reads.local_version_names, bucket_id, partition, after, limit)
-        return await self._read((partition,), call)
+    def _dispatch(self, read: Read, arguments: Mapping[str, Any]) -> Coroutine[Any, Any, Any]:
+        call = partial(getattr(self._reads, read.name), **arguments)
+        return self._read(read.partitions(arguments), call)
 
     async def change_logs(self) -> Sequence[LogPage]:
-        """See `Catalog`. Most stores have none, so each file is checked once before all partitions are visited."""
+        """Most stores have no change log, so each file is checked once before all partitions are visited."""
 
         async def read() -> Sequence[LogPage]:
             if not any(reader.has_change_logs() for reader in self._seen.files()):
@@ -320,7 +153,7 @@ class ReplicatedCatalog:
         return await self._read((), read)
 
     async def due(self, *, lane: int, until: Instant, limit: int) -> Sequence[DueItem]:
-        """See `Catalog`. Most polls find nothing, so each file is checked once before all partitions are visited."""
+        """Most polls find nothing, so each file is checked once before all partitions are visited."""
 
         async def read() -> Sequence[DueItem]:
             if not any(reader.due_shards(lane, until) for reader in self._seen.files()):
@@ -329,34 +162,6 @@ class ReplicatedCatalog:
 
         return await self._read((), read)
 
-    async def extents(
-        self, partition: PartitionId, after: ReferencePosition | None, *, limit: int
-    ) -> tuple[Sequence[Extent], ReferencePosition | None]:
-        """Return extents of a partition that can be read, each at least once, and where to go on; None at the end."""
-
-        async def read() -> tuple[Sequence[Extent], ReferencePosition | None]:
-            return self._seen.at(partition).reader.extents(partition, after, limit)
-
-        return await self._read((partition,), read)
-
-    async def readable(
-        self, partition: PartitionId, after: ReferencePosition | None, *, limit: int
-    ) -> tuple[Sequence[Reference], ReferencePosition | None]:
-        """Return the same with the records that refer to them."""
-
-        async def read() -> tuple[Sequence[Reference], ReferencePosition | None]:
-            return self._seen.at(partition).reader.readable(partition, after, limit)
-
-        return await self._read((partition,), read)
-
-    async def references(
-        self, partition: PartitionId, after: ReferencePosition | None, *, limit: int
-    ) -> tuple[Sequence[Extent], ReferencePosition | None]:
-        """See `Catalog`. The walk goes on in whichever file is read from now on."""
-        return await self._read(
-            (partition,), lambda: self._reads.references(partition, after, limit=limit)
-        )
-
     async def look_through(
         self, partitions: Sequence[PartitionId], call: Callable[[SqlCatalog], Awaitable[T]]
     ) -> T:
@@ -364,17 +169,9 @@ class ReplicatedCatalog:
         among = SqlCatalog(self._seen, among=partitions)
         return await self._read(partitions, lambda: call(among))
 
-    def _look_up(
-        self, bucket: BucketRecord, key: ObjectKey, call: Callable[[], Awaitable[T]]
-    ) -> Awaitable[T]:
-        return self._read((partition_of(bucket.bucket_id, bucket.spread, key),), call)
-
-    def _look_through(self, bucket: BucketRecord, call: Callable[[], Awaitable[T]]) -> Awaitable[T]:
-        return self._read(partitions_of(bucket.bucket_id, bucket.spread), call)
-
     def _read(
         self, partitions: Sequence[PartitionId], call: Callable[[], Awaitable[T]]
-    ) -> Awaitable[T]:
+    ) -> Coroutine[Any, Any, T]:
         return self._retrying(partitions, partial(self._lane.run, call))
 
     def _change(

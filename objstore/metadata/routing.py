@@ -1,0 +1,120 @@
+"""The routing table of catalog reads, shared by the replicated catalog and the cluster catalog.
+
+Every read ends in the `SqlCatalog` method of the same name, on the leader of a partition. A row of the table names that method
+and the partitions that it needs. The row has the method's signature, so calls are type-checked.
+"""
+
+from __future__ import annotations
+
+import inspect
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
+from dataclasses import dataclass
+from enum import Enum, auto
+from itertools import chain
+from typing import Any, Concatenate, ParamSpec, TypeVar
+
+from objstore.metadata.lookups import SqlCatalog, sum_usages
+from objstore.metadata.pages import CURRENT_PAGES, UPLOAD_PAGES, VERSION_PAGES, PageKind
+from objstore.metadata.partitioning import partition_of, partitions_of
+from objstore.model.names import PartitionId
+
+__all__ = ["Read", "Route", "RoutedCatalog"]
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+class Route(Enum):
+    """The partitions that a read needs."""
+
+    KEY = auto()
+    """The partition of the argument `key`."""
+    BUCKET = auto()
+    """All partitions of the bucket."""
+    FIRST = auto()
+    """The first partition of the bucket."""
+    CURSORS = auto()
+    """The partitions that have a cursor in the argument `after`."""
+    WALK = auto()
+    """The argument `partition`. The read returns one slice of it and the position of the next."""
+    LOCAL = auto()
+    """The argument `partition`, which this node must lead. Without that argument, all partitions that it currently leads."""
+
+
+@dataclass(frozen=True, slots=True)
+class Read:
+    """A row of the routing table."""
+
+    name: str
+    route: Route
+    merge: PageKind[Any] | Callable[[Sequence[Any]], Any]
+    """Combines the results of several nodes."""
+    is_large: bool
+    """Whether the response can exceed an RPC frame."""
+
+    def partitions(self, arguments: Mapping[str, Any]) -> Sequence[PartitionId]:
+        """Return the partitions that must have a leader before the read can run."""
+        route = self.route
+        if route is Route.KEY:
+            bucket = arguments["bucket"]
+            return (partition_of(bucket.bucket_id, bucket.spread, arguments["key"]),)
+        if route is Route.CURSORS:
+            return tuple(arguments["after"])
+        if route is Route.WALK or route is Route.LOCAL:
+            return (arguments["partition"],) if "partition" in arguments else ()
+        partitions = partitions_of(arguments["bucket"].bucket_id, arguments["bucket"].spread)
+        return partitions[:1] if route is Route.FIRST else partitions
+
+
+def _concatenate(lists: Sequence[Any]) -> list[Any]:
+    return list(chain.from_iterable(lists))
+
+
+def _routed(
+    method: Callable[Concatenate[SqlCatalog, P], Awaitable[T]],
+    route: Route,
+    merge: PageKind[T] | Callable[[Sequence[T]], Any] = _concatenate,
+    *,
+    is_large: bool = False,
+) -> Callable[Concatenate[RoutedCatalog, P], Coroutine[Any, Any, T]]:
+    """Return a method that passes its arguments by name to `_dispatch`."""
+    read = Read(method.__name__, route, merge, is_large)
+    _, *parameters = inspect.signature(method).parameters.values()
+    names = [each.name for each in parameters]
+    defaults = {each.name: each.default for each in parameters if each.default is not each.empty}
+
+    def call(self: RoutedCatalog, /, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, T]:
+        return self._dispatch(read, {**defaults, **dict(zip(names, args, strict=False)), **kwargs})
+
+    return call
+
+
+class RoutedCatalog(ABC):
+    """The read methods of `Catalog`. A subclass decides how a read reaches the leaders."""
+
+    find = _routed(SqlCatalog.find, Route.KEY)
+    find_upload = _routed(SqlCatalog.find_upload, Route.KEY)
+    find_parts = _routed(SqlCatalog.find_parts, Route.KEY, is_large=True)
+    list_parts = _routed(SqlCatalog.list_parts, Route.KEY, is_large=True)
+    list_current = _routed(SqlCatalog.list_current, Route.BUCKET, CURRENT_PAGES, is_large=True)
+    list_versions = _routed(SqlCatalog.list_versions, Route.BUCKET, VERSION_PAGES, is_large=True)
+    list_uploads = _routed(SqlCatalog.list_uploads, Route.BUCKET, UPLOAD_PAGES, is_large=True)
+    usage = _routed(SqlCatalog.usage, Route.BUCKET, sum_usages)
+    partition_states = _routed(SqlCatalog.partition_states, Route.BUCKET)
+    versioning = _routed(SqlCatalog.versioning, Route.FIRST)
+    changes = _routed(SqlCatalog.changes, Route.CURSORS, is_large=True)
+    extents = _routed(SqlCatalog.extents, Route.WALK)
+    readable = _routed(SqlCatalog.readable, Route.WALK)
+    references = _routed(SqlCatalog.references, Route.WALK)
+    local_changes = _routed(SqlCatalog.local_changes, Route.LOCAL)
+    local_versions = _routed(SqlCatalog.local_versions, Route.LOCAL)
+    local_version_names = _routed(SqlCatalog.local_version_names, Route.LOCAL)
+    garbage = _routed(SqlCatalog.garbage, Route.LOCAL)
+    repairs = _routed(SqlCatalog.repairs, Route.LOCAL)
+    change_logs = _routed(SqlCatalog.change_logs, Route.LOCAL)
+    due = _routed(SqlCatalog.due, Route.LOCAL)
+
+    @abstractmethod
+    def _dispatch(self, read: Read, arguments: Mapping[str, Any]) -> Coroutine[Any, Any, Any]:
+        """Run a read on the leaders of its partitions, and retry it across leader changes."""
