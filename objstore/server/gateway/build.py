@@ -64,7 +64,7 @@ _HASH_THREADS: Final = max(2, os.cpu_count() or 2)
 
 
 class GatewayParts(Struct, frozen=True, kw_only=True):
-    """What a gateway stands on."""
+    """The stores, settings and clocks that a gateway is built from."""
 
     settings: Settings
     control: ControlStore
@@ -76,11 +76,11 @@ class GatewayParts(Struct, frozen=True, kw_only=True):
     root_keys: RootKeys
     metrics: Metrics
     host_id: bytes
-    """24 bytes; the first four begin every request id of this process."""
+    """24 bytes that identify this process. The first four start each of its request IDs."""
 
 
 class Gateway(Struct, frozen=True):
-    """Everything between the HTTP server and the ports below the services."""
+    """All components between the HTTP server and the stores."""
 
     edge: Edge
     pipeline: Pipeline
@@ -88,18 +88,18 @@ class Gateway(Struct, frozen=True):
     services: Services
     identities: Identities
     directory: Directory
-    """Users that can be changed."""
+    """The IAM directory: accounts, users, roles and policies."""
     refused: DenialLog
     fetches: ShareCounters
     quotas: AccountQuotas
     actions: Actions
-    """Those of IAM and STS, by service and name."""
+    """The handlers of IAM and STS actions, by service and action name."""
     queries: QueryApi
-    """The same as requests."""
+    """The ASGI application that serves those actions."""
     names: HostNames
-    """Below which a host names a bucket."""
+    """The domains for virtual-hosted bucket addressing."""
     catalog: Catalog
-    """`GatewayParts.catalog` behind the feature gate. Only `WritePath` may submit a client's change of an object to it."""
+    """The `CommandPipeline` over `GatewayParts.catalog`. Only `WritePath` may submit a client's change of an object to it."""
     keys: KeyService
     parts: GatewayParts
     instruments: Instruments
@@ -110,7 +110,7 @@ class Gateway(Struct, frozen=True):
         return self.services.targets
 
     def application(self, settings: Settings, pages: Asgi) -> NodeApp:
-        """Return what the server runs, with the node's own pages."""
+        """Return the node's ASGI application. `pages` serves the endpoints that are not S3, such as health and metrics."""
         wrap = self.instruments.wrap
         s3 = wrap(limit_uploads(self.pipeline, settings), "s3")
         minio = MinioRouter(
@@ -274,7 +274,7 @@ def _authenticator(settings: Settings, identities: Identities) -> Authenticator:
 
 
 def _console_url(listen: ListenSettings) -> str:
-    """Return where browsers find the console; `{host}` stands for whatever they call this server."""
+    """Return the console's URL. `{host}` is a placeholder for the host name that the browser used."""
     if not listen.console_address:
         return ""
     host, port = parse_address(listen.console_address)

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 __all__ = ["Instruments", "check_instruments", "open_instruments"]
 
 _ERROR_CODE: Final = re.compile(rb'(?:<Code>|"[Cc]ode": ?")([\w.]{1,80})')
-"""In the XML or JSON error document of any API."""
+"""Matches the error code in the XML or JSON error document of any API."""
 _REQUEST_ID_HEADERS: Final = frozenset({b"x-amz-request-id", b"x-amzn-requestid"})
 
 

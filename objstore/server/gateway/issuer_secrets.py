@@ -12,7 +12,7 @@ __all__ = ["secret_for"]
 
 
 async def secret_for(file: Path | None, issuer: str) -> str:
-    """Return the secret for the URL of an issuer; empty where the file names none. Raises `OSError`."""
+    """Return the client secret for an issuer URL, or an empty string if the file has none. Raises `OSError`."""
     if file is None:
         return ""
     try:

@@ -26,7 +26,7 @@ Actions: TypeAlias = Mapping[str, Mapping[str, Handler]]
 """Handlers by the names of their actions, for each service."""
 
 
-def query_actions(  # noqa: PLR0913 - what the actions are wired to
+def query_actions(  # noqa: PLR0913 - one parameter for each dependency
     directory: Directory,
     registry: BucketRegistry,
     identities: Identities,

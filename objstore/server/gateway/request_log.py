@@ -17,7 +17,7 @@ _NOT_IMPLEMENTED = 501
 
 
 class RequestLog:
-    """Counts every request; writes a line at debug level, and for faults of ours always."""
+    """Counts every request. It always logs server errors, and logs other requests at debug level."""
 
     def __init__(
         self, metrics: Metrics, refused: DenialLog | None = None, *, is_verbose: bool
@@ -36,7 +36,7 @@ class RequestLog:
         bytes_out: int,
         request_id: str,
     ) -> None:
-        """Take note of an answered request."""
+        """Record a completed request."""
         self._metrics.request_done(
             operation, status, seconds=seconds, bytes_in=bytes_in, bytes_out=bytes_out
         )
@@ -54,11 +54,11 @@ class RequestLog:
     def request_refused(
         self, operation: str, request_id: str, status: int, error: ObjstoreError
     ) -> None:
-        """Take note of why a request was refused; clients are not told what ails the server."""
+        """Log why a request was rejected. The response does not reveal server-side causes to the client."""
         if isinstance(error, ClientDisconnected):
             return
         if isinstance(error.__cause__, Refusal) and self._refused is not None:
-            self._tell_refusal(self._refused.note(error.__cause__, request_id))
+            self._log_denial(self._refused.note(error.__cause__, request_id))
         if status >= _FAULT_STATUS and status != _NOT_IMPLEMENTED:
             _log.warning(
                 "request_failed",
@@ -67,12 +67,12 @@ class RequestLog:
                 status=status,
                 reason=str(error),
             )
-        elif self._is_verbose:  # without its values: they are users' data
+        elif self._is_verbose:  # without its values, which are user data
             _log.debug("request_refused", request_id=request_id, reason=type(error).__name__)
 
     @staticmethod
-    def _tell_refusal(refused: Refused | None) -> None:
-        """Say which statement refused somebody; not the key, which is users' data."""
+    def _log_denial(refused: Refused | None) -> None:
+        """Log the policy statement that denied a request. The object key is omitted, because it is user data."""
         if refused is not None:
             _log.info(
                 "access_refused",
@@ -85,7 +85,7 @@ class RequestLog:
             )
 
     def request_failed(self, operation: str, request_id: str, error: BaseException) -> None:
-        """Take note of a fault, with its traceback; a client that went away is no fault."""
+        """Log an unexpected exception with its traceback. A client disconnect is not an error."""
         cause = error.__cause__ or error
         if isinstance(cause, ClientDisconnected):
             return

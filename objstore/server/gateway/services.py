@@ -65,9 +65,9 @@ Method = Callable[[Any, Any], Coroutine[Any, Any, Any]]
 
 
 class Services:
-    """All use cases of one node."""
+    """The services that implement the S3 operations."""
 
-    def __init__(  # noqa: PLR0913 - what they are wired from
+    def __init__(  # noqa: PLR0913 - one parameter for each dependency
         self,
         settings: Settings,
         *,

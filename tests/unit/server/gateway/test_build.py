@@ -21,7 +21,7 @@ from objstore.service.ports import Ids
 from tests.kit.catalogues.commands import bucket_record
 
 
-def test_a_gateway_sees_the_bucket_changes_of_another(tmp_path) -> None:
+def test_bucket_change_is_visible_to_another_gateway(tmp_path) -> None:
     async def scenario():
         async with (
             SqliteControlStore.open(tmp_path / "control.sqlite") as control,

@@ -1,4 +1,4 @@
-"""The file with what the console proves itself with."""
+"""The file with the console's OIDC client secrets."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from objstore.server.gateway.issuer_secrets import secret_for
 
 
 def test_each_issuer_gets_its_own_secret(tmp_path) -> None:
-    """One that is sent to another issuer is known to that one."""
+    """Sending a secret to another issuer would disclose it."""
     file = tmp_path / "secrets"
     file.write_text(
         "# who has the console\n\nhttps://a.example/realm/ first one\nhttps://a.example x\n"

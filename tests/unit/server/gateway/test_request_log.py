@@ -1,4 +1,4 @@
-"""What is counted and told of requests: always the number, a line only where it helps."""
+"""Request metrics and request logging."""
 
 from __future__ import annotations
 
@@ -19,15 +19,15 @@ def told(status: int, *, is_verbose: bool) -> tuple[list[dict], Metrics]:
     return list(events), metrics
 
 
-def test_requests_are_counted_and_answered_ones_are_not_told() -> None:
-    """A line a request would cost more than the request."""
+def test_successful_request_is_counted_and_not_logged() -> None:
+    """A log line would cost more than the request."""
     events, metrics = told(404, is_verbose=False)
     assert events == []
     assert b'status="404"' in metrics.exposition()[0]
 
 
-def test_a_fault_of_ours_is_told_with_its_cause() -> None:
-    """Clients learn that there is no room, and an id to quote; which drive is full, and of what, is for the operator."""
+def test_server_error_is_logged_with_its_cause() -> None:
+    """The client gets only the error and a request ID. The operator needs the drive and the cause."""
     full = StorageFull("drive has reached its reserve", drive="d1", free_bytes=7)
     with structlog.testing.capture_logs() as events:
         RequestLog(Metrics(), is_verbose=False).request_refused("PutObject", "R1", 507, full)
@@ -36,8 +36,8 @@ def test_a_fault_of_ours_is_told_with_its_cause() -> None:
     ]
 
 
-def test_debug_names_a_refusal_without_the_data_of_its_user() -> None:
-    """Details of a refused request can hold session tokens and what somebody stores."""
+def test_rejection_at_debug_level_is_logged_without_user_data() -> None:
+    """The details of a rejected request can contain session tokens and stored data."""
     denied = AccessDenied(string_to_sign="private")
     with structlog.testing.capture_logs() as events:
         RequestLog(Metrics(), is_verbose=False).request_refused("GetObject", "R1", 403, denied)
@@ -45,8 +45,7 @@ def test_debug_names_a_refusal_without_the_data_of_its_user() -> None:
     assert [(event["request_id"], event["reason"]) for event in events] == [("R2", "AccessDenied")]
 
 
-def test_debug_tells_every_request_with_what_it_cost() -> None:
-    """For the hour in which somebody looks for one odd request."""
+def test_every_request_at_debug_level_is_logged_with_its_cost() -> None:
     events, _ = told(200, is_verbose=True)
     assert (events[0]["operation"], events[0]["ms"], events[0]["bytes_out"]) == (
         "GetObject",
@@ -55,8 +54,8 @@ def test_debug_tells_every_request_with_what_it_cost() -> None:
     )
 
 
-def test_fault_is_told_with_its_traceback_and_a_gone_client_is_none() -> None:
-    """Clients hang up all the time; an alarm for each would hide the real ones."""
+def test_exception_is_logged_with_traceback_but_disconnect_is_not() -> None:
+    """Clients disconnect all the time, and an error for each would hide the real ones."""
     log = RequestLog(Metrics(), is_verbose=False)
     with structlog.testing.capture_logs() as events:
         log.request_failed("PutObject", "R2", InvariantError("broken"))

@@ -1,4 +1,4 @@
-"""Every handler that the table names is there, once."""
+"""The mapping from handler names to service methods."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def services():
 
 
 def test_every_handler_of_the_table_is_a_method_of_a_service():
-    """A row that names a method nobody has would fail at its first request instead of at start."""
+    """A missing method would otherwise fail at its first request instead of at startup."""
     handlers = services().handlers()
     assert set(handlers) == {row.handler for row in OPERATIONS if row.handler}
     for name, handler in handlers.items():
@@ -44,8 +44,7 @@ def test_every_handler_of_the_table_is_a_method_of_a_service():
         assert inspect.iscoroutinefunction(handler) or returned.startswith("Awaitable["), name
 
 
-def test_handler_that_two_services_have_is_refused():
-    """Nobody could say which one answers."""
+def test_handler_defined_by_two_services_is_rejected():
     doubled = services()
     doubled._all = (*doubled._all, doubled.buckets)
     with pytest.raises(InvariantError, match="2 services"):
