@@ -25,7 +25,7 @@ EXPECTED_MAX: Final = 32
 
 
 class CommitBatching:
-    """Calls `commit` on the event loop when a batch is due. It may find the queue empty."""
+    """Calls `commit` on the event loop when a batch is due. The callback must tolerate an empty queue."""
 
     def __init__(self, commit: Callable[[], None]) -> None:
         self._commit = commit
@@ -56,12 +56,12 @@ class CommitBatching:
         self._started_s = monotonic()
         self._until_s = self._started_s + IN_FLIGHT_MAX_S
 
-    def note_committed(self, answered: int, queued: int) -> None:
+    def note_committed(self, committed: int, queued: int) -> None:
         """Open the window after a commit. The caller must `schedule` the commands that are queued."""
         self._cancel_timer()
         now = monotonic()
-        # Not all of them: the slowest clients would delay the rest, and the server would idle during the commit.
-        self._expected = min(EXPECTED_MAX, (answered + queued) * 5 // 6)
+        # Expect only 5/6 of the clients: the slowest would delay the rest, and the server would idle during the commit.
+        self._expected = min(EXPECTED_MAX, (committed + queued) * 5 // 6)
         self._until_s = now + min(WAIT_MAX_S, 4 * (now - self._started_s))
 
     def _run(self) -> None:

@@ -45,13 +45,13 @@ __all__ = [
 ]
 
 ANY_TIME_MS: Final = 2**62
-"""Later than whatever a clock has said, also one that was ahead."""
+"""A timestamp later than any clock reading, even from a clock that ran ahead."""
 
 DueItem: TypeAlias = tuple[PartitionId, BucketId, DueEntry]
 
 
 class VersionState(Struct, frozen=True):
-    """What a look-up found: the shard's versioning state, and the version or None."""
+    """The result of a lookup: the bucket partition's versioning state, and the object version or None."""
 
     versioning: Versioning
     version: ObjectVersion | None
@@ -68,7 +68,7 @@ class PartitionState(Struct, frozen=True, array_like=True):
 
 
 class ListPage(Struct, frozen=True):
-    """Rows shaped as `objstore.s3.outputs.ListRow`; `next_after` is None on the last page."""
+    """A page of objects, with rows shaped as `objstore.s3.outputs.ListRow`. `next_after` is None on the last page."""
 
     rows: Sequence[tuple[bytes, int, str, int, str, str | None, str | None, str]]
     common_prefixes: Sequence[bytes]
@@ -76,7 +76,7 @@ class ListPage(Struct, frozen=True):
 
 
 class VersionsPage(Struct, frozen=True):
-    """Rows shaped as `objstore.s3.outputs.VersionRow`."""
+    """A page of versions and delete markers, with rows shaped as `objstore.s3.outputs.VersionRow`."""
 
     rows: Sequence[tuple[bytes, int, str, int, str, str | None, str | None, str, str, bool, bool]]
     common_prefixes: Sequence[bytes]
@@ -100,7 +100,10 @@ class Catalog(Protocol):
         ...
 
     async def submit_all(self, bucket: BucketRecord, make: type[Command], **fields: object) -> None:
-        """Propose one command of a kind to every shard of the bucket (OpenShard, CloseShard, ...)."""
+        """Propose a command of the class `make`, such as `OpenShard`, to every partition of the bucket.
+
+        `fields` are the command's fields, except `bucket_id`.
+        """
         ...
 
     async def find(
@@ -132,7 +135,7 @@ class Catalog(Protocol):
     ) -> VersionsPage:
         """Return versions and delete markers, keys ascending, newest first (s3 rule 5.4).
 
-        `with_arrivals` replaces each size by the time since which this store has had the version, or -1 for a damaged record.
+        `with_arrivals` replaces each size by the time at which the version arrived in this store, or -1 for a damaged record.
         """
         ...
 
@@ -151,19 +154,19 @@ class Catalog(Protocol):
     async def find_upload(
         self, bucket: BucketRecord, key: ObjectKey, upload_id: UploadId
     ) -> Upload:
-        """Return an open upload; raise `NoSuchUpload`."""
+        """Return an open multipart upload. Raises `NoSuchUpload`."""
         ...
 
     async def list_parts(
         self, bucket: BucketRecord, key: ObjectKey, upload_id: UploadId, *, after: int, limit: int
     ) -> Sequence[Part]:
-        """Return parts by number, of an open upload or of the finished object of that upload."""
+        """Return the parts of an open or completed multipart upload in order of part number, without their inline bytes."""
         ...
 
     async def find_parts(
         self, bucket: BucketRecord, key: ObjectKey, upload_id: UploadId, numbers: Sequence[int]
     ) -> Sequence[Part]:
-        """Return the named parts with their extents and inline bytes, for reading an object."""
+        """Return the parts with these numbers, with their extents and inline bytes. Raises `InvalidPart` if one is missing."""
         ...
 
     async def versioning(self, bucket: BucketRecord) -> Versioning:
@@ -171,30 +174,30 @@ class Catalog(Protocol):
         ...
 
     async def usage(self, bucket: BucketRecord) -> Usage:
-        """Return exact counters."""
+        """Return the bucket's exact usage counters."""
         ...
 
     async def partition_states(self, bucket: BucketRecord) -> Sequence[PartitionState]:
-        """Return the state of every partition of a spread bucket, in any order. Older nodes do not know this read."""
+        """Return the state of every partition of a spread bucket, in any order. Older releases do not support this read."""
         ...
 
     async def submit_to(self, partition: PartitionId, command: Command) -> CommandResult:
-        """Propose a command of the background work to one partition."""
+        """Propose a background job's command to one partition."""
         ...
 
     async def garbage(
         self, *, before_ms: int, limit: int, after: Mapping[PartitionId, int] = ...
     ) -> Sequence[tuple[PartitionId, Garbage]]:
-        """Return (partition, entry) of the GC queue that is older than a time, oldest first.
+        """Return the GC queue entries older than `before_ms` with their partitions, oldest first.
 
-        `after` names, by partition, the sequence to go on behind; a partition without one begins at its start.
+        `after` maps a partition to the sequence number after which to resume. Other partitions are read from the start.
         """
         ...
 
     async def repairs(
         self, *, limit: int, after: Mapping[PartitionId, RepairPosition] = ...
     ) -> Sequence[tuple[PartitionId, RepairItem]]:
-        """Return (partition, entry) of the repair queue, oldest first; `after` as for `garbage`."""
+        """Return the repair queue entries with their partitions, oldest first. `after` works as in `garbage`."""
         ...
 
     async def changes(
@@ -215,7 +218,9 @@ class Catalog(Protocol):
         partition: PartitionId,
         names: Sequence[tuple[ObjectKey, VersionId]],
     ) -> Sequence[ObjectVersion | None]:
-        """Return versions with their inline bytes from a partition that this node leads, as current as `local_changes`."""
+        """Return versions with their inline bytes from a partition that this node leads. They can be stale after a leader
+        change.
+        """
         ...
 
     async def local_version_names(
@@ -225,11 +230,13 @@ class Catalog(Protocol):
         after: tuple[bytes, int] | None,
         limit: int,
     ) -> Sequence[tuple[ObjectKey, VersionId, int]]:
-        """Return (key, version ID, sequence) of the versions in such a partition after a key and sequence, in listing order."""
+        """List (key, version ID, sequence) in a partition that this node leads, starting after a key and sequence."""
         ...
 
     async def change_logs(self) -> Sequence[LogPage]:
-        """Return an empty page of each change log that this node leads, unless it is disabled and empty."""
+        """Return the state, as a page without changes, of each change log that this node leads and that is enabled or not
+        empty.
+        """
         ...
 
     async def due(self, *, lane: int, until: Instant, limit: int) -> Sequence[DueItem]:
@@ -255,9 +262,9 @@ class Catalog(Protocol):
     async def references(
         self, partition: PartitionId, after: ReferencePosition | None, *, limit: int
     ) -> tuple[Sequence[Extent], ReferencePosition | None]:
-        """Return a slice of the extents that anything in a partition refers to, and where to go on; None at the end.
+        """Return a slice of all extents that a partition refers to, and the position of the next slice, or None at the end.
 
-        Each reference that is there from before the walk until its end is returned at least once. An unreachable
-        partition raises `Unavailable`, a row that cannot be read `CorruptRecord`: neither counts as "no reference".
+        A reference that exists throughout the walk is returned at least once. An unreachable partition raises `Unavailable`, and
+        an unreadable row raises `CorruptRecord`. The caller must not take either to mean that there is no reference.
         """
         ...

@@ -34,11 +34,11 @@ _LISTENERS: Final[WeakKeyDictionary[asyncio.AbstractEventLoop, list[_Listener]]]
 
 
 def listeners_of(loop: asyncio.AbstractEventLoop) -> list[_Listener]:
-    """Return the list that listeners add themselves to."""
+    """Return the commit listeners of an event loop. A listener subscribes by appending itself."""
     return _LISTENERS.setdefault(loop, [])
 
 
 def signal_commits(batch: Sequence[Submitted]) -> None:
-    """Tell the listeners of the running event loop that commands have their results."""
+    """Notify the listeners of the running event loop that a batch of commands has finished."""
     for listener in _LISTENERS.get(asyncio.get_running_loop(), ()):
         listener(batch)

@@ -44,7 +44,7 @@ Row: TypeAlias = tuple[Any, ...]
 
 
 class Position(NamedTuple):
-    """Where to go on: at a key, or inside its rows strictly after `sub`, then at the keys behind it."""
+    """The start of a scan: the first row of `key`, or with `sub` the first row of that key after `sub`."""
 
     key: bytes
     sub: Any = None
@@ -59,7 +59,7 @@ class Cursor(Protocol):
 
 
 class Page(Struct):
-    """What one walk found. `last` is the last row or common prefix of the page."""
+    """The entries of one listing page. `last` is its last row or common prefix."""
 
     rows: list[Row] = field(default_factory=list)
     common_prefixes: list[bytes] = field(default_factory=list)
@@ -72,17 +72,17 @@ class Page(Struct):
 
 
 Steps: TypeAlias = Generator[None, None, Page]
-"""A walk: it pauses after every scan, so that the caller can let others run, and returns its page."""
+"""A generator that builds and returns a page. It yields after every scan, so that the caller can let other tasks run."""
 
 
 def successor(prefix: bytes) -> bytes:
-    """Return the smallest key behind all keys that start with a prefix."""
+    """Return the smallest key that sorts after all keys with this prefix."""
     trimmed = prefix.rstrip(b"\xff")
     return trimmed[:-1] + bytes([trimmed[-1] + 1]) if trimmed else KEY_END
 
 
 def start_after(key: bytes, *, prefix: bytes, delimiter: bytes, sub: object = None) -> Position:
-    """Return where a page that follows a marker begins. With `sub`, rows of the key itself may follow."""
+    """Return the start of the page after a marker. With `sub`, the page can begin with further rows of the marker's key."""
     if not key or key < prefix:
         return Position(prefix)
     common = _common_prefix(key, prefix, delimiter)
@@ -93,7 +93,7 @@ def start_after(key: bytes, *, prefix: bytes, delimiter: bytes, sub: object = No
 
 
 def walk(cursor: Cursor, start: Position, *, prefix: bytes, delimiter: bytes, limit: int) -> Steps:
-    """Walk one page of at most `limit` entries."""
+    """Build one page of at most `limit` entries."""
     page = Page()
     upper = successor(prefix) if prefix else KEY_END
     if limit <= 0 or start.key >= upper:
@@ -110,7 +110,7 @@ def walk(cursor: Cursor, start: Position, *, prefix: bytes, delimiter: bytes, li
 
 
 class _Grouping(Struct):
-    """A page under way, with what decides about each row."""
+    """A page that is being built, with the listing parameters that group its rows into common prefixes."""
 
     page: Page
     prefix: bytes
@@ -118,7 +118,7 @@ class _Grouping(Struct):
     limit: int
 
     def take(self, rows: Sequence[Row]) -> bytes | None:
-        """Take rows until the page is full; return where to scan on if a skip leads out of them."""
+        """Add rows until the page is full. If the rows end inside a common prefix, return the first key after that prefix."""
         page = self.page
         index = 0
         while index < len(rows):
@@ -134,10 +134,10 @@ class _Grouping(Struct):
                 continue
             page.common_prefixes.append(common)
             page.last = common
-            behind = successor(common)
-            index = bisect_left(rows, behind, lo=index + 1, key=_key)
+            resume_key = successor(common)
+            index = bisect_left(rows, resume_key, lo=index + 1, key=_key)
             if index == len(rows):
-                return behind
+                return resume_key
         return None
 
 
@@ -147,22 +147,22 @@ def _walk_grouped(cursor: Cursor, start: Position, upper: bytes, grouping: _Grou
     while True:
         step = min(step, grouping.limit - page.count() + 1, SLICE_ROWS_MAX)
         rows = cursor.scan(start, upper, step)
-        behind = grouping.take(rows)
+        resume_key = grouping.take(rows)
         if page.is_truncated or len(rows) < step:
             return page
-        if behind is None:
+        if resume_key is None:
             start = _after(rows[-1])
             step *= 4
-        elif behind >= upper:
+        elif resume_key >= upper:
             return page
         else:
-            start = Position(behind)
+            start = Position(resume_key)
             step = max(STEP_MIN, step // 4)
         yield
 
 
 def _after(row: Row) -> Position:
-    """Return the position behind a row; its last column orders the rows of one key, if there are several."""
+    """Return the position after a row. The last column orders the rows of one key."""
     return Position(row[0], row[-1])
 
 

@@ -67,22 +67,22 @@ P = TypeVar("P")
 
 _START: Final[Mapping[PartitionId, Any]] = MappingProxyType({})
 _FIRST_REPAIR: Final[RepairPosition] = (Instant(-1), DataId(b""), -1)
-"""Before every entry of the repair queue."""
+"""A position before every entry of the repair queue."""
 SCANS_PER_TURN: Final = 8
-"""Scans that a page may make before it lets the event loop go on."""
+"""A listing yields to the event loop after this many scans."""
 
 _Scan = Callable[[CatalogReader, Sequence[int], Position, bytes, int], Sequence[Row]]
 
 
-class _ShardsCursor:
-    """The rows of some partitions of a bucket in one file (a cursor of `objstore.metadata.listing`)."""
+class _PartitionsCursor:
+    """A listing cursor (`objstore.metadata.listing`) over the bucket partitions that are in one file."""
 
-    def __init__(self, scan: _Scan, reader: CatalogReader, shards: Sequence[int]) -> None:
-        self.scan = partial(scan, reader, shards)
+    def __init__(self, scan: _Scan, reader: CatalogReader, numbers: Sequence[int]) -> None:
+        self.scan = partial(scan, reader, numbers)
 
 
 class SqlCatalog:
-    """The catalogue over the files that this process reaches."""
+    """`Catalog` over the SQLite files that this process can read, without retries."""
 
     def __init__(
         self,
@@ -90,7 +90,7 @@ class SqlCatalog:
         *,
         among: Collection[PartitionId] | None = None,
     ) -> None:
-        """Listings and usage cover only the partitions `among`, which must belong to the bucket; None for all."""
+        """`among` restricts listings and usage to some partitions of the bucket."""
         self._among = among
         self._stores = FixedStores(stores) if isinstance(stores, Sequence) else stores
 
@@ -106,7 +106,6 @@ class SqlCatalog:
         await submit_to_each(lambda p, c: stores.at(p).writer.submit(p, c), bucket, make, fields)
 
     async def submit_to(self, partition: PartitionId, command: Command) -> CommandResult:
-        """Propose a command of the background work (`ForgetGarbage`, `RaiseFence`) to one partition."""
         return await self._stores.at(partition).writer.submit(partition, command)
 
     async def find(
@@ -150,7 +149,7 @@ class SqlCatalog:
         limit: int,
         with_arrivals: bool = False,
     ) -> VersionsPage:
-        """See `Catalog`. A marker whose version is gone goes on at the newest version of its key: nothing is missed."""
+        """If the marker's version was deleted, the page starts at the newest version of its key, so that none is skipped."""
 
         async def read(
             partitions: Sequence[PartitionId], after: tuple[bytes, VersionId | None], limit: int
@@ -184,7 +183,9 @@ class SqlCatalog:
         sequence = None
         if partition in partitions:
             reader = self._stores.at(partition).reader
-            sequence = reader.sequence_of(self._shard(bucket, partition), key, version_id)
+            sequence = reader.sequence_of(
+                self._bucket_partition_number(bucket, partition), key, version_id
+            )
         if sequence is None:
             sequence = SEQUENCE_END
         return start_after(key, prefix=prefix, delimiter=delimiter, sub=sequence)
@@ -234,8 +235,8 @@ class SqlCatalog:
     async def find_upload(
         self, bucket: BucketRecord, key: ObjectKey, upload_id: UploadId
     ) -> Upload:
-        reader, shard = self._place(bucket, key)
-        upload = reader.upload(shard, key, upload_id)
+        reader, bucket_partition = self._locate(bucket, key)
+        upload = reader.upload(bucket_partition, key, upload_id)
         if upload is None:
             raise NoSuchUpload(upload_id=upload_id)
         return upload
@@ -243,18 +244,16 @@ class SqlCatalog:
     async def list_parts(
         self, bucket: BucketRecord, key: ObjectKey, upload_id: UploadId, *, after: int, limit: int
     ) -> Sequence[Part]:
-        """See `Catalog`. Inline bytes stay out; `find_parts` has them."""
-        reader, shard = self._place(bucket, key)
-        return reader.parts(shard, upload_id, after, limit)
+        reader, bucket_partition = self._locate(bucket, key)
+        return reader.parts(bucket_partition, upload_id, after, limit)
 
     async def find_parts(
         self, bucket: BucketRecord, key: ObjectKey, upload_id: UploadId, numbers: Sequence[int]
     ) -> Sequence[Part]:
-        """See `Catalog`; raise `InvalidPart` for one that is not there."""
-        reader, shard = self._place(bucket, key)
+        reader, bucket_partition = self._locate(bucket, key)
         parts = []
         for number in numbers:
-            part = reader.part(shard, upload_id, number)
+            part = reader.part(bucket_partition, upload_id, number)
             if part is None:
                 raise InvalidPart(upload_id=upload_id, part_number=number)
             parts.append(part)
@@ -297,7 +296,6 @@ class SqlCatalog:
     async def repairs(
         self, *, limit: int, after: Mapping[PartitionId, RepairPosition] = _START
     ) -> Sequence[tuple[PartitionId, RepairItem]]:
-        """Return (partition, entry) of the repair queue, oldest first."""
         queues = [
             Queue(
                 partition,
@@ -341,8 +339,8 @@ class SqlCatalog:
         limit: int,
     ) -> Sequence[tuple[ObjectKey, VersionId, int]]:
         reader = self._stores.at(partition).reader
-        shards = [reader.shard(bucket_id, partition).number]
-        rows = reader.scan_versions(shards, Position(*(after or (b"",))), KEY_END, limit)
+        numbers = [reader.shard(bucket_id, partition).number]
+        rows = reader.scan_versions(numbers, Position(*(after or (b"",))), KEY_END, limit)
         return [(row[0], row[8], row[-1]) for row in rows]
 
     async def change_logs(self) -> Sequence[LogPage]:
@@ -375,13 +373,11 @@ class SqlCatalog:
     async def extents(
         self, partition: PartitionId, after: ReferencePosition | None, *, limit: int
     ) -> tuple[Sequence[Extent], ReferencePosition | None]:
-        """Return extents of a partition, each at least once, and where to go on; None at the end."""
         return self._stores.at(partition).reader.extents(partition, after, limit)
 
     async def readable(
         self, partition: PartitionId, after: ReferencePosition | None, *, limit: int
     ) -> tuple[Sequence[Reference], ReferencePosition | None]:
-        """Return the same with the records that refer to them."""
         return self._stores.at(partition).reader.readable(partition, after, limit)
 
     async def references(
@@ -396,20 +392,22 @@ class SqlCatalog:
         except NoSuchBucket as error:
             raise _no_bucket(bucket) from error
 
-    def _shard(self, bucket: BucketRecord, partition: PartitionId) -> int:
+    def _bucket_partition_number(self, bucket: BucketRecord, partition: PartitionId) -> int:
         return self._view(bucket, partition).number
 
-    def _place(self, bucket: BucketRecord, key: ObjectKey) -> tuple[CatalogReader, int]:
+    def _locate(self, bucket: BucketRecord, key: ObjectKey) -> tuple[CatalogReader, int]:
         partition = partition_of(bucket.bucket_id, bucket.spread, key)
         reader = self._stores.at(partition).reader
-        return reader, self._shard(bucket, partition)
+        return reader, self._bucket_partition_number(bucket, partition)
 
     def _cursor(
         self, bucket: BucketRecord, partitions: Sequence[PartitionId], scan: _Scan
-    ) -> _ShardsCursor:
+    ) -> _PartitionsCursor:
         reader = self._reader(partitions)
         try:
-            return _ShardsCursor(scan, reader, reader.shard_numbers(bucket.bucket_id, partitions))
+            return _PartitionsCursor(
+                scan, reader, reader.shard_numbers(bucket.bucket_id, partitions)
+            )
         except NoSuchBucket as error:
             raise _no_bucket(bucket) from error
 
@@ -433,7 +431,7 @@ class SqlCatalog:
 
 
 SEQUENCE_END: Final = 2**62
-"""Larger than every sequence."""
+"""Larger than every sequence number."""
 
 
 async def submit_to_each(
@@ -458,7 +456,7 @@ async def submit_to_each(
 
 
 async def _page(steps: Steps) -> Page:
-    """Run a walk; let the event loop go on between scans."""
+    """Build a listing page, yielding to the event loop between scans."""
     count = 0
     while True:
         try:
@@ -483,7 +481,7 @@ def _version_rows(rows: Sequence[Row], inside: bytes | None) -> list[Any]:
 
 
 def sum_usages(usages: Iterable[Usage]) -> Usage:
-    """Return the counters of all together."""
+    """Add up usage counters."""
     totals = [0] * 6
     for usage in usages:
         for index, value in enumerate(

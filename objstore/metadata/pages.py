@@ -56,7 +56,7 @@ class PageKind(Generic[P]):
 
     entries_of: Callable[[P], _Entries]
     page_of: Callable[[_Entries, _Marker | None], P]
-    """Also takes the last entry of the page."""
+    """Builds a page from merged entries and the marker of its last entry."""
     key_of: Callable[[Any], bytes]
     id_of: Callable[[Any], Any]
     resume_at: Callable[[_Marker], Any]

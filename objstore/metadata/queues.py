@@ -17,16 +17,14 @@ from objstore.model.names import PartitionId
 __all__ = ["Queue", "oldest"]
 
 STEP_FIRST: Final = 4
-"""Entries that are read of each queue at first; four times as many at each further time."""
+"""The number of entries in the first read of each queue. Each further read fetches four times as many."""
 
 
 class Queued(Protocol):
     """A queue entry with the time at which it was queued."""
 
     @property
-    def since(self) -> Instant:
-        """When it came into its queue."""
-        ...
+    def since(self) -> Instant: ...
 
 
 _Entry = TypeVar("_Entry", bound=Queued)
@@ -34,11 +32,11 @@ _Position = TypeVar("_Position")
 
 
 class Queue(NamedTuple, Generic[_Entry, _Position]):
-    """The queue of a partition, from behind a position on."""
+    """A partition's queue, read from after the position `after`."""
 
     partition: PartitionId
     read: Callable[[_Position, int], Sequence[_Entry]]
-    """Returns as many entries from behind a position, or all that there are."""
+    """Returns up to the given number of entries after a position."""
     after: _Position
     position_of: Callable[[_Entry], _Position]
 
@@ -46,7 +44,7 @@ class Queue(NamedTuple, Generic[_Entry, _Position]):
 def oldest(
     queues: Iterable[Queue[_Entry, _Position]], limit: int
 ) -> list[tuple[PartitionId, _Entry]]:
-    """Return the oldest entries of all queues with their partitions; of each those that come first in it."""
+    """Return the oldest entries of all queues, with their partitions. The entries of one queue keep their order."""
     rows = merge(*(_entries(queue, limit) for queue in queues), key=_since)
     return list(islice(rows, limit))
 

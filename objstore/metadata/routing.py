@@ -29,17 +29,17 @@ class Route(Enum):
     """The partitions that a read needs."""
 
     KEY = auto()
-    """The partition of the argument `key`."""
+    """The partition that holds the object key."""
     BUCKET = auto()
     """All partitions of the bucket."""
     FIRST = auto()
     """The first partition of the bucket."""
     CURSORS = auto()
-    """The partitions that have a cursor in the argument `after`."""
+    """The partitions that have a change log cursor in the argument `after`."""
     WALK = auto()
-    """The argument `partition`. The read returns one slice of it and the position of the next."""
+    """One partition, which is scanned in slices. The read returns a slice and the position of the next one."""
     LOCAL = auto()
-    """The argument `partition`, which this node must lead. Without that argument, all partitions that it currently leads."""
+    """One partition that this node must lead, or all that it currently leads if the read has no argument `partition`."""
 
 
 @dataclass(frozen=True, slots=True)

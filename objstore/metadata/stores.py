@@ -20,7 +20,7 @@ class Writer(Protocol):
     """Commits commands to a catalog file: `CatalogWriter`, or a proxy for the process that owns the file."""
 
     def submit(self, partition: PartitionId, command: Command) -> Awaitable[CommandResult]:
-        """Queue a command; the awaitable has its result once that is durable."""
+        """Queue a command. The awaitable returns its result once it is durable."""
         ...
 
 
@@ -32,7 +32,7 @@ class Store(Protocol):
 
     @property
     def reader(self) -> CatalogReader:
-        """The reader of this event loop."""
+        """The read connection that this event loop uses."""
         ...
 
 
@@ -40,33 +40,31 @@ class Stores(Protocol):
     """Maps each partition to the catalog file that currently serves its reads and writes."""
 
     def at(self, partition: PartitionId) -> Store:
-        """Return the store of a partition; raise `Unavailable` where there is none at the moment."""
+        """Return the store of a partition. Raises `Unavailable` if no store currently serves it."""
         ...
 
     def scans(self) -> Iterable[tuple[CatalogReader, PartitionId]]:
-        """Return the partitions that have state, each with who reads it."""
+        """Return each partition that has state, with the reader of its file."""
         ...
 
 
 class FixedStores:
-    """A fixed number of files, each with its share of the partitions."""
+    """Maps partitions to a fixed number of catalog files, by partition number modulo the number of files."""
 
     def __init__(self, stores: Sequence[Store]) -> None:
         self._stores = tuple(stores)
 
     def at(self, partition: PartitionId) -> Store:
-        """See `Stores`."""
         return self._stores[partition % len(self._stores)]
 
     def scans(self) -> Iterable[tuple[CatalogReader, PartitionId]]:
-        """See `Stores`."""
         for store in self._stores:
             for partition in store.reader.partitions():
                 yield store.reader, partition
 
 
 class CatalogStore:
-    """One catalog file: its writer, and the reader of this event loop."""
+    """An unreplicated catalog file, with its writer and a read connection for this event loop."""
 
     def __init__(
         self,
@@ -86,7 +84,6 @@ class CatalogStore:
 
     @property
     def stats(self) -> CatalogStats:
-        """What the writer measures."""
         return self.writer.stats
 
     async def __aenter__(self) -> Self:

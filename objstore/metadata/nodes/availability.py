@@ -53,7 +53,7 @@ AVAILABILITY: Final = Method[None, Availability]("replicas.availability", 2.0)
 
 
 class AvailabilityMonitor:
-    """One node's view. Use from one event loop."""
+    """Polls the partition leaders and decides whether this node is ready. Use it from one event loop."""
 
     def __init__(
         self,
@@ -81,7 +81,7 @@ class AvailabilityMonitor:
             await asyncio.sleep(RETRY_S if self._unavailable_since else POLL_S)
 
     async def poll(self) -> None:
-        """Ask the leaders once."""
+        """Request the served partitions from each leader node, and update the list of unavailable ones."""
         partitions = self._partitions()
         leaders = {partition: self._map.leader_node(partition) for partition in partitions}
         peers = map(self._map.peer, sorted(set(leaders.values())))

@@ -1,7 +1,7 @@
 """Bootstrap of the metadata partitions: every node creates its replicas, then the coordinator records completion.
 
-Nobody leads before that. A store that comes later is blank, and gets what it is to hold from the leaders: one that founded
-again after it lost everything would have forgotten what it promised.
+No leader is assigned before that. A store that is added later starts empty and receives its replicas from the leaders. It must
+not bootstrap: it may replace a lost store, and would then vote without knowing that store's promises.
 """
 
 from __future__ import annotations
@@ -15,25 +15,25 @@ from objstore.metadata.replicas.store import ReplicaStore
 from objstore.model.names import NodeId, PartitionId
 from objstore.placement import Ring
 
-__all__ = ["FOUNDED", "end_founding", "found_replicas", "members_of", "missing_founders"]
+__all__ = ["FOUNDED", "bootstrap_replicas", "complete_bootstrap", "members_of", "missing_founders"]
 
 FOUNDED: Final = "metadata/founded"
 FOUNDERS: Final = "metadata/founders/"
-"""Prefix of an item for each node whose replicas are there."""
+"""The key prefix under which each node records that it has created its replicas."""
 
 
 def members_of(ring: Ring) -> dict[PartitionId, Membership]:
-    """Return who holds each partition by a ring."""
+    """Return the membership that a ring assigns to each partition."""
     return {
         partition: Membership(tuple(sorted(map(ReplicaId, ring.homes(partition)))))
         for partition in map(PartitionId, range(ring.partitions_count))
     }
 
 
-async def found_replicas(
+async def bootstrap_replicas(
     control: ControlStore, own: NodeId, ring: Ring, stores: Iterable[ReplicaStore]
 ) -> None:
-    """Make the replicas that the first ring gives to the stores of a node, durably, and say so."""
+    """Durably create the replicas that the first ring assigns to this node's stores, and record that in the control store."""
     if await control.get(FOUNDED) is not None:
         return
     members = members_of(ring)
@@ -42,7 +42,7 @@ async def found_replicas(
     await control.put(FOUNDERS + own, b"%d" % ring.version)
 
 
-async def end_founding(control: ControlStore, ring: Ring) -> bool:
+async def complete_bootstrap(control: ControlStore, ring: Ring) -> bool:
     """Return whether the partitions exist. The coordinator records that after the last node has created its replicas."""
     if await control.get(FOUNDED) is not None:
         return True

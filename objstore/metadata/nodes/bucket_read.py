@@ -26,7 +26,7 @@ NodeRead = Callable[[Mapping[str, Any], Sequence[Claim]], Coroutine[Any, Any, tu
 
 
 class BucketRead(Generic[T]):
-    """Use one instance for one client request: its confirmations count for later rounds, too."""
+    """Reads from several leader nodes for one client request. Leader confirmations from one call also count for later calls."""
 
     def __init__(self, nodes: Sequence[NodeRead[T]], claims: Sequence[Claim]) -> None:
         self._nodes = nodes

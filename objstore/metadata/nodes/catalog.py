@@ -33,7 +33,7 @@ from objstore.metadata.nodes.quorum_read import Claim
 from objstore.metadata.nodes.requests import Walk, position_bytes, position_of, result_decoder
 from objstore.metadata.pages import PageKind, PageRequest, merged_page
 from objstore.metadata.partitioning import partition_of
-from objstore.metadata.replicas.catalog import given_up, turned_away
+from objstore.metadata.replicas.catalog import rejection_error, timeout_error
 from objstore.metadata.replicas.host import RETRY_TIMEOUT_S
 from objstore.metadata.routing import Read, Route, RoutedCatalog
 from objstore.metadata.state_machine.commands import Command, CommandResult
@@ -46,22 +46,22 @@ __all__ = ["ClusterCatalog"]
 
 T = TypeVar("T")
 
-LOOK_S: Final = 0.05
-"""How often it is asked again while a leader is about to begin."""
+RETRY_S: Final = 0.05
+"""The longest wait between attempts while a partition has no serving leader."""
 RPC_BYTES_MAX: Final = 256 * 1024
-"""A longer request would delay heartbeats."""
+"""A larger request uses the bulk transport, because it would delay heartbeats on the RPC connection."""
 FRAMED_ROWS_MAX: Final = 16
-"""A page of so few entries stays below `RPC_BYTES_MAX`."""
+"""A listing page with at most this many entries stays below `RPC_BYTES_MAX`."""
 
 
 class ClusterCatalog(RoutedCatalog):
     """`Catalog` over the partition leaders of all nodes."""
 
-    def __init__(self, partitions: PartitionMap, host: NodeHost, led: LocalPartitions) -> None:
+    def __init__(self, partitions: PartitionMap, host: NodeHost, local: LocalPartitions) -> None:
         self.retry_timeout_s = RETRY_TIMEOUT_S
         self._map = partitions
         self._host = host
-        self._led = led
+        self._local_partitions = local
 
     async def submit(self, bucket: BucketRecord, key: ObjectKey, command: Command) -> CommandResult:
         try:
@@ -76,7 +76,7 @@ class ClusterCatalog(RoutedCatalog):
         async def submit() -> CommandResult:
             node = self._leader(partition)
             if node is None:
-                return await self._led.submit(partition, command)
+                return await self._local_partitions.submit(partition, command)
             request = Submitted(partition, command)  # type: ignore[arg-type]  # every command is one of `AnyCommand`
             call = SUBMIT.call(node, request, framed_bytes_max=RPC_BYTES_MAX)
             return await self._unless_moved([partition], call)
@@ -98,7 +98,7 @@ class ClusterCatalog(RoutedCatalog):
         """Read what this node leads, without a quorum read check and without retries."""
         if not all(map(self._map.is_local, partitions)):
             raise NotLeader("another node leads the partition", partition=partitions[0])
-        return await getattr(self._led.catalog, read.name)(**arguments)
+        return await getattr(self._local_partitions.catalog, read.name)(**arguments)
 
     async def _read_one(
         self, read: Read, partitions: Sequence[PartitionId], arguments: Mapping[str, Any]
@@ -106,7 +106,7 @@ class ClusterCatalog(RoutedCatalog):
         """Read from the leader of one partition."""
         node = self._leader(partitions[0])
         if node is None:
-            return await self._led.read(read.name, partitions, arguments)
+            return await self._local_partitions.read(read.name, partitions, arguments)
         request = PartitionRequest(read.name, tuple(partitions), encode(arguments))
         call = READ.call(node, request, framed_bytes_max=0 if read.is_large else RPC_BYTES_MAX)
         return result_decoder(read.name).decode(await self._unless_moved(partitions, call))
@@ -117,7 +117,7 @@ class ClusterCatalog(RoutedCatalog):
         """Read one slice of a partition from its leader. The position is opaque bytes on the wire."""
         node = self._leader(partitions[0])
         if node is None:
-            return await self._led.read(read.name, partitions, arguments)
+            return await self._local_partitions.read(read.name, partitions, arguments)
         walk = Walk(partitions[0], position_bytes(arguments["after"]), arguments["limit"])
         request = PartitionRequest(read.name, tuple(partitions), encode(walk))
         data = await self._unless_moved(partitions, READ.call(node, request, framed_bytes_max=0))
@@ -147,18 +147,18 @@ class ClusterCatalog(RoutedCatalog):
     ) -> tuple[BucketRead[Any], Sequence[int]]:
         """Prepare a read from the current leaders. Also return how many of the partitions each node leads."""
         names, ring = self._map.names, self._map.ring
-        claims = [Claim(p, (named := names[p]).epoch, named.leader) for p in partitions]
+        claims = [Claim(p, (assigned := names[p]).epoch, assigned.leader) for p in partitions]
         by_replica: dict[ReplicaId, list[PartitionId]] = {}
         for claim in claims:
             by_replica.setdefault(claim.leader, []).append(claim.partition)
-        led: dict[RemoteNode | None, list[PartitionId]] = {}
+        by_node: dict[RemoteNode | None, list[PartitionId]] = {}
         for group in by_replica.values():
-            led.setdefault(self._leader(group[0]), []).extend(group)
+            by_node.setdefault(self._leader(group[0]), []).extend(group)
         # If at most one node is left out, the responses include a majority of every three voters.
-        if ring is None or len({member.node for member in ring.members}) > len(led) + 1:
+        if ring is None or len({member.node for member in ring.members}) > len(by_node) + 1:
             claims = []
-        nodes = [partial(self._gather, node, name, group) for node, group in led.items()]
-        return BucketRead(nodes, claims), [len(group) for group in led.values()]
+        nodes = [partial(self._gather, node, name, group) for node, group in by_node.items()]
+        return BucketRead(nodes, claims), [len(group) for group in by_node.values()]
 
     async def _gather(
         self,
@@ -169,7 +169,7 @@ class ClusterCatalog(RoutedCatalog):
         claims: Sequence[Claim],
     ) -> tuple[Any, Votes]:
         if node is None:
-            return await self._led.gather(name, partitions, arguments, claims)
+            return await self._local_partitions.gather(name, partitions, arguments, claims)
         request = GatherRequest(
             PartitionRequest(name, tuple(partitions), encode(arguments)), claims
         )
@@ -179,10 +179,10 @@ class ClusterCatalog(RoutedCatalog):
         return result_decoder(name).decode(response.result), response.votes
 
     def _leader(self, partition: PartitionId) -> RemoteNode | None:
-        """Return the other node that leads a partition, None for this one; raise `NotLeader` where nobody can be asked."""
+        """Return the remote node that leads a partition, or None for this node. Raises `NotLeader` if it is unreachable."""
         if self._map.is_local(partition):
             return None
-        node = self._map.home_of(self._map.names[partition].leader)
+        node = self._map.remote_node_of(self._map.names[partition].leader)
         if node is None or not node.is_connected:
             raise NotLeader("the leader cannot be reached", partition=partition)
         return node
@@ -192,7 +192,7 @@ class ClusterCatalog(RoutedCatalog):
     ) -> T:
         """Return the response, or raise `NotLeader` once another leader is assigned: an isolated node may never respond."""
         task = asyncio.get_running_loop().create_task(call)
-        self._map.give_up_with(partitions, task)
+        self._map.cancel_on_leader_change(partitions, task)
         try:
             return await task
         except asyncio.CancelledError:
@@ -204,18 +204,18 @@ class ClusterCatalog(RoutedCatalog):
     async def _retrying(
         self, partitions: Sequence[PartitionId], call: Callable[[], Awaitable[T]]
     ) -> T:
-        """Make a call again and again until it is answered, or refused for lack of room."""
+        """Retry a call until it succeeds, is rejected for overload or lack of space, or the retry timeout expires."""
         until = monotonic() + self.retry_timeout_s
         failure: Exception | None = None
         while True:
             try:
                 return await call()
             except (SlowDown, StorageFull) as error:
-                raise turned_away(error, after=failure) from failure
+                raise rejection_error(error, after=failure) from failure
             except (Unavailable, NotLeader, TimeoutError) as error:
                 failure = error
             left_s = until - monotonic()
             if left_s <= 0:
-                raise given_up(failure)
+                raise timeout_error(failure)
             waiting = self._host if all(map(self._map.is_local, partitions)) else self._map
-            await waiting.wait_for_change(min(left_s, LOOK_S))
+            await waiting.wait_for_change(min(left_s, RETRY_S))

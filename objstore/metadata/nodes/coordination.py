@@ -18,7 +18,7 @@ from objstore.metadata.coordinator.connectivity import is_quorum
 from objstore.metadata.coordinator.core import NodeReport
 from objstore.metadata.coordinator.driver import CoordinatorDriver, Duty
 from objstore.metadata.coordinator.election import ElectionControl
-from objstore.metadata.nodes.bootstrap import end_founding
+from objstore.metadata.nodes.bootstrap import complete_bootstrap
 from objstore.metadata.nodes.host import NodeHost
 from objstore.metadata.nodes.partition_map import PartitionMap
 from objstore.model.errors import NotLeader, ObjstoreError, Unavailable
@@ -47,7 +47,7 @@ REJOINED: Final = Method[list[ReplicaId], None]("replicas.rejoined", 1.0)
 
 
 class Coordination:
-    """One node's part. Use from one event loop."""
+    """Sends this node's reports to the coordinator, and runs its side of the election. Use it from one event loop."""
 
     def __init__(
         self,
@@ -58,31 +58,31 @@ class Coordination:
         is_down: Callable[[NodeId], bool],
         clock: Callable[[], float] = monotonic,
     ) -> None:
-        """`is_down` is the verdict of the failure detector. It must be true for a node that has never been heard."""
+        """`is_down` queries the failure detector. It must return True for a node that has never sent a heartbeat."""
         self._node_id = partitions.node_id
         self._map = partitions
         self._host = host
         self._peers = peers
         self._is_down = is_down
         self._clock = clock
-        self._is_founded = False
+        self._is_bootstrapped = False
         self._rejected: tuple[NodeId, float] | None = None
         """The coordinator that has not accepted the latest reports, and since when."""
         self._relay_number = 0
         self._announced: dict[RemoteNode, Sequence[ReplicaId]] = {}
         """The replicas announced to each peer since it connected."""
-        self._news = asyncio.Event()
-        host.on_news = partitions.on_coordinator = self._news.set
+        self._report_now = asyncio.Event()
+        host.on_change_to_report = partitions.on_coordinator = self._report_now.set
         self.driver = CoordinatorDriver(
             control,
             self._node_id,
-            layout=lambda: partitions.layout if self._is_founded else None,
+            layout=lambda: partitions.layout if self._is_bootstrapped else None,
             has_failed=self._has_failed,
             clock=clock,
         )
 
     def register(self, router: Router) -> None:
-        router.register(REPORT, self._hear)
+        router.register(REPORT, self._receive_report)
         router.register(RELAY, self._deliver)
         router.register(DOWN, self._considers_down)
         router.register(REJOINED, self._rejoined)
@@ -91,18 +91,18 @@ class Coordination:
         """Report, and act as the coordinator when elected, until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self.driver.run((self.finish_bootstrap, *duties)))
-            group.create_task(_repeat(self.report, self._news))
+            group.create_task(_repeat(self.report, self._report_now))
             group.create_task(_repeat(self._announce, asyncio.Event()))
 
     async def finish_bootstrap(self, store: ControlStore) -> None:
         """Let the coordinator assign leaders once all nodes of the first ring have created their replicas."""
-        if not self._is_founded and self._map.ring is not None:
-            self._is_founded = await end_founding(store, self._map.ring)
+        if not self._is_bootstrapped and self._map.ring is not None:
+            self._is_bootstrapped = await complete_bootstrap(store, self._map.ring)
 
     # --- the election
 
     async def _has_failed(self, coordinator: NodeId) -> bool:
-        """Tell whether this node and a majority of the electorate consider the coordinator down."""
+        """Return whether this node and a majority of the electorate consider the coordinator down."""
         if not await self._considers_down(coordinator):
             return False
         electorate = self._map.electorate
@@ -162,7 +162,7 @@ class Coordination:
             raise Unavailable("the coordinator cannot be reached")
         return await REPORT.call(peer, report)
 
-    async def _hear(self, report: NodeReport) -> _Transfers:
+    async def _receive_report(self, report: NodeReport) -> _Transfers:
         return self.driver.hear(report)
 
     def _reachable(self) -> list[RemoteNode]:

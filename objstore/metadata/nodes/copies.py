@@ -28,18 +28,18 @@ class _Staging(msgspec.Struct, frozen=True, array_like=True):
     copy: CopyId = (ReplicaId(""), 0)
 
 
-_KEPT: Final = Codec[bool](
-    lambda is_kept: b"\x01" if is_kept else b"", lambda data: data == b"\x01"
+_IS_STORED: Final = Codec[bool](
+    lambda is_stored: b"\x01" if is_stored else b"", lambda data: data == b"\x01"
 )
 
-STAGE: Final = BulkMethod[_Staging, bool]("replicas.stage", STAGE_S, response=_KEPT)
-"""The payload is a `Slice`, or empty at the start of a copy. Returns whether the target kept it."""
+STAGE: Final = BulkMethod[_Staging, bool]("replicas.stage", STAGE_S, response=_IS_STORED)
+"""The payload is a `Slice`, or empty at the start of a snapshot. Returns whether the target stored it."""
 DIGEST: Final = BulkMethod[_Staging, bytes]("replicas.digest", 600.0)
-"""Returns the digest of what was written."""
+"""Returns the digest of the snapshot rows that the target has staged."""
 
 
 class RemoteTarget:
-    """A store of another node, as `CopyTarget`; `loop` is the one that talks to the node."""
+    """A `CopyTarget` for a store on another node. Its methods block, and run their RPC on `loop`."""
 
     def __init__(
         self, node: RemoteNode, replica: ReplicaId, loop: asyncio.AbstractEventLoop
@@ -49,12 +49,10 @@ class RemoteTarget:
         self._loop = loop
 
     def stage(self, partition: PartitionId, copy: CopyId, piece: Slice | None) -> bool:
-        """See `CopyTarget`."""
         payload = [] if piece is None else [msgspec.msgpack.encode(piece)]
         return self._call(STAGE, _Staging(self._replica, partition, copy), payload)
 
     def digest(self, partition: PartitionId) -> bytes:
-        """See `CopyTarget`."""
         return self._call(DIGEST, _Staging(self._replica, partition), [])
 
     def _call(self, method: BulkMethod[_Staging, T], staging: _Staging, payload: list[bytes]) -> T:
@@ -69,10 +67,10 @@ class RemoteTarget:
 
 
 class CopyService:
-    """Takes copies for the stores of this node."""
+    """RPC handlers that receive partition snapshots for the stores of this node."""
 
     def __init__(self, target_of: Callable[[ReplicaId], CopyTarget | None]) -> None:
-        """Make it; `target_of` finds the stores of this process."""
+        """`target_of` returns the local store of a replica, or None."""
         self._target_of = target_of
 
     def register(self, router: Router) -> None:
@@ -82,8 +80,8 @@ class CopyService:
     async def _stage(self, staging: _Staging, payload: memoryview) -> tuple[bool, tuple[()]]:
         piece = msgspec.msgpack.decode(payload, type=Slice) if len(payload) else None
         target = self._target(staging)
-        is_kept = await asyncio.to_thread(target.stage, staging.partition, staging.copy, piece)
-        return is_kept, ()
+        is_stored = await asyncio.to_thread(target.stage, staging.partition, staging.copy, piece)
+        return is_stored, ()
 
     async def _digest(self, staging: _Staging, _payload: memoryview) -> tuple[bytes, tuple[()]]:
         return await asyncio.to_thread(self._target(staging).digest, staging.partition), ()

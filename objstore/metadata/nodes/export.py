@@ -36,11 +36,11 @@ _Pages = Generator[list[bytes], None, None]
 
 
 class ExportRequest(msgspec.Struct, frozen=True):
-    """The first or next page of a partition."""
+    """A request for the first or next page of a partition export."""
 
     partition: PartitionId
     token: str = ""
-    """From the previous page; empty to take a new snapshot."""
+    """The token from the previous page, or empty to take a new snapshot."""
 
 
 class ExportPage(msgspec.Struct, frozen=True):
@@ -49,7 +49,7 @@ class ExportPage(msgspec.Struct, frozen=True):
     slices: list[bytes]
     """Each is a `Slice` in MessagePack."""
     token: str = ""
-    """Requests the next page, once; empty after the last page."""
+    """A single-use token for the next page. It is empty after the last page."""
 
 
 EXPORT_PARTITION: Final = SizedMethod[ExportRequest, ExportPage]("led.export", 30.0)

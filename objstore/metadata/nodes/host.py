@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from time import monotonic
 from typing import Final
 
@@ -30,55 +30,55 @@ from objstore.placement import Ring
 __all__ = ["NodeHost"]
 
 TICK_S: Final = 0.1
-ALIGN_EVERY: Final = 5
-"""Ticks between two steps towards the wanted members."""
+RECONCILE_EVERY_TICKS: Final = 5
+"""The number of ticks between two membership reconciliation steps."""
 
 
 class NodeHost(ReplicaHost):
-    """`ReplicaHost` of a node of a cluster."""
+    """The `ReplicaHost` of a cluster node, which takes leader assignments and rings from the partition map."""
 
     def __init__(self, partitions: PartitionMap, *, node_id: NodeId) -> None:
         super().__init__(partitions.names, {})
         self._map = partitions
         self._node_id = node_id
         self._down: frozenset[NodeId] = frozenset()
-        self.quorum_reads = QuorumReadCheck(partitions.home_of, self.promises_of)
-        self.on_news: Callable[[], None] = lambda: None
-        """Told when the coordinator should hear of something at once."""
-        partitions.on_names = self._hear_names
-        partitions.on_ring = self._hear_ring
+        self.quorum_reads = QuorumReadCheck(partitions.remote_node_of, self.promises_of)
+        self.on_change_to_report: Callable[[], None] = lambda: None
+        """Called when a change should be reported to the coordinator immediately."""
+        partitions.on_assignments = self._on_assignments
+        partitions.on_ring = self._on_ring
 
     def promises_of(self, replica: ReplicaId) -> Promises | None:
-        """Return what a store of this node has promised; None for those of others."""
+        """Return the epochs that a local store has promised, or None if the replica is not local."""
         store = self._stores.get(replica)
         return None if store is None else store.promises
 
-    # --- being named
+    # --- leader assignments
 
     def add(self, store: ReplicaStore) -> None:
-        """See `ReplicaHost`; it hears what it is named for."""
+        """Add a store, and make it lead the partitions that are already assigned to it."""
         super().add(store)
         for partition in self._members.wanted:
-            name = self._map.names[partition]
-            if name.leader == store.replica:
-                store.post(Lead(partition, name.epoch))
+            assignment = self._map.names[partition]
+            if assignment.leader == store.replica:
+                store.post(Lead(partition, assignment.epoch))
 
     def find_members(self) -> None:
-        """Learn who holds what from stores whose replicas were made since they came: the coordinator has to hear of it."""
+        """Load the membership of replicas that were created after their stores were added, for the reports to the coordinator."""
         for store in self.stores:
             self._members.find(store.log_ends)
 
-    def _hear_names(self, news: Mapping[PartitionId, LeaderAssignment]) -> None:
-        """Stop serving first: from now on somebody else may."""
-        self._stop_serving(partition for partition in news if partition in self._serving)
-        for partition, name in news.items():
+    def _on_assignments(self, assignments: Mapping[PartitionId, LeaderAssignment]) -> None:
+        """Pass new leader assignments to the stores. Stop serving those partitions first, because another leader may start."""
+        self._stop_serving(partition for partition in assignments if partition in self._serving)
+        for partition, assignment in assignments.items():
             for store in self.stores:
-                if store.replica == name.leader:
-                    store.post(Lead(partition, name.epoch))
+                if store.replica == assignment.leader:
+                    store.post(Lead(partition, assignment.epoch))
                 elif store.is_usable:
-                    store.post(Told(partition, name.epoch, name.leader))
+                    store.post(Told(partition, assignment.epoch, assignment.leader))
 
-    def _hear_ring(self, ring: Ring) -> None:
+    def _on_ring(self, ring: Ring) -> None:
         self.want(
             {
                 partition: tuple(map(ReplicaId, ring.homes(partition)))
@@ -87,17 +87,17 @@ class NodeHost(ReplicaHost):
         )
 
     async def prove(self, partitions: Sequence[PartitionId]) -> None:
-        """Make sure that the leaders of these partitions are here, at a moment after the call; raise `NotLeader`."""
+        """Run the quorum read check for partitions that this node leads. Raises `NotLeader` if it fails for any of them."""
         if len(partitions) == 1:
             await self._prove(partitions[0])
             return
         await asyncio.gather(*map(self._prove, partitions))
 
     async def _prove(self, partition: PartitionId) -> None:
-        store, name = self._serving.get(partition), self._map.names[partition]
-        if store is None or store.replica != name.leader:
+        store, assignment = self._serving.get(partition), self._map.names[partition]
+        if store is None or store.replica != assignment.leader:
             raise NotLeader("this node is not the partition's leader", partition=partition)
-        claim = Claim(partition, name.epoch, name.leader)
+        claim = Claim(partition, assignment.epoch, assignment.leader)
         voters = self._voters[partition].voters
         if not await self.quorum_reads.prove(claim, voters, lambda: partition in self._serving):
             raise NotLeader("a quorum of replicas did not confirm this leader", partition=partition)
@@ -105,7 +105,7 @@ class NodeHost(ReplicaHost):
     # --- other nodes
 
     def rejoined(self, replicas: Collection[ReplicaId]) -> None:
-        """Let the leaders here find out what these replicas have: their node began anew, or could not be reached."""
+        """Make local leaders check the progress of replicas whose node has restarted or was unreachable."""
         for replica in replicas:
             self._absence.come_back(replica, monotonic())
             for partition, store in self._serving.items():
@@ -164,7 +164,7 @@ class NodeHost(ReplicaHost):
         return handed_over
 
     def hand_over(self, moves: Mapping[PartitionId, ReplicaId]) -> None:
-        """Let leaders here prepare others to lead, without haste."""
+        """Make local leaders prepare a leadership transfer to the given replicas."""
         for partition, target in moves.items():
             store = self._serving.get(partition)
             if store is not None:
@@ -172,7 +172,7 @@ class NodeHost(ReplicaHost):
 
     def _on_hand_over_ready(self, store: ReplicaStore, report: HandOverReady) -> None:
         super()._on_hand_over_ready(store, report)
-        self.on_news()
+        self.on_change_to_report()
 
     def _on_reconfigured(self, _store: ReplicaStore, report: Reconfigured) -> None:
         """Track the membership in followers' logs, from which the coordinator chooses the next leader."""
@@ -182,7 +182,7 @@ class NodeHost(ReplicaHost):
     # --- while running
 
     async def run(self) -> None:
-        """Look after the stores until cancelled."""
+        """Monitor the stores and reconcile membership until cancelled."""
         ticks = 0
         while True:
             self._wake.clear()
@@ -190,12 +190,12 @@ class NodeHost(ReplicaHost):
             self._suspect_stalled()
             self._refuse_where_full()
             ticks += 1
-            if ticks % ALIGN_EVERY == 0:
+            if ticks % RECONCILE_EVERY_TICKS == 0:
                 self.align()
             await self._scheduling_lag.wait(self._wake, TICK_S)
 
     def align(self) -> None:
-        """Take steps towards the wanted members where the leader is here; one that is not wanted gives way to another."""
+        """Move the membership of each partition that this node leads one step towards that of the ring."""
         for partition in self.unaligned():
             store = self._serving.get(partition)
             if store is not None:
@@ -203,6 +203,6 @@ class NodeHost(ReplicaHost):
                 offline = self._offline({*wanted, *self._voters[partition].members})
                 store.post(Align(partition, wanted, offline=offline))
 
-    def _stop_serving(self, partitions: object) -> None:
-        super()._stop_serving(partitions)  # type: ignore[arg-type]  # passed on
-        self.on_news()
+    def _stop_serving(self, partitions: Iterable[PartitionId]) -> None:
+        super()._stop_serving(partitions)
+        self.on_change_to_report()

@@ -36,11 +36,11 @@ __all__ = [
 
 
 WALKS: Final = frozenset({"extents", "readable", "references"})
-"""Methods that go through a partition, slice by slice: `Walk` -> what was found, and where to go on."""
+"""The reads that scan a partition in slices. They take a `Walk`, and return a slice and the next position."""
 
 
 class PartitionRequest(msgspec.Struct, frozen=True, array_like=True):
-    """A method of the port `Catalog`, for the part of a bucket that some partitions hold."""
+    """A call of a `Catalog` read method, restricted to some partitions."""
 
     name: str
     partitions: tuple[PartitionId, ...]
@@ -49,7 +49,7 @@ class PartitionRequest(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Submitted(msgspec.Struct, frozen=True, array_like=True):
-    """A command for a partition."""
+    """An RPC request that proposes a command to a partition."""
 
     partition: PartitionId
     command: AnyCommand
@@ -87,7 +87,7 @@ _WALK: Final = msgspec.msgpack.Decoder(Walk)
 
 
 class LocalPartitions:
-    """Answers for the partitions that are led here; raises `NotLeader` or `Unavailable` for others, without waiting."""
+    """Serves reads and commands for the partitions that this node leads. Others raise `NotLeader` or `Unavailable` at once."""
 
     def __init__(self, host: NodeHost, catalog: ReplicatedCatalog) -> None:
         self._host = host
@@ -102,11 +102,11 @@ class LocalPartitions:
     async def read(
         self, name: str, partitions: Sequence[PartitionId], arguments: Mapping[str, Any]
     ) -> Any:
-        """Return what a method of the port finds in some partitions."""
+        """Run the quorum read check, then call the `Catalog` method `name` on these partitions."""
         await self._host.prove(partitions)
         if name == "find":
             return await self.catalog.find(**arguments)
-        return await self._look_through(name, partitions, arguments)
+        return await self._read_partitions(name, partitions, arguments)
 
     async def gather(
         self,
@@ -128,17 +128,16 @@ class LocalPartitions:
                     votes.unproven[partition] = host.voters_of(partition)
         if others := [partition for partition in partitions if partition not in votes.unproven]:
             await host.prove(others)
-        return await self._look_through(name, partitions, arguments), votes
+        return await self._read_partitions(name, partitions, arguments), votes
 
-    async def _look_through(
+    async def _read_partitions(
         self, name: str, partitions: Sequence[PartitionId], arguments: Mapping[str, Any]
     ) -> Any:
-        return await self.catalog.look_through(
+        return await self.catalog.read_partitions(
             partitions, lambda catalog: getattr(catalog, name)(**arguments)
         )
 
     async def submit(self, partition: PartitionId, command: Command) -> CommandResult:
-        """Have a command carried out."""
         return await self.catalog.submit_to(partition, command)
 
     async def _read(self, request: PartitionRequest) -> bytes:

@@ -10,7 +10,7 @@ from objstore.consensus import ReplicaId
 from objstore.metadata.coordinator.driver import Duty
 from objstore.metadata.coordinator.election import ElectionControl
 from objstore.metadata.nodes.availability import AvailabilityMonitor
-from objstore.metadata.nodes.bootstrap import found_replicas
+from objstore.metadata.nodes.bootstrap import bootstrap_replicas
 from objstore.metadata.nodes.catalog import ClusterCatalog
 from objstore.metadata.nodes.coordination import Coordination
 from objstore.metadata.nodes.copies import CopyService
@@ -30,7 +30,7 @@ __all__ = ["CatalogNode"]
 
 
 class CatalogNode:
-    """The catalogue as a node of a cluster has it. Make it on the event loop that it is used from."""
+    """The catalog components of a cluster node. Create it on the event loop that uses it."""
 
     def __init__(
         self,
@@ -39,24 +39,24 @@ class CatalogNode:
         peers: Sequence[RemoteNode],
         is_down: Callable[[NodeId], bool],
     ) -> None:
-        """Make it; stores are put in by `host.add`, and made with `transport`."""
+        """The node starts without stores. Create them with `transport`, and add them with `host.add`."""
         self._node_id = node_id
         self.map = PartitionMap(control, node_id, peers)
-        self.transport = NodeTransport(self.map.home_of)
+        self.transport = NodeTransport(self.map.remote_node_of)
         self.host = NodeHost(self.map, node_id=node_id)
         self.local = ReplicatedCatalog(self.host)
-        """Of what is led here."""
-        self._led = LocalPartitions(self.host, self.local)
-        self.catalog = ClusterCatalog(self.map, self.host, self._led)
+        """The catalog of the partitions that this node leads."""
+        self._local_partitions = LocalPartitions(self.host, self.local)
+        self.catalog = ClusterCatalog(self.map, self.host, self._local_partitions)
         self.coordination = Coordination(control, self.map, self.host, peers, is_down)
         self.availability = AvailabilityMonitor(self.map, self.host, is_down)
         self.replication_status = ReplicationStatusBoard(self.map, self.host, peers)
 
     def register(self, router: Router) -> None:
-        """Serve other nodes, or the workers of this one."""
+        """Register the RPC handlers for other nodes, or for this node's workers."""
         self.transport.register(router)
         self.host.quorum_reads.register(router)
-        self._led.register(router)
+        self._local_partitions.register(router)
         self.coordination.register(router)
         self.availability.register(router)
         self.replication_status.register(router)
@@ -70,7 +70,7 @@ class CatalogNode:
         self.local.close()
 
     async def run(self, duties: Sequence[Duty] = ()) -> None:
-        """Take part until cancelled; `duties` are those of the coordinator."""
+        """Run the node's catalog tasks until cancelled. `duties` are the jobs that it runs while it is the coordinator."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self.map.follow())
             group.create_task(self.host.run())
@@ -78,10 +78,10 @@ class CatalogNode:
             group.create_task(self.coordination.run(duties))
 
     async def found(self, control: ControlStore) -> None:
-        """Make the replicas of this node, if the cluster is being founded; waits for the first ring."""
+        """Wait for the first ring. If the cluster is still bootstrapping, create this node's replicas."""
         await self.map.has_ring.wait()
         if self.map.ring is not None:
-            await found_replicas(control, self._node_id, self.map.ring, self.host.stores)
+            await bootstrap_replicas(control, self._node_id, self.map.ring, self.host.stores)
             self.host.find_members()
 
     def _local_target(self, replica: ReplicaId) -> CopyTarget | None:

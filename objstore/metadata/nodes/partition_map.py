@@ -1,6 +1,6 @@
 """The partition map: the leader of each partition and the node of each replica, as read from the control store.
 
-It may be behind. Whoever is asked by it and does not lead says so, and whoever leads proves it.
+A stale map is safe. A node rejects requests for partitions that it does not lead, and a leader runs a quorum read check.
 """
 
 from __future__ import annotations
@@ -24,71 +24,72 @@ from objstore.model.names import NodeId, PartitionId
 from objstore.placement import Ring
 from objstore.rpc.client import RemoteNode
 
-__all__ = ["HomeOf", "PartitionMap"]
+__all__ = ["PartitionMap", "RemoteNodeOf"]
 
-HomeOf = Callable[[ReplicaId], RemoteNode | None]
+RemoteNodeOf = Callable[[ReplicaId], RemoteNode | None]
 """Returns the node of a replica; None for a local or unknown replica."""
 
-_NOBODY: Final = NodeId("")
-_NO_NAME: Final = LeaderAssignment()
+_NO_NODE: Final = NodeId("")
+_UNASSIGNED: Final = LeaderAssignment()
 
 
 class FollowedAssignments:
-    """Who was named last, as far as it was heard."""
+    """The latest leader assignments that this node has read from the control store."""
 
     def __init__(self) -> None:
-        self._names: Sequence[LeaderAssignment] = ()
+        self._assignments: Sequence[LeaderAssignment] = ()
         self.epochs_sum = 0
-        """Grows with every assignment."""
+        """The sum of all partitions' epochs, which grows with every assignment."""
 
     def __getitem__(self, partition: PartitionId) -> LeaderAssignment:
-        return self._names[partition] if partition < len(self._names) else _NO_NAME
+        return self._assignments[partition] if partition < len(self._assignments) else _UNASSIGNED
 
     def take(self, value: bytes) -> dict[PartitionId, LeaderAssignment]:
-        """Take the item of the control store; return what is new in it. Epochs never fall."""
-        before, after = self._names, decode_assignments(value)
-        known = [*before, *[_NO_NAME] * (len(after) - len(before))]
-        news = {
-            PartitionId(number): name
-            for number, (old, name) in enumerate(zip(known, after, strict=False))
-            if name.epoch > old.epoch
+        """Merge in the assignments from the control store item, and return those with a higher epoch. Epochs never decrease."""
+        before, after = self._assignments, decode_assignments(value)
+        known = [*before, *[_UNASSIGNED] * (len(after) - len(before))]
+        newer = {
+            PartitionId(number): assignment
+            for number, (old, assignment) in enumerate(zip(known, after, strict=False))
+            if assignment.epoch > old.epoch
         }
-        self._names = [
-            name if number in news else known[number] for number, name in enumerate(after)
+        self._assignments = [
+            assignment if number in newer else known[number]
+            for number, assignment in enumerate(after)
         ]
-        self.epochs_sum = sum(name.epoch for name in self._names)
-        return news
+        self.epochs_sum = sum(assignment.epoch for assignment in self._assignments)
+        return newer
 
 
 class PartitionMap:
-    """The map of one node. Use from one event loop."""
+    """One node's view of the leaders, the metadata ring and the coordinator. Use it from one event loop."""
 
     def __init__(self, control: ControlStore, node_id: NodeId, peers: Sequence[RemoteNode]) -> None:
         self.names = FollowedAssignments()
         self.ring: Ring | None = None
-        """Who is to hold the partitions; None before the first ring."""
+        """The newest metadata ring, which assigns the replicas of each partition. None before the first ring."""
         self.layout: Layout | None = None
         self.nodes: frozenset[NodeId] = frozenset()
-        """The nodes of all rings."""
+        """The nodes that appear in any version of the metadata ring."""
         self.has_ring = asyncio.Event()
-        self.coordinator = _NOBODY
-        self.on_names: Callable[[Mapping[PartitionId, LeaderAssignment]], None] = _ignore
-        """Told of leaders before anybody else here hears of them."""
+        self.coordinator = _NO_NODE
+        self.on_assignments: Callable[[Mapping[PartitionId, LeaderAssignment]], None] = _ignore
+        """Called with new leader assignments, before waiting requests are woken."""
         self.on_ring: Callable[[Ring], None] = _ignore
         self.on_coordinator: Callable[[], None] = lambda: None
         self.node_id = node_id
         self._removed: set[NodeId] = set()
         self._peers = peers
-        self._homes: dict[ReplicaId, NodeId] = {}
-        """Of all rings: who is wanted no longer votes until others do."""
+        self._node_ids: dict[ReplicaId, NodeId] = {}
+        """The node of each replica in any ring version: a replica that left the ring votes until it is replaced."""
         self._changed = asyncio.Event()
         self._in_flight: dict[PartitionId, set[asyncio.Task[object]]] = {}
         jitter = Random()  # noqa: S311 - spreads retries
         self.handlers: Mapping[str, Callable[[Change], None]] = {
-            NODES: self._take_node,
-            METADATA_RINGS: self._take_ring,
-            LEADERS: self._take_names,
-            COORDINATOR_KEY: self._take_coordinator,
+            NODES: self._apply_node,
+            METADATA_RINGS: self._apply_ring,
+            LEADERS: self._apply_assignments,
+            COORDINATOR_KEY: self._apply_coordinator,
         }
         """The function that applies the changes below each key prefix."""
         self._views = [
@@ -97,41 +98,41 @@ class PartitionMap:
         ]
 
     async def follow(self) -> None:
-        """Follow the control store until cancelled."""
+        """Watch the control store until cancelled."""
         async with asyncio.TaskGroup() as group:
             for view in self._views:
                 group.create_task(view.follow())
 
     async def loaded(self) -> None:
-        """Wait until everything was read once."""
+        """Wait until the initial state has been read from the control store."""
         for view in self._views:
             await view.loaded.wait()
 
     def node_id_of(self, replica: ReplicaId) -> NodeId:
-        """Return the node of a replica; empty where it is not known."""
-        return self._homes.get(replica, _NOBODY)
+        """Return the node ID of a replica, or an empty ID if it is unknown."""
+        return self._node_ids.get(replica, _NO_NODE)
 
-    def home_of(self, replica: ReplicaId) -> RemoteNode | None:
-        """Return the other node that has a replica; None for the own ones, and where it is not known."""
+    def remote_node_of(self, replica: ReplicaId) -> RemoteNode | None:
+        """Return the remote node that has a replica, or None if the replica is local or unknown."""
         return self.peer(self.node_id_of(replica))
 
     def peer(self, node: NodeId) -> RemoteNode | None:
-        """Return another node by its name."""
+        """Return the remote node with this ID, or None."""
         for peer in self._peers:
-            if peer.node_id == node != _NOBODY:
+            if peer.node_id == node != _NO_NODE:
                 return peer
         return None
 
     @property
     def are_led(self) -> bool:
-        """Tell whether somebody was named for every partition."""
+        """Whether every partition has an assigned leader."""
         ring = self.ring
         return ring is not None and all(
             self.names[PartitionId(number)].epoch for number in range(ring.partitions_count)
         )
 
     def is_local(self, partition: PartitionId) -> bool:
-        """Tell whether a replica of this node is named to lead."""
+        """Return whether the partition's assigned leader is on this node."""
         return self.node_id_of(self.names[partition].leader) == self.node_id
 
     def leader_node(self, partition: PartitionId) -> NodeId:
@@ -140,39 +141,41 @@ class PartitionMap:
 
     @property
     def electorate(self) -> frozenset[NodeId]:
-        """See `Layout`. It is empty before the first ring."""
+        """The nodes that elect the coordinator (see `Layout`). It is empty before the first ring."""
         return frozenset() if self.layout is None else self.layout.electorate
 
     def replicas_on(self, node: NodeId) -> frozenset[ReplicaId]:
         """Return the replicas of a node."""
-        return frozenset(replica for replica, home in self._homes.items() if home == node)
+        return frozenset(replica for replica, node_id in self._node_ids.items() if node_id == node)
 
     # --- waiting
 
     async def wait_for_change(self, timeout_s: float) -> None:
-        """Return when other leaders are named, or after a while."""
+        """Wait until the leader assignments change or the timeout expires."""
         changed = self._changed
         with suppress(TimeoutError):
             async with asyncio.timeout(max(0.0, timeout_s)):
                 await changed.wait()
 
-    def give_up_with(self, partitions: Iterable[PartitionId], call: asyncio.Task[object]) -> None:
-        """Cancel a call when another replica is named to lead one of these partitions, unless it is over by then."""
+    def cancel_on_leader_change(
+        self, partitions: Iterable[PartitionId], call: asyncio.Task[object]
+    ) -> None:
+        """Cancel a call if one of these partitions gets a new leader before the call ends."""
         for partition in partitions:
             calls = self._in_flight.setdefault(partition, set())
             calls.add(call)
             call.add_done_callback(calls.discard)
 
-    # --- news
+    # --- changes in the control store
 
-    def _take_ring(self, change: Change) -> None:
+    def _apply_ring(self, change: Change) -> None:
         if change.value is None:
             return
         ring = Ring.decode(change.value)
         is_newer = self.ring is None or ring.version > self.ring.version
-        homes = {ReplicaId(member.drive): member.node for member in ring.members}
-        self._homes = self._homes | homes if is_newer else homes | self._homes
-        self.nodes = frozenset(self._homes.values())
+        node_ids = {ReplicaId(member.drive): member.node for member in ring.members}
+        self._node_ids = self._node_ids | node_ids if is_newer else node_ids | self._node_ids
+        self.nodes = frozenset(self._node_ids.values())
         if is_newer:
             self.ring = ring
         self._update_layout()
@@ -180,7 +183,7 @@ class PartitionMap:
             self.on_ring(ring)
             self.has_ring.set()
 
-    def _take_node(self, change: Change) -> None:
+    def _apply_node(self, change: Change) -> None:
         node, value = NodeId(change.key.removeprefix(NODES)), change.value
         is_removed = value is not None and decode_node(Item(change.key, value, 0)).out == REMOVED
         if is_removed != (node in self._removed):
@@ -189,23 +192,23 @@ class PartitionMap:
 
     def _update_layout(self) -> None:
         if self.ring is not None:
-            self.layout = Layout.of(self.ring, self._homes, self._removed)
+            self.layout = Layout.of(self.ring, self._node_ids, self._removed)
 
-    def _take_names(self, change: Change) -> None:
+    def _apply_assignments(self, change: Change) -> None:
         if change.value is None:
             return
-        news = self.names.take(change.value)
-        self.on_names(news)
-        for partition in news:
+        newer = self.names.take(change.value)
+        self.on_assignments(newer)
+        for partition in newer:
             for call in tuple(self._in_flight.get(partition, ())):
                 call.cancel()
         changed, self._changed = self._changed, asyncio.Event()
         changed.set()
 
-    def _take_coordinator(self, change: Change) -> None:
-        self.coordinator = _NOBODY if change.value is None else coordinator_in(change.value)
+    def _apply_coordinator(self, change: Change) -> None:
+        self.coordinator = _NO_NODE if change.value is None else coordinator_in(change.value)
         self.on_coordinator()
 
 
-def _ignore(_news: object) -> None:
-    """Stand in for somebody to tell."""
+def _ignore(_change: object) -> None:
+    """The default callback, which does nothing."""

@@ -1,13 +1,15 @@
 """The quorum read check: before a leader serves a read, it confirms with a majority that no later leader exists.
 
-A read is right when no later leader can have acknowledged anything before it began. A later one serves only after a majority has
-promised it its epoch, so a majority that says, after the read began, that its last promise is still the one to this leader is a
-proof. What this leader itself acknowledged is in its file by then.
+A read is linearizable if no later leader acknowledged a write before the read began. A later leader serves only after a majority
+has promised it its epoch. So it is enough that, after the read began, a majority reports that its latest promise is still to this
+leader. The writes that this leader acknowledged are already in its file.
 
-Each node answers from memory, in the table that `ReplicaLog` raises before a promise leaves, and so nobody waits for a disk. All
-reads of a moment share a request. On a line that is full an answer waits for a second and more: others are asked
-meanwhile, and it counts all the same. Rejected: the read round of the log, which passes through writers on both sides and would
-wait for their commits; a lease, which rests on clocks.
+Each node responds from memory, without disk I/O: `ReplicaLog` updates its table of promises before it sends a promise. Concurrent
+reads share a request. On a saturated link a response can take more than a second, so the check also queries other voters, and
+still counts the late response.
+
+Rejected alternatives: the log's read round, which passes through the writers on both sides and would wait for their commits; and
+a lease, which depends on clocks.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ import msgspec
 from objstore.consensus import Epoch, ReplicaId
 from objstore.consensus.quorum import has_majority
 from objstore.metadata.nodes.background_calls import BackgroundCalls
-from objstore.metadata.nodes.partition_map import HomeOf
+from objstore.metadata.nodes.partition_map import RemoteNodeOf
 from objstore.model.errors import ObjstoreError
 from objstore.model.names import PartitionId
 from objstore.rpc.client import RemoteNode
@@ -32,17 +34,17 @@ from objstore.rpc.router import Router
 __all__ = ["CONFIRM", "Claim", "Promises", "QuorumReadCheck", "is_proven", "obeys"]
 
 HEDGE_S: Final = 0.3
-"""After so long others are asked, too."""
+"""If a node has not responded after this time, the check also queries other voters."""
 LATE_S: Final = 1.0
-"""How long somebody who did not answer is asked last."""
+"""For this long after a slow or failed response, a node is queried last."""
 CALLS_MAX: Final = 2
-"""To one node at a time: what comes meanwhile shares the next one."""
+"""The limit of concurrent calls to one node. Further claims wait and share the next call."""
 
 Promises: TypeAlias = Mapping[PartitionId, tuple[Epoch, ReplicaId]]
 
 
 class Claim(msgspec.Struct, frozen=True, array_like=True):
-    """A replica says that it leads a partition."""
+    """A claim that a replica leads a partition in an epoch."""
 
     partition: PartitionId
     epoch: Epoch
@@ -56,23 +58,23 @@ CONFIRM: Final = Method[list[_Request], bytes]("replicas.confirm", 5.0)
 
 
 def obeys(promises: Promises, claim: Claim) -> bool:
-    """Tell whether the last promise for a partition is the one to whoever claims to lead it."""
+    """Return whether a replica's latest promise for the partition is to the claimed leader and epoch."""
     return promises.get(claim.partition) == (claim.epoch, claim.leader)
 
 
-def is_proven(voters: Collection[ReplicaId], obeying: Collection[ReplicaId]) -> bool:
-    """Tell whether those who obeyed after a read began prove its leader."""
-    return has_majority(voters, obeying)
+def is_proven(voters: Collection[ReplicaId], confirming: Collection[ReplicaId]) -> bool:
+    """Return whether the replicas that confirmed a leader, after the read began, are a majority of the voters."""
+    return has_majority(voters, confirming)
 
 
 class QuorumReadCheck:
-    """Asks for the leaders of this node, and answers those of others. Use from one event loop."""
+    """Runs quorum read checks for local leaders, and responds to those of remote ones. Use it from one event loop."""
 
     def __init__(
-        self, home_of: HomeOf, promises_of: Callable[[ReplicaId], Promises | None]
+        self, remote_node_of: RemoteNodeOf, promises_of: Callable[[ReplicaId], Promises | None]
     ) -> None:
-        """Make it; `promises_of` returns what a store of this node has promised, None for those of others."""
-        self._home_of = home_of
+        """`promises_of` returns the promises of a local replica, and None for a remote one."""
+        self._remote_node_of = remote_node_of
         self._promises_of = promises_of
         self._batchers: dict[int, _Batcher] = {}
 
@@ -87,13 +89,13 @@ class QuorumReadCheck:
         self,
         claim: Claim,
         voters: Collection[ReplicaId],
-        is_named: Callable[[], bool] = lambda: True,
+        is_assigned: Callable[[], bool] = lambda: True,
     ) -> bool:
-        """Tell whether a leader of this node still is one, at a moment after the call.
+        """Return whether a majority of the voters confirms a local leader, at some time after this call.
 
-        Late answers are waited for as long as it `is_named`.
+        It waits for late responses only while `is_assigned` returns True.
         """
-        obeying: list[ReplicaId] = []
+        confirming: list[ReplicaId] = []
         others: list[tuple[_Batcher, ReplicaId]] = []
         for voter in voters:
             promises = self._promises_of(voter)
@@ -102,24 +104,24 @@ class QuorumReadCheck:
                 if batcher is not None:
                     others.append((batcher, voter))
             elif obeys(promises, claim):
-                obeying.append(voter)
-        others.sort(key=_scheduling_lag)
+                confirming.append(voter)
+        others.sort(key=_is_late)
         late: dict[asyncio.Future[bool], ReplicaId] = {}
-        while not is_proven(voters, obeying):
+        while not is_proven(voters, confirming):
             if not others:
-                return await _is_proven_late(voters, obeying, late, is_named)
-            missing = len(voters) // 2 + 1 - len(obeying)
-            asked, others = others[:missing], others[missing:]
-            responses = [batcher.ask(claim, voter) for batcher, voter in asked]
-            for (_, voter), response in zip(asked, responses, strict=True):
-                if await asyncio.shield(response.soon):
-                    obeying.append(voter)
+                return await _is_proven_late(voters, confirming, late, is_assigned)
+            missing = len(voters) // 2 + 1 - len(confirming)
+            queried, others = others[:missing], others[missing:]
+            responses = [batcher.enqueue(claim, voter) for batcher, voter in queried]
+            for (_, voter), response in zip(queried, responses, strict=True):
+                if await asyncio.shield(response.prompt):
+                    confirming.append(voter)
                 else:
-                    late[response.at_last] = voter
+                    late[response.final] = voter
         return True
 
     def _batcher(self, voter: ReplicaId) -> _Batcher | None:
-        node = self._home_of(voter)
+        node = self._remote_node_of(voter)
         if node is None or not node.is_connected:
             return None
         batcher = self._batchers.get(id(node))
@@ -135,25 +137,25 @@ class QuorumReadCheck:
 
 
 class _Response:
-    """What a node says of a claim."""
+    """The pending response of a remote replica to a claim."""
 
-    __slots__ = ("at_last", "soon")
+    __slots__ = ("final", "prompt")
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
-        self.soon: asyncio.Future[bool] = loop.create_future()
-        """False, too, where nothing was said in time."""
-        self.at_last: asyncio.Future[bool] = loop.create_future()
+        self.prompt: asyncio.Future[bool] = loop.create_future()
+        """The response, or False if it is late. `final` always receives the actual response."""
+        self.final: asyncio.Future[bool] = loop.create_future()
 
-    def hurry(self) -> None:
-        """Let nobody wait for it who can ask others."""
-        if not self.soon.done():
-            self.soon.set_result(False)
+    def mark_late(self) -> None:
+        """Mark the response as late, so that waiting checks query other voters."""
+        if not self.prompt.done():
+            self.prompt.set_result(False)
 
-    def give(self, *, is_so: bool) -> None:
-        """Tell who waits."""
-        self.at_last.set_result(is_so)
-        if not self.soon.done():
-            self.soon.set_result(is_so)
+    def resolve(self, *, is_confirmed: bool) -> None:
+        """Deliver the response to the waiting checks."""
+        self.final.set_result(is_confirmed)
+        if not self.prompt.done():
+            self.prompt.set_result(is_confirmed)
 
 
 class _Batcher:
@@ -164,73 +166,73 @@ class _Batcher:
         self._node = node
         self._loop = asyncio.get_running_loop()
         self._waiting: dict[_Request, _Response] = {}
-        self._is_planned = False
+        self._is_scheduled = False
         self.in_flight = BackgroundCalls()
 
-    def ask(self, claim: Claim, voter: ReplicaId) -> _Response:
-        """Return what a replica will have said of a claim; False where it does not answer."""
+    def enqueue(self, claim: Claim, voter: ReplicaId) -> _Response:
+        """Queue a claim for the next call to the node. A failed call counts as not confirmed."""
         request = voter, claim
         response = self._waiting.get(request)
         if response is None:
             response = self._waiting[request] = _Response(self._loop)
-            self._plan()
-            if self._waits_in_vain():
-                response.hurry()
+            self._schedule()
+            if self._is_backlogged():
+                response.mark_late()
         return response
 
-    def _waits_in_vain(self) -> bool:
+    def _is_backlogged(self) -> bool:
         return len(self.in_flight) >= CALLS_MAX and monotonic() < self.late_until
 
     def _note_late(self, responses: Collection[_Response]) -> None:
         self.late_until = monotonic() + LATE_S
         for response in (*responses, *self._waiting.values()):
-            response.hurry()
+            response.mark_late()
 
-    def _plan(self) -> None:
-        if self._waiting and not self._is_planned and len(self.in_flight) < CALLS_MAX:
-            self._is_planned = True
+    def _schedule(self) -> None:
+        if self._waiting and not self._is_scheduled and len(self.in_flight) < CALLS_MAX:
+            self._is_scheduled = True
             self._loop.call_soon(self._send)
 
     def _send(self) -> None:
-        self._is_planned = False
+        self._is_scheduled = False
         requests, self._waiting = self._waiting, {}
         self.in_flight.start(self._call(requests)).add_done_callback(self._end)
 
     def _end(self, _task: asyncio.Task[None]) -> None:
-        self._plan()
+        self._schedule()
 
     async def _call(self, requests: Mapping[_Request, _Response]) -> None:
         confirmed = b""
-        hurry = self._loop.call_later(HEDGE_S, self._note_late, requests.values())
+        timer = self._loop.call_later(HEDGE_S, self._note_late, requests.values())
         try:
             confirmed = await CONFIRM.call(self._node, list(requests))
         except ObjstoreError:
             self._note_late(())
         finally:
-            hurry.cancel()
+            timer.cancel()
             if len(confirmed) != len(requests):  # A missing or malformed response confirms nothing.
                 confirmed = bytes(len(requests))
-            for response, is_so in zip(requests.values(), confirmed, strict=True):
-                response.give(is_so=bool(is_so))
+            for response, is_confirmed in zip(requests.values(), confirmed, strict=True):
+                response.resolve(is_confirmed=bool(is_confirmed))
 
 
 async def _is_proven_late(
     voters: Collection[ReplicaId],
-    obeying: list[ReplicaId],
+    confirming: list[ReplicaId],
     late: Mapping[asyncio.Future[bool], ReplicaId],
-    is_named: Callable[[], bool],
+    is_assigned: Callable[[], bool],
 ) -> bool:
-    """Wait for answers that take long."""
+    """Wait for late responses, and return whether they complete a majority."""
     waiting: Collection[asyncio.Future[bool]] = late.keys()
-    while waiting and is_named():
+    while waiting and is_assigned():
         done, waiting = await asyncio.wait(
             waiting, timeout=HEDGE_S, return_when=asyncio.FIRST_COMPLETED
         )
-        obeying += [late[response] for response in done if response.result()]
-        if is_proven(voters, obeying):
+        confirming += [late[response] for response in done if response.result()]
+        if is_proven(voters, confirming):
             return True
     return False
 
 
-def _scheduling_lag(other: tuple[_Batcher, ReplicaId]) -> bool:
+def _is_late(other: tuple[_Batcher, ReplicaId]) -> bool:
     return other[0].late_until > monotonic()

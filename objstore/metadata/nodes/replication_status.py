@@ -35,25 +35,25 @@ __all__ = [
 ]
 
 RETRY_S: Final = 0.5
-BEHIND_S: Final = 1.0
-"""Who needs longer for what is committed does not have everything."""
+LAG_MAX_S: Final = 1.0
+"""A replica that needs longer than this to store the committed entries counts as lagging."""
 
 
 class Holders(msgspec.Struct, frozen=True, array_like=True):
-    """Who has a partition."""
+    """The voting replicas of a partition."""
 
     voters: tuple[ReplicaId, ...]
     complete: tuple[ReplicaId, ...]
-    """Those of them that have all that is committed."""
+    """The voters that have all committed entries."""
 
 
 class ReplicationStatus(msgspec.Struct, frozen=True, array_like=True):
-    """What one node knows."""
+    """One node's report on its replicas and on the partitions that it leads."""
 
     usable: tuple[ReplicaId, ...]
-    """Its own replicas that are in order."""
+    """The node's replicas that are in service."""
     led: dict[PartitionId, Holders]
-    """Of the partitions that are led there."""
+    """The voters of each partition that the node leads."""
     down: tuple[NodeId, ...] = ()
     """The nodes that it considers down. Older nodes do not report them."""
 
@@ -64,7 +64,7 @@ REPLICATION_STATUS: Final = Method[None, ReplicationStatus]("replicas.holdings",
 def can_spare(
     replica: ReplicaId, partitions_count: int, statuses: Sequence[ReplicationStatus]
 ) -> bool:
-    """Tell whether each partition keeps a majority that has everything, and can be asked, without a replica. Pure."""
+    """Return whether, without this replica, each partition keeps a majority of usable, up-to-date voters. Pure."""
     others = {usable for each in statuses for usable in each.usable} - {replica}
     led: Mapping[PartitionId, Holders] = {
         p: holders for each in statuses for p, holders in each.led.items()
@@ -86,11 +86,11 @@ def surviving(
     """
     if not all(is_quorum(statuses.keys() - {lost}, electorate) for lost in statuses):
         return set()
-    homes = {replica: node for node, status in statuses.items() for replica in status.usable}
+    node_ids = {replica: node for node, status in statuses.items() for replica in status.usable}
     links = Connectivity({node: status.down for node, status in statuses.items()})
 
     def survives(holders: Holders) -> bool:
-        nodes = [homes[voter] for voter in holders.complete if voter in homes]
+        nodes = [node_ids[voter] for voter in holders.complete if voter in node_ids]
         for lost in {*nodes, NodeId("")}:  # The empty ID stands for any node without a replica.
             left = [node for node in nodes if node != lost]
             is_reached = any({*links.cut_from(node)} <= {lost} for node in left)
@@ -98,11 +98,13 @@ def surviving(
                 return False
         return True
 
-    return {p for status in statuses.values() for p, held in status.led.items() if survives(held)}
+    return {
+        p for status in statuses.values() for p, holders in status.led.items() if survives(holders)
+    }
 
 
 class ReplicationStatusBoard:
-    """One node's part. Use from one event loop."""
+    """Reports this node's replication status, and collects that of its peers. Use it from one event loop."""
 
     def __init__(
         self, partitions: PartitionMap, host: NodeHost, peers: Sequence[RemoteNode]
@@ -118,17 +120,17 @@ class ReplicationStatusBoard:
 
     @property
     def partitions_count(self) -> int:
-        """How many partitions the catalogue has, wherever they are."""
+        """The number of metadata partitions in the cluster, or 0 before the first ring."""
         return 0 if self._map.ring is None else self._map.ring.partitions_count
 
     async def surviving(self, *, is_local: bool = False) -> int:
-        """Count the partitions that survive the loss of any one node: all of them, or those that are led here."""
+        """Count the partitions that survive the loss of any one node. With `is_local`, count only those that this node leads."""
         statuses = await self._collect()
         safe = surviving(statuses, self._map.electorate)
         return len(safe.intersection(statuses[self._map.node_id].led) if is_local else safe)
 
     async def can_do_without(self, replica: ReplicaId, *, retry_timeout_s: float) -> bool:
-        """Tell whether nothing that is committed would lack a majority without a replica; waits so long for that."""
+        """Wait until all committed entries are on a majority without this replica. Return False if the timeout expires first."""
         until = monotonic() + retry_timeout_s
         while not await self._can_spare(replica):
             if monotonic() >= until:
@@ -151,18 +153,21 @@ class ReplicationStatusBoard:
         return statuses | {self._map.node_id: local}
 
     async def _local_status(self) -> ReplicationStatus:
-        """Look until everybody has what was committed at the first look: under load some are always a little behind."""
+        """Poll until all voters have the entries that were committed at the first poll, for at most `LAG_MAX_S`.
+
+        A single poll would not do, because under load some voters are always slightly behind.
+        """
         partitions = map(PartitionId, range(self.partitions_count))
         served = [p for p in partitions if self._host.is_serving(p)]
         before = await standings(self._host, served)
-        until = monotonic() + BEHIND_S
+        until = monotonic() + LAG_MAX_S
         led: dict[PartitionId, Holders] = {}
         while before is not None:
             await asyncio.sleep(ON_THE_WAY_S)
             now = await standings(self._host, served)
             if now is None:
                 break
-            led = {p: _holders(before[p], standing) for p, standing in now.items()}
+            led = {p: _holders(before[p], progress) for p, progress in now.items()}
             if monotonic() > until or all(each.voters == each.complete for each in led.values()):
                 break
         return ReplicationStatus(self._host.usable, led, self._host.down)

@@ -21,7 +21,7 @@ __all__ = ["Walk", "arguments_decoder", "position_bytes", "position_of", "result
 
 
 class Walk(msgspec.Struct, frozen=True):
-    """`Catalog.references`: where a walk stands is nobody's business but the one's who answers."""
+    """A request for the next slice of a partition scan. `after` is an encoded `ReferencePosition`."""
 
     partition: PartitionId
     after: bytes
@@ -29,12 +29,12 @@ class Walk(msgspec.Struct, frozen=True):
 
 
 def position_bytes(position: ReferencePosition | None) -> bytes:
-    """Return a position as others keep it."""
+    """Encode a scan position for an RPC. None becomes empty bytes."""
     return b"" if position is None else msgspec.msgpack.encode(tuple(position))
 
 
 def position_of(data: bytes) -> ReferencePosition | None:
-    """Return the position of such bytes."""
+    """Decode the output of `position_bytes`."""
     return ReferencePosition(*msgspec.msgpack.decode(data)) if data else None
 
 

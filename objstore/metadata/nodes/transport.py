@@ -15,7 +15,7 @@ import msgspec
 from objstore.consensus import Message, ReplicaId
 from objstore.metadata.nodes.background_calls import BackgroundCalls
 from objstore.metadata.nodes.copies import RemoteTarget
-from objstore.metadata.nodes.partition_map import HomeOf
+from objstore.metadata.nodes.partition_map import RemoteNodeOf
 from objstore.metadata.replicas.copy_target import CopyTarget
 from objstore.metadata.replicas.events import Deliver
 from objstore.metadata.replicas.transport import QUEUED_MAX, LocalTransport
@@ -27,51 +27,49 @@ from objstore.rpc.router import Router
 __all__ = ["DELIVER", "NodeTransport"]
 
 RPC_BYTES_MAX: Final = 128 * 1024
-"""A longer parcel would hold up heartbeats."""
+"""A larger batch uses the bulk transport, because it would delay heartbeats on the RPC connection."""
 IN_FLIGHT_MAX: Final = 64
-"""Parcels to one node that wait for their response; what comes then is lost, and sent again by the logs."""
+"""The limit of unacknowledged batches to one node. Further batches are dropped, and the logs retransmit them."""
 
-_Parcel: TypeAlias = list[tuple[ReplicaId, list[tuple[PartitionId, Message]]]]
+_Batch: TypeAlias = list[tuple[ReplicaId, list[tuple[PartitionId, Message]]]]
 _ENCODER: Final = msgspec.msgpack.Encoder(enc_hook=memoryview)
-"""Payloads that remember their commands are bytes that the encoder does not know."""
-_PARCEL: Final = Codec[_Parcel](_ENCODER.encode, msgspec.msgpack.Decoder(_Parcel).decode)
+"""The hook encodes entry payloads, which are a subclass of `bytes` that also caches the decoded commands."""
+_BATCH: Final = Codec[_Batch](_ENCODER.encode, msgspec.msgpack.Decoder(_Batch).decode)
 
-DELIVER: Final = SizedMethod[_Parcel, None]("replicas.deliver", 10.0, request=_PARCEL)
+DELIVER: Final = SizedMethod[_Batch, None]("replicas.deliver", 10.0, request=_BATCH)
 
 
 class NodeTransport(LocalTransport):
-    """Reaches the stores of this process and those of other nodes. Make it on the event loop that talks to them."""
+    """Delivers consensus messages to local and remote stores. Create it on the event loop that runs the RPCs."""
 
-    def __init__(self, home_of: HomeOf) -> None:
+    def __init__(self, remote_node_of: RemoteNodeOf) -> None:
         super().__init__()
-        self._home_of = home_of
+        self._remote_node_of = remote_node_of
         self._loop = asyncio.get_running_loop()
         self._outboxes: dict[RemoteNode, _Outbox] = {}
 
     def register(self, router: Router) -> None:
-        router.register(DELIVER, self._take)
+        router.register(DELIVER, self._receive)
 
     async def close(self) -> None:
         for outbox in list(self._outboxes.values()):
             await outbox.in_flight.close()
 
     def send(self, target: ReplicaId, messages: Sequence[tuple[PartitionId, Message]]) -> None:
-        """See `LocalTransport`."""
         if self.store(target) is not None:
             super().send(target, messages)
         elif not self._loop.is_closed():
             self._loop.call_soon_threadsafe(self._send_remote, target, messages)
 
     def target(self, replica: ReplicaId) -> CopyTarget | None:
-        """See `LocalTransport`."""
         local = super().target(replica)
-        node = self._home_of(replica) if local is None else None
+        node = self._remote_node_of(replica) if local is None else None
         return local if node is None else RemoteTarget(node, replica, self._loop)
 
     def _send_remote(
         self, target: ReplicaId, messages: Sequence[tuple[PartitionId, Message]]
     ) -> None:
-        node = self._home_of(target)
+        node = self._remote_node_of(target)
         if node is None or not node.is_connected:
             return
         outbox = self._outboxes.get(node)
@@ -79,29 +77,29 @@ class NodeTransport(LocalTransport):
             outbox = self._outboxes[node] = _Outbox(node, self._loop)
         outbox.add(target, messages)
 
-    async def _take(self, parcel: _Parcel) -> None:
-        for target, messages in parcel:
+    async def _receive(self, batch: _Batch) -> None:
+        for target, messages in batch:
             store = self.store(target)
             if store is not None and store.queued < QUEUED_MAX:
                 store.post(Deliver(messages))
 
 
 class _Outbox:
-    """What is on its way to one node."""
+    """The consensus messages that are queued or in flight to one node."""
 
     def __init__(self, node: RemoteNode, loop: asyncio.AbstractEventLoop) -> None:
         self._node = node
         self._loop = loop
-        self._waiting: _Parcel = []
+        self._waiting: _Batch = []
         self.in_flight = BackgroundCalls()
 
     def add(self, target: ReplicaId, messages: Sequence[tuple[PartitionId, Message]]) -> None:
-        """Send messages with all others of this moment."""
+        """Queue messages for the batch that is sent at the end of this event loop iteration."""
         if not self._waiting:
             self._loop.call_soon(self._flush)
         self._waiting.append((target, list(messages)))
 
     def _flush(self) -> None:
-        parcel, self._waiting = self._waiting, []
+        batch, self._waiting = self._waiting, []
         if len(self.in_flight) < IN_FLIGHT_MAX:
-            self.in_flight.start(DELIVER.call(self._node, parcel, framed_bytes_max=RPC_BYTES_MAX))
+            self.in_flight.start(DELIVER.call(self._node, batch, framed_bytes_max=RPC_BYTES_MAX))

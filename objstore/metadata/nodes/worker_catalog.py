@@ -17,11 +17,11 @@ from objstore.rpc.client import Buffer, Client, RemoteNode
 __all__ = ["MainProcessNode", "WorkerCatalog"]
 
 _NO_NODE: Final = NodeId("worker")
-"""No node is called so: names are hex digits."""
+"""A node ID that matches no real node, whose IDs are hex digits."""
 
 
 class MainProcessNode:
-    """The node of a worker, as `RemoteNode`: reached over the connection that the worker was born with."""
+    """A worker's main process as a `RemoteNode`, reached over the connection that the worker inherited."""
 
     address = ""
     is_connected = True
@@ -33,13 +33,13 @@ class MainProcessNode:
     async def exchange(
         self, method: str, body: bytes, payload: Sequence[Buffer] = (), *, deadline_s: float
     ) -> tuple[bytes, memoryview]:
-        """See `RemoteNode`: this connection carries messages of any length."""
+        """Send a bulk request as an ordinary call, because this connection has no limit on the message size."""
         response = await self.call(method, body + b"".join(payload), deadline_s=deadline_s)
         return b"", memoryview(response)
 
 
 class WorkerCatalog:
-    """Make it on the event loop that it is used from; `map` has to follow."""
+    """The cluster catalog of a worker. Create it on the event loop that uses it, and run `map.follow`."""
 
     def __init__(self, control: ControlStore, nodes: Sequence[RemoteNode]) -> None:
         self.map = PartitionMap(control, _NO_NODE, nodes)

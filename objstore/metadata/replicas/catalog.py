@@ -38,67 +38,65 @@ from objstore.model.instant import Instant
 from objstore.model.names import ObjectKey, PartitionId
 from objstore.model.objects import BucketRecord
 
-__all__ = ["Replicas", "ReplicatedCatalog", "given_up", "turned_away"]
+__all__ = ["Replicas", "ReplicatedCatalog", "rejection_error", "timeout_error"]
 
 T = TypeVar("T")
 
-_PASSING: Final = (DriveUnavailable, NotLeader, TimeoutError)
-"""Errors after which the outcome is unknown, and another leader may know it."""
+_RETRYABLE: Final = (DriveUnavailable, NotLeader, TimeoutError)
+"""Errors after which the outcome is unknown, so the call is retried on the current leader."""
 
 RETRY_S: Final = 0.02
-"""Shortest time between two tries of one call."""
+"""The shortest time between two attempts of one call."""
 
 
 class Replicas(Stores, Protocol):
     """Tracks the serving replica of each partition: the local coordinator, or a view of it in a worker process."""
 
     def is_serving(self, partition: PartitionId) -> bool:
-        """Tell whether `at` would answer."""
+        """Return whether the partition has a serving leader, so that `at` succeeds."""
         ...
 
     def refusal(self, partition: PartitionId) -> StorageFull | None:
-        """Return why nothing can be written in a partition before there is room again; None if that is not so."""
+        """Return the error for writes to a partition whose drives are full, or None if they have space."""
         ...
 
     async def wait_for_change(self, timeout_s: float) -> None:
-        """Return when it is worth looking again."""
+        """Wait until the serving leaders may have changed, or the timeout expires."""
         ...
 
     def hangs(self, store: Store) -> None:
-        """Take note that a read of this store hangs: it must not be read until it `goes_on`."""
+        """Record that a read of this store hangs. The store must not be read again until that read returns."""
         ...
 
     def goes_on(self, store: Store) -> None:
-        """Take note that a read came back that hung."""
+        """Record that a hung read of this store has returned."""
         ...
 
     async def suspect(
         self, store: object, partitions: Sequence[PartitionId], error: Exception
     ) -> bool:
-        """Take note that a look-up in one of these partitions found a store damaged, or not to be read.
+        """Report that a lookup in one of these partitions found a store damaged or unreadable.
 
-        The answer tells whether it is worth asking again: another replica may be whole.
+        Return whether a retry can succeed, because another replica may be intact.
         """
         ...
 
 
-class _Seen:
-    """Tells the lane which store a look-up is about to read."""
+class _TrackedStores:
+    """A `Stores` that tells the read thread which store is about to be read, so that a hang or damage can be attributed."""
 
     def __init__(self, replicas: Replicas, lane: ReadLane[Store]) -> None:
         self._replicas = replicas
         self._lane = lane
         self.scanned: tuple[PartitionId, ...] = ()
-        """What the last scan looked at."""
+        """The partition that the last scan visited."""
 
     def at(self, partition: PartitionId) -> Store:
-        """See `Stores`."""
         store = self._replicas.at(partition)
         self._lane.looks_at(store)
         return store
 
     def scans(self) -> Iterable[tuple[CatalogReader, PartitionId]]:
-        """See `Stores`."""
         for _, partition in list(self._replicas.scans()):
             with suppress(DriveUnavailable):
                 self.scanned = (partition,)
@@ -119,24 +117,24 @@ class ReplicatedCatalog(RoutedCatalog):
         self._replicas = replicas
         self._inner = SqlCatalog(replicas)
         self._lane: ReadLane[Store] = ReadLane(replicas.hangs, replicas.goes_on)
-        self._seen = _Seen(replicas, self._lane)
-        self._reads = SqlCatalog(self._seen)
+        self._tracked = _TrackedStores(replicas, self._lane)
+        self._reads = SqlCatalog(self._tracked)
         self.retry_timeout_s = RETRY_TIMEOUT_S
 
     def close(self) -> None:
-        """End the thread of the look-ups."""
+        """Stop the read thread."""
         self._lane.close()
 
     async def submit(self, bucket: BucketRecord, key: ObjectKey, command: Command) -> CommandResult:
         partition = partition_of(bucket.bucket_id, bucket.spread, key)
-        return await self._change((partition,), partial(self._inner.submit, bucket, key, command))
+        return await self._write((partition,), partial(self._inner.submit, bucket, key, command))
 
     async def submit_all(self, bucket: BucketRecord, make: type[Command], **fields: Any) -> None:
         partitions = partitions_of(bucket.bucket_id, bucket.spread)
-        await self._change(partitions, partial(self._inner.submit_all, bucket, make, **fields))
+        await self._write(partitions, partial(self._inner.submit_all, bucket, make, **fields))
 
     async def submit_to(self, partition: PartitionId, command: Command) -> CommandResult:
-        return await self._change((partition,), lambda: self._inner.submit_to(partition, command))
+        return await self._write((partition,), lambda: self._inner.submit_to(partition, command))
 
     def _dispatch(self, read: Read, arguments: Mapping[str, Any]) -> Coroutine[Any, Any, Any]:
         call = partial(getattr(self._reads, read.name), **arguments)
@@ -146,7 +144,7 @@ class ReplicatedCatalog(RoutedCatalog):
         """Most stores have no change log, so each file is checked once before all partitions are visited."""
 
         async def read() -> Sequence[LogPage]:
-            if not any(reader.has_change_logs() for reader in self._seen.files()):
+            if not any(reader.has_change_logs() for reader in self._tracked.files()):
                 return ()
             return await self._reads.change_logs()
 
@@ -156,17 +154,17 @@ class ReplicatedCatalog(RoutedCatalog):
         """Most polls find nothing, so each file is checked once before all partitions are visited."""
 
         async def read() -> Sequence[DueItem]:
-            if not any(reader.due_shards(lane, until) for reader in self._seen.files()):
+            if not any(reader.due_shards(lane, until) for reader in self._tracked.files()):
                 return ()
             return await self._reads.due(lane=lane, until=until, limit=limit)
 
         return await self._read((), read)
 
-    async def look_through(
+    async def read_partitions(
         self, partitions: Sequence[PartitionId], call: Callable[[SqlCatalog], Awaitable[T]]
     ) -> T:
-        """Look through the parts of a bucket that are in some partitions."""
-        among = SqlCatalog(self._seen, among=partitions)
+        """Run a read that is restricted to some partitions of a bucket."""
+        among = SqlCatalog(self._tracked, among=partitions)
         return await self._read(partitions, lambda: call(among))
 
     def _read(
@@ -174,64 +172,67 @@ class ReplicatedCatalog(RoutedCatalog):
     ) -> Coroutine[Any, Any, T]:
         return self._retrying(partitions, partial(self._lane.run, call))
 
-    def _change(
+    def _write(
         self, partitions: Sequence[PartitionId], call: Callable[[], Awaitable[T]]
     ) -> Awaitable[T]:
-        return self._retrying(partitions, call, is_change=True)
+        return self._retrying(partitions, call, is_write=True)
 
     async def _retrying(
         self,
         partitions: Sequence[PartitionId],
         call: Callable[[], Awaitable[T]],
         *,
-        is_change: bool = False,
+        is_write: bool = False,
     ) -> T:
-        """Make a call when all its partitions are served, again and again until it is answered, or refused for lack of room."""
+        """Make a call once all its partitions have leaders. Retry until it succeeds, is rejected or the timeout expires."""
         until = monotonic() + self.retry_timeout_s
         failure: Exception | None = None
         has_waited = False
         while True:
             try:
-                # Between this look and the first step of the call nothing else runs.
+                # No other task runs between this check and the first step of the call.
                 if all(map(self._replicas.is_serving, partitions)):
                     if not has_waited:
-                        # A timer for every call would cost as much as a look-up.
+                        # The first attempt has no timer, which would cost as much as a lookup.
                         return await call()
                     async with asyncio.timeout(until - monotonic()):
                         return await call()
             except (SlowDown, StorageFull) as error:
-                raise turned_away(error, after=failure) from failure
-            except _PASSING as error:
+                raise rejection_error(error, after=failure) from failure
+            except _RETRYABLE as error:
                 failure = error
             except FileFault as fault:
-                failure = await self._doubted(fault, partitions)
-            if is_change:
-                self._check_room(partitions, failure)
+                failure = await self._report_fault(fault, partitions)
+            if is_write:
+                self._check_space(partitions, failure)
             has_waited = True
             left_s = until - monotonic()
             if left_s <= 0:
-                raise given_up(failure)
+                raise timeout_error(failure)
             if all(map(self._replicas.is_serving, partitions)):
                 await asyncio.sleep(RETRY_S)
             else:
                 await self._replicas.wait_for_change(min(left_s, 1.0))
 
-    def _check_room(self, partitions: Sequence[PartitionId], failure: Exception | None) -> None:
+    def _check_space(self, partitions: Sequence[PartitionId], failure: Exception | None) -> None:
         for partition in partitions:
             refusal = self._replicas.refusal(partition)
             if refusal is not None:
-                raise turned_away(refusal, after=failure) from failure
+                raise rejection_error(refusal, after=failure) from failure
 
-    async def _doubted(self, fault: FileFault, partitions: Sequence[PartitionId]) -> Exception:
-        """Return what a look-up met, if another replica may be better; else raise it."""
-        doubted = partitions or self._seen.scanned
-        if not await self._replicas.suspect(fault.file, doubted, fault.cause):
+    async def _report_fault(self, fault: FileFault, partitions: Sequence[PartitionId]) -> Exception:
+        """Report a damaged file. Return the cause if a retry on another replica can succeed, and otherwise raise it."""
+        suspects = partitions or self._tracked.scanned
+        if not await self._replicas.suspect(fault.file, suspects, fault.cause):
             raise _damage(fault.cause) from fault.cause
         return fault.cause
 
 
-def turned_away(error: Unavailable, *, after: Exception | None) -> Unavailable:
-    """This try was turned away; one before it may be committed yet, and then its bytes must stay (trap T7)."""
+def rejection_error(error: Unavailable, *, after: Exception | None) -> Unavailable:
+    """Return the error for an attempt that was rejected for overload or lack of space.
+
+    If an earlier attempt failed, it may still commit. The outcome is then unknown, and the caller must keep its data (trap T7).
+    """
     return error if after is None else DriveUnavailable("the outcome is unknown")
 
 
@@ -241,8 +242,8 @@ def _damage(cause: Exception) -> Exception:
     )
 
 
-def given_up(failure: Exception | None) -> Exception:
-    """Return what to say after so much patience."""
+def timeout_error(failure: Exception | None) -> Exception:
+    """Return the error to raise when the retry timeout has expired."""
     if isinstance(failure, Unavailable):
         return failure
     unavailable = DriveUnavailable("too few catalog replicas are reachable")

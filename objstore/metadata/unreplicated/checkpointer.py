@@ -24,12 +24,12 @@ from objstore.sqlite.file import FullAsSuch, descriptors_of
 
 __all__ = ["Checkpointer"]
 
-REST_PAGES: Final = 256
-"""Left for a checkpoint that everybody waits for: 1 MiB."""
+REMAINDER_PAGES: Final = 256
+"""Background checkpoints stop when at most this many WAL pages (1 MiB) remain for the writer's blocking checkpoint."""
 
 
 class Checkpointer:
-    """Checkpoints one file on a connection and a thread of its own. Use from one event loop, but for `wait` and `close`."""
+    """Checkpoints one file on its own connection and thread. Use it from one event loop, except for `wait` and `close`."""
 
     def __init__(
         self,
@@ -49,38 +49,38 @@ class Checkpointer:
         self._pages_done = 0
         self._is_paused = False
         self.is_running = False
-        self.is_at_rest = False
-        """Whether it has done what it can: the rest is for the writer, who calls `start_over` then."""
+        self.is_finished = False
+        """Whether background checkpoints can do no more. The writer then checkpoints the remainder and calls `reset`."""
 
-    def tend(self) -> bool:
-        """See to a WAL that has grown; tell whether the writer has to do the rest. To be asked between two batches."""
+    def advance(self) -> bool:
+        """Start a background checkpoint if one is due, and return whether the writer must finish one. Call it between batches."""
         if not self._wal.is_due:
-            if self.is_at_rest:
-                self.start_over()
+            if self.is_finished:
+                self.reset()
             return False
-        if self.is_at_rest or self._wal.is_flooded:
+        if self.is_finished or self._wal.is_flooded:
             return True
         if not self.is_running:
             self.start()
         return False
 
     def start(self) -> None:
-        """Begin to bring the WAL in."""
+        """Start checkpointing in the background."""
         self._is_paused = False
         self._run()
 
-    def start_over(self) -> None:
-        """Hear that the WAL begins anew, or that the writer has tried to bring in the rest."""
-        self.is_at_rest = False
+    def reset(self) -> None:
+        """Forget the progress, after the WAL has restarted or the writer has tried to checkpoint the remainder."""
+        self.is_finished = False
         self._pages_done = 0
 
     def wait(self) -> None:
-        """Wait for what is under way, and let nothing follow before `start`. Not from the event loop."""
+        """Block until a running checkpoint ends, and start no other before `start`. Do not call it on the event loop."""
         self._is_paused = True
         self._thread.submit(int).result()
 
     def close(self) -> None:
-        """Wait for what is under way, and close the connection. From any thread."""
+        """Block until a running checkpoint ends, and close the connection. Any thread may call it."""
         self._thread.shutdown()
         if self._connection is not None:
             self._connection.close()
@@ -89,11 +89,11 @@ class Checkpointer:
         try:
             work = asyncio.get_running_loop().run_in_executor(self._thread, self._checkpoint)
         except RuntimeError:
-            return  # closed meanwhile
+            return  # the thread pool has been shut down
         self.is_running = True
-        work.add_done_callback(self._go_on)
+        work.add_done_callback(self._on_done)
 
-    def _go_on(self, work: asyncio.Future[tuple[int, float]]) -> None:
+    def _on_done(self, work: asyncio.Future[tuple[int, float]]) -> None:
         self.is_running = False
         if work.cancelled():
             return
@@ -106,19 +106,19 @@ class Checkpointer:
         self._stats.checkpoint_s += took_s
         self._wal.note_brought_in(self._pages_done)
         left = self._wal.pages_count - self._pages_done
-        # Without progress a reader is in the way, or the drive is full: the writer knows what to do.
-        self.is_at_rest = self._pages_done <= before or left <= REST_PAGES
-        if not self.is_at_rest and not self._is_paused:
+        # No progress means a blocking reader or a full drive. The writer handles both.
+        self.is_finished = self._pages_done <= before or left <= REMAINDER_PAGES
+        if not self.is_finished and not self._is_paused:
             self._run()
 
     def _checkpoint(self) -> tuple[int, float]:
-        """Copy what is committed; return how many pages of the WAL are in the file, and the seconds it took."""
+        """Run a PASSIVE checkpoint. Return the number of WAL pages that are now in the database file, and the duration."""
         started = perf_counter()
         try:
             if self._connection is None:
                 self._connection = self._open()
         except (apsw.Error, OSError):
-            # No descriptor is left, say. The writer has a connection already.
+            # For example, no file descriptor is left. The writer can still checkpoint on its own connection.
             return 0, perf_counter() - started
         try:
             with FullAsSuch(self._connection):
@@ -126,7 +126,7 @@ class Checkpointer:
         except (apsw.BusyError, apsw.FullError):
             pages_done = 0
         if pages_done > 0 and self._descriptor >= 0:
-            # SQLite syncs the file only when nothing of the WAL is left; then everybody would wait for all of it.
+            # SQLite syncs the file only in a complete checkpoint. Without this sync, commits would then wait for all pages.
             machine.sync_content(self._descriptor)
         return pages_done, perf_counter() - started
 

@@ -23,11 +23,11 @@ from objstore.model.names import PartitionId
 from objstore.observability.catalog_stats import CatalogStats
 from objstore.sqlite.file import FullAsSuch
 
-__all__ = ["Answer", "MixedError", "Transactor"]
+__all__ = ["Answer", "SplitBatchError", "Transactor"]
 
 
 class _PoisonError(Exception):
-    """A command that cannot be part of a batch."""
+    """A command failed in a way that requires repeating its batch without it."""
 
     def __init__(self, position: int, error: ObjstoreError) -> None:
         super().__init__(str(error))
@@ -35,17 +35,17 @@ class _PoisonError(Exception):
         self.error = error
 
 
-class MixedError(Exception):
-    """A batch has to be carried out one by one; nothing of it is in the file."""
+class SplitBatchError(Exception):
+    """The batch was rolled back, and each of its commands needs its own transaction."""
 
-    def __init__(self, answers: Sequence[Answer | None]) -> None:
+    def __init__(self, results: Sequence[Answer | None]) -> None:
         super().__init__("the commands of a batch need transactions of their own")
-        self.answers = answers
-        """What is known already: errors of commands that were taken out."""
+        self.results = results
+        """The error of each command that was already removed from the batch, and None for the others."""
 
 
 class Transactor:
-    """Carries batches out on the writer's connection."""
+    """Executes batches of commands as transactions on the writer's connection."""
 
     def __init__(self, connection: apsw.Connection, stats: CatalogStats) -> None:
         self._connection = connection
@@ -54,43 +54,43 @@ class Transactor:
         self._inline_ids = InlineIds(connection)
         self._appliers: dict[PartitionId, Applier] = {}
         self._unwritten: list[tuple[Applier, list[Command]]] = []
-        self._answers: Sequence[Answer | None] = ()
+        self._results: Sequence[Answer | None] = ()
         self._apply_s = 0.0
 
     def run(self, batch: Sequence[tuple[PartitionId, Command]]) -> list[Answer]:
-        """Return the answer to each command, all durable; raise `apsw.Error` if the commit is uncertain."""
+        """Apply and commit a batch, and return each command's result. Raises `apsw.Error` if the outcome is unknown."""
         try:
-            answers = self.apply(batch)
+            results = self.apply(batch)
             self.commit()
-        except MixedError as mixed:
-            return self._one_by_one(batch, mixed.answers)
-        return answers
+        except SplitBatchError as split:
+            return self._one_by_one(batch, split.results)
+        return results
 
     def apply(self, batch: Sequence[tuple[PartitionId, Command]]) -> list[Answer]:
-        """Apply commands in a transaction that stays open, and return their results, which are valid only after `commit`.
+        """Apply commands in a transaction that stays open. Their results are valid only after `commit`.
 
-        Raises `apsw.Error` for faults of the file.
+        Raises `apsw.Error` if the file or its drive fails.
         """
-        answers: list[Answer | None] = [None] * len(batch)
+        results: list[Answer | None] = [None] * len(batch)
         while True:
             try:
                 with self._full_as_such:
-                    self._attempt(batch, answers)
+                    self._attempt(batch, results)
             except _PoisonError as poison:
                 self._roll_back()
-                answers = _without_results(answers)
-                answers[poison.position] = poison.error
+                results = _without_results(results)
+                results[poison.position] = poison.error
             except apsw.Error:
                 self._appliers.clear()
                 raise
             else:
-                self._answers = answers
-                return [answer for answer in answers if answer is not None]
+                self._results = results
+                return [answer for answer in results if answer is not None]
 
     def write_rows(self) -> None:
-        """Write the results, buffered rows, counters and cursors into the open transaction, unless that is done.
+        """Write the pending results, buffered rows, counters and cursors into the open transaction.
 
-        Raises `MixedError` if the batch needs several transactions, and `apsw.Error` for faults of the file.
+        Raises `SplitBatchError` if the batch needs several transactions, and `apsw.Error` if the file or its drive fails.
         """
         started = perf_counter()
         unwritten, self._unwritten = self._unwritten, []
@@ -101,17 +101,17 @@ class Transactor:
                     applier.finish_entry(applier.state.applied + 1, at)
                     applier.state.flush()
         except Exception as error:
-            if _is_fault_of_file(error):
+            if _is_file_error(error):
                 self._appliers.clear()
                 raise
             self._roll_back()
             # Rows share statements, so the faulty command is known only if it is alone.
-            known = [_bug(error)] if len(self._answers) == 1 else _without_results(self._answers)
-            raise MixedError(known) from error
+            known = [_bug(error)] if len(self._results) == 1 else _without_results(self._results)
+            raise SplitBatchError(known) from error
         self._apply_s += perf_counter() - started
 
     def commit(self) -> None:
-        """Commit what was applied, from any thread. Raises like `write_rows`; after `apsw.Error` the outcome is unknown."""
+        """Commit the open transaction, from any thread. Raises like `write_rows`. After `apsw.Error` the outcome is unknown."""
         if self._unwritten:
             self.write_rows()
         started = perf_counter()
@@ -122,24 +122,24 @@ class Transactor:
             self._appliers.clear()
             raise
         self._stats.count_batch(
-            len(self._answers), apply_s=self._apply_s, commit_s=perf_counter() - started
+            len(self._results), apply_s=self._apply_s, commit_s=perf_counter() - started
         )
 
     def abandon(self) -> None:
-        """Roll back what is open; raise `apsw.Error` if even that fails."""
+        """Roll back the open transaction, if any. Raises `apsw.Error` if the rollback fails."""
         self._roll_back()
 
     def _one_by_one(
         self, batch: Sequence[tuple[PartitionId, Command]], known: Sequence[Answer | None]
     ) -> list[Answer]:
-        """Give each command a transaction of its own: one of them writes what cannot be written."""
+        """Run each command in its own transaction, to isolate the one whose rows cannot be written."""
         return [
             self._run_alone(item) if answer is None else answer
             for item, answer in zip(batch, known, strict=True)
         ]
 
     def _run_alone(self, item: tuple[PartitionId, Command]) -> Answer:
-        """Carry out one command; a full drive is its own answer here, because those before it are durable."""
+        """Run one command. A full drive fails only this command, because the earlier ones of its batch are already durable."""
         try:
             return self.run([item])[0]
         except apsw.FullError:
@@ -147,21 +147,21 @@ class Transactor:
             return StorageFull("the catalog's drive is full")
 
     def _attempt(
-        self, batch: Sequence[tuple[PartitionId, Command]], answers: list[Answer | None]
+        self, batch: Sequence[tuple[PartitionId, Command]], results: list[Answer | None]
     ) -> None:
         started = perf_counter()
         entries: dict[PartitionId, dict[int, Command]] = {}
         for position, (partition, command) in enumerate(batch):
-            if answers[position] is None:
+            if results[position] is None:
                 entries.setdefault(partition, {})[position] = command
         self._unwritten = []
         self._connection.execute("BEGIN IMMEDIATE")
         for partition, entry in entries.items():
-            self._apply(partition, entry, answers)
+            self._apply(partition, entry, results)
         self._apply_s = perf_counter() - started
 
     def _apply(
-        self, partition: PartitionId, entry: dict[int, Command], answers: list[Answer | None]
+        self, partition: PartitionId, entry: dict[int, Command], results: list[Answer | None]
     ) -> None:
         """Apply the commands of one partition, given by their positions in the batch."""
         commands = list(entry.values())
@@ -170,11 +170,11 @@ class Transactor:
             applier.read_ahead(commands)
         for position, command in entry.items():
             try:
-                answers[position] = applier.answer(command)
+                results[position] = applier.answer(command)
             except ObjstoreError as error:
                 raise _PoisonError(position, error) from error
             except Exception as error:
-                if _is_fault_of_file(error):
+                if _is_file_error(error):
                     raise
                 raise _PoisonError(position, _bug(error)) from error
         self._unwritten.append((applier, commands))
@@ -196,7 +196,7 @@ class Transactor:
             self._connection.execute("ROLLBACK")
 
 
-def _is_fault_of_file(error: Exception) -> bool:
+def _is_file_error(error: Exception) -> bool:
     return isinstance(error, apsw.Error) and not isinstance(error, FAULTS_OF_COMMAND)
 
 
@@ -204,9 +204,9 @@ def _bug(error: Exception) -> InvariantError:
     return InvariantError(f"a command failed with {type(error).__name__}: {error}")
 
 
-def _without_results(answers: Sequence[Answer | None]) -> list[Answer | None]:
-    """Keep the answers of commands that were taken out; all others are to be found again."""
+def _without_results(results: Sequence[Answer | None]) -> list[Answer | None]:
+    """Keep the errors of commands that were removed from the batch, and clear the results of all others for the retry."""
     return [
         answer if isinstance(answer, ObjstoreError) and not isinstance(answer, REFUSALS) else None
-        for answer in answers
+        for answer in results
     ]

@@ -47,7 +47,7 @@ from objstore.metadata.state_machine.commands import (
     weight_of,
 )
 from objstore.metadata.unreplicated.checkpointer import Checkpointer
-from objstore.metadata.unreplicated.transaction import Answer, MixedError, Transactor
+from objstore.metadata.unreplicated.transaction import Answer, SplitBatchError, Transactor
 from objstore.model.errors import DriveUnavailable, ObjstoreError, SlowDown, StorageFull
 from objstore.model.limits import MIB
 from objstore.model.names import PartitionId
@@ -58,24 +58,24 @@ from objstore.sqlite.free_pages import FreePages
 __all__ = ["CatalogWriter"]
 
 BATCH_COMMANDS_MAX: Final = 128
-"""Applied in one go: some milliseconds in which the event loop answers nobody else."""
+"""The largest batch. Applying it blocks the event loop for a few milliseconds."""
 BATCH_BYTES_MAX: Final = 8 * MIB
 QUEUE_COMMANDS_MAX: Final = 8_192
 QUEUE_BYTES_MAX: Final = 64 * MIB
 LOOP_PARTS_MAX: Final = 500
-"""Parts that an upload may have whose end the event loop applies itself: some milliseconds."""
+"""The event loop applies CompleteUpload for at most this many parts, which takes a few milliseconds."""
 IDLE_S: Final = 0.5
 
 
-def _takes_long(command: Command) -> bool:
-    """Tell whether applying a command may take many milliseconds: one look at each part of an upload."""
+def _is_slow(command: Command) -> bool:
+    """Return whether a command visits every part of a possibly large upload, which can take many milliseconds."""
     kind = type(command)
     return kind is AbortUpload or (
         kind is CompleteUpload and len(cast("CompleteUpload", command).parts) > LOOP_PARTS_MAX
     )
 
 
-class _Waiting(Struct, frozen=True):
+class _Queued(Struct, frozen=True):
     partition: PartitionId
     command: Command
     future: asyncio.Future[CommandResult]
@@ -83,7 +83,7 @@ class _Waiting(Struct, frozen=True):
 
 
 class CatalogWriter:
-    """Owns the only writing connection of a catalogue file. Use from one event loop."""
+    """Owns the only write connection of a catalog file. Use it from one event loop."""
 
     def __init__(
         self,
@@ -94,14 +94,18 @@ class CatalogWriter:
         kept_bytes: int = 0,
         reserve_bytes: int | None = 0,
     ) -> None:
-        """Open the file. Of its drive `kept_bytes` are for when somebody else fills it, `reserve_bytes` for deletes."""
+        """Open the file.
+
+        `kept_bytes` is the size of the ballast file, which is released if another program fills the drive. `reserve_bytes` is the
+        free space below which commands that add data are rejected, so that deletes still work.
+        """
         self.stats = CatalogStats()
         self._path = path
         self._on_fatal = on_fatal
         self._ballast = BallastFile(path, kept_bytes)
         self._connection = open_with(self._ballast, lambda: open_catalog_writer(path, vfs=vfs))
         self._transactor = Transactor(self._connection, self.stats)
-        self._waiting: deque[_Waiting] = deque()
+        self._queue: deque[_Queued] = deque()
         self._repairs: deque[Callable[[], None]] = deque()
         self._queued_bytes = 0
         self._batching = CommitBatching(self._on_batch_due)
@@ -109,10 +113,10 @@ class CatalogWriter:
         self._failure: Exception | None = None
         self._is_closing = False
         self._is_dedicated = False
-        self._is_free = True
-        """Whether neither the event loop nor the thread works on the file, or is about to."""
-        self._rested_s = 0.0
-        self._is_tidying_planned = False
+        self._is_idle = True
+        """Whether the connection is unused, and no work on it is scheduled for the event loop or the thread."""
+        self._idle_since_s = 0.0
+        self._is_maintenance_scheduled = False
         free_pages = FreePages(self._connection, path)
         self._wal = WalLimiter(self._connection, self.stats, self._ballast, free_pages)
         self._reserve = Reserve(path.parent, reserve_bytes, self._wal)
@@ -123,26 +127,26 @@ class CatalogWriter:
         )
 
     def start(self, *, is_dedicated: bool = False) -> None:
-        """Begin to write; answers go to the running event loop.
+        """Start the writer thread. Results are delivered to the running event loop.
 
         A dedicated event loop serves no S3 requests. It rarely holds the GIL, so the thread also writes the rows of a batch.
         """
         self._is_dedicated = is_dedicated
         self._loop = asyncio.get_running_loop()
         self._thread.start()
-        self._rest()  # what an earlier process left to be done
+        self._become_idle()  # schedules maintenance that an earlier process left undone
 
     async def close(self) -> None:
-        """Commit what waits, truncate the WAL and close the file."""
+        """Commit the queued commands, truncate the WAL and close the file."""
         if not self._is_closing:
             self._is_closing = True
-            if self._is_free:
-                self._is_free = False
-                self._go_on()
+            if self._is_idle:
+                self._is_idle = False
+                self._start_next()
         await asyncio.to_thread(self._thread.join)
 
     def submit(self, partition: PartitionId, command: Command) -> asyncio.Future[CommandResult]:
-        """Queue a command; the future has its result, or the error that refuses it, once that is durable."""
+        """Queue a command. The future receives its result or rejection once that is durable."""
         if self._failure is not None or self._is_closing or self._loop is None:
             raise DriveUnavailable("the catalog is out of service", drive=str(self._path.parent))
         weight = weight_of(command)
@@ -155,9 +159,9 @@ class CatalogWriter:
         future: asyncio.Future[CommandResult] = self._loop.create_future()
         stats.queue_depth += 1
         self._queued_bytes += weight
-        self._waiting.append(_Waiting(partition, command, future, weight))
-        if self._is_free:
-            self._batching.schedule(len(self._waiting))
+        self._queue.append(_Queued(partition, command, future, weight))
+        if self._is_idle:
+            self._batching.schedule(len(self._queue))
         return future
 
     async def between_batches(self, change: Callable[[apsw.Connection], None]) -> None:
@@ -168,224 +172,224 @@ class CatalogWriter:
             try:
                 change(self._connection)
             finally:
-                self._call(done.set)
+                self._call_loop(done.set)
 
         self._repairs.append(work)
         self._on_batch_due()
         await done.wait()
 
     def _on_batch_due(self) -> None:
-        if self._is_free:
-            self._is_free = False
-            self._go_on()
+        if self._is_idle:
+            self._is_idle = False
+            self._start_next()
 
-    # --- event loop: the file is ours
+    # --- on the event loop
 
-    def _go_on(self) -> None:
-        """Apply and commit what waits, or hand it over to be committed, or let the file rest."""
+    def _start_next(self) -> None:
+        """Start the next repair or batch, or become idle if there is none."""
         if self._failure is not None:
-            self._give_up(self._failure)
+            self._shut_down(self._failure)
             return
         if self._repairs:
             self._jobs.put(partial(self._checkpoint, self._repairs.popleft()))
             return
-        batch = self._take()
+        batch = self._take_batch()
         if not batch:
-            self._rest()
+            self._become_idle()
             return
         self._batching.note_started()
-        if any(_takes_long(item.command) for item in batch):
-            self._jobs.put(partial(self._carry_out, batch))
+        if any(_is_slow(item.command) for item in batch):
+            self._jobs.put(partial(self._apply_and_commit, batch))
             return
         try:
             commands = [(item.partition, item.command) for item in batch]
-            answers = self._transactor.apply(commands)
+            results = self._transactor.apply(commands)
             if not self._is_dedicated:
                 self._transactor.write_rows()
-        except Exception as error:  # noqa: BLE001 - judged in the thread, which may wait for the drive
-            self._jobs.put(partial(self._settle, batch, error))
+        except Exception as error:  # noqa: BLE001 - handled in the thread, because recovery may wait for the drive
+            self._jobs.put(partial(self._recover, batch, error))
         else:
-            self._jobs.put(partial(self._commit, batch, answers))
+            self._jobs.put(partial(self._commit, batch, results))
 
-    def _take(self) -> list[_Waiting]:
-        """Return what waits, within the bounds of a batch."""
-        waiting = self._waiting
-        batch: list[_Waiting] = []
+    def _take_batch(self) -> list[_Queued]:
+        """Remove the next batch from the queue."""
+        queue = self._queue
+        batch: list[_Queued] = []
         weight = 0
-        while waiting and len(batch) < BATCH_COMMANDS_MAX and weight < BATCH_BYTES_MAX:
-            item = waiting.popleft()
+        while queue and len(batch) < BATCH_COMMANDS_MAX and weight < BATCH_BYTES_MAX:
+            item = queue.popleft()
             batch.append(item)
             weight += item.weight_bytes
         return batch
 
-    def _rest(self) -> None:
+    def _become_idle(self) -> None:
         if self._is_closing:
             self._jobs.put(None)
             return
-        self._is_free = True
+        self._is_idle = True
         wait_s = self._wal.wait_s
         if self._loop is None or wait_s is None:
             return
-        self._rested_s = self._loop.time()
-        if not self._is_tidying_planned:
-            self._is_tidying_planned = True
-            self._loop.call_later(max(wait_s, IDLE_S), self._tidy)
+        self._idle_since_s = self._loop.time()
+        if not self._is_maintenance_scheduled:
+            self._is_maintenance_scheduled = True
+            self._loop.call_later(max(wait_s, IDLE_S), self._maintain_if_idle)
 
-    def _tidy(self) -> None:
-        """Use the moment if nothing was written for a while; else look again later."""
-        self._is_tidying_planned = False
-        if not self._is_free or self._loop is None:
+    def _maintain_if_idle(self) -> None:
+        """Start maintenance if the writer has been idle for `IDLE_S`, and otherwise check again later."""
+        self._is_maintenance_scheduled = False
+        if not self._is_idle or self._loop is None:
             return
-        left_s = self._rested_s + IDLE_S - self._loop.time()
+        left_s = self._idle_since_s + IDLE_S - self._loop.time()
         if left_s > 0:
-            self._is_tidying_planned = True
-            self._loop.call_later(left_s, self._tidy)
+            self._is_maintenance_scheduled = True
+            self._loop.call_later(left_s, self._maintain_if_idle)
             return
-        self._is_free = False
-        self._jobs.put(partial(self._checkpoint, self._give_back_room))
+        self._is_idle = False
+        self._jobs.put(partial(self._checkpoint, self._reclaim_space))
 
-    def _deliver(self, batch: Sequence[_Waiting], answers: Sequence[Answer]) -> None:
+    def _deliver(self, batch: Sequence[_Queued], results: Sequence[Answer]) -> None:
         self.stats.queue_depth -= len(batch)
-        for waiting, answer in zip(batch, answers, strict=True):
-            self._queued_bytes -= waiting.weight_bytes
-            future = waiting.future
+        for item, result in zip(batch, results, strict=True):
+            self._queued_bytes -= item.weight_bytes
+            future = item.future
             if future.done():
                 continue
-            if isinstance(answer, ObjstoreError):
+            if isinstance(result, ObjstoreError):
                 self.stats.refused += 1
-                future.set_exception(answer)
+                future.set_exception(result)
             else:
-                future.set_result(answer)
+                future.set_result(result)
 
-    def _hand_back(self, batch: Sequence[_Waiting], answers: Sequence[Answer]) -> None:
-        """Answer a batch and go on with the next one."""
-        self._deliver(batch, answers)
+    def _finish_batch(self, batch: Sequence[_Queued], results: Sequence[Answer]) -> None:
+        """Deliver the results of a batch, then start a checkpoint or the next batch."""
+        self._deliver(batch, results)
         signal_commits(batch)
-        queued = len(self._waiting)
+        queued = len(self._queue)
         self._batching.note_committed(len(batch), queued)
-        if self._failure is None and self._checkpointer.tend():
+        if self._failure is None and self._checkpointer.advance():
             self._jobs.put(partial(self._checkpoint, self._checkpoint_if_due))
         elif self._failure or self._is_closing or not queued or self._batching.is_due(queued):
-            self._go_on()
+            self._start_next()
         else:
-            self._rest()
+            self._become_idle()
             self._batching.schedule(queued)
 
-    def _begin_anew(self) -> None:
-        """Go on after a checkpoint that everybody waited for, whatever came of it: a reader may be in the way for long."""
-        self._checkpointer.start_over()
-        self._go_on()
+    def _resume(self) -> None:
+        """Resume commits after a blocking checkpoint, even an incomplete one: a reader can block checkpoints for a long time."""
+        self._checkpointer.reset()
+        self._start_next()
 
     def _on_failure(self, error: Exception) -> None:
-        """Hear of a drive that failed beside the writer: who has the file now, or is next, gives up."""
+        """Handle a drive error from a background checkpoint. If a batch is in flight, the writer shuts down after it."""
         self._failure = error
-        if self._is_free:
-            self._is_free = False
-            self._give_up(error)
+        if self._is_idle:
+            self._is_idle = False
+            self._shut_down(error)
 
-    def _give_up(self, failure: Exception) -> None:
-        """Answer everybody who still waits, once, and tell the owner."""
+    def _shut_down(self, failure: Exception) -> None:
+        """Fail all queued commands, stop the thread and call `on_fatal` once."""
         on_fatal, self._on_fatal = self._on_fatal, _ignore
         unknown = DriveUnavailable("the outcome is unknown", drive=str(self._path.parent))
-        waiting = list(self._waiting)
-        self._waiting.clear()
-        self._deliver(waiting, [unknown] * len(waiting))
+        queued = list(self._queue)
+        self._queue.clear()
+        self._deliver(queued, [unknown] * len(queued))
         self._jobs.put(None)
         on_fatal(failure)
 
-    # --- writer thread: the file is ours until it is handed back
+    # --- on the writer thread, which owns the connection until it calls back to the event loop
 
     def _run(self) -> None:
         while (job := self._jobs.get()) is not None:
             job()
         self._checkpointer.close()
         if self._failure is None:
-            self._tend_wal(self._wal.truncate)
+            self._maintain_wal(self._wal.truncate)
             self._connection.close()
         self._ballast.close()
 
-    def _commit(self, batch: Sequence[_Waiting], answers: Sequence[Answer]) -> None:
+    def _commit(self, batch: Sequence[_Queued], results: Sequence[Answer]) -> None:
         try:
             self._transactor.commit()
-        except Exception as error:  # noqa: BLE001 - whatever it is, nobody may be answered "no"
-            answers = self._settled(batch, error)
-        self._call(self._hand_back, batch, answers)
+        except Exception as error:  # noqa: BLE001 - the outcome may be unknown, so no error may be reported as a rejection
+            results = self._retry_or_fail(batch, error)
+        self._call_loop(self._finish_batch, batch, results)
 
-    def _carry_out(self, batch: Sequence[_Waiting]) -> None:
-        """Apply and commit a batch here, because the event loop would answer nobody meanwhile."""
+    def _apply_and_commit(self, batch: Sequence[_Queued]) -> None:
+        """Apply and commit a slow batch, which would block the event loop."""
         try:
-            answers: Sequence[Answer] = self._transactor.run(
+            results: Sequence[Answer] = self._transactor.run(
                 [(item.partition, item.command) for item in batch]
             )
         except Exception as error:  # noqa: BLE001 - as above
-            answers = self._settled(batch, error)
-        self._call(self._hand_back, batch, answers)
+            results = self._retry_or_fail(batch, error)
+        self._call_loop(self._finish_batch, batch, results)
 
-    def _settle(self, batch: Sequence[_Waiting], error: Exception) -> None:
-        self._call(self._hand_back, batch, self._settled(batch, error))
+    def _recover(self, batch: Sequence[_Queued], error: Exception) -> None:
+        self._call_loop(self._finish_batch, batch, self._retry_or_fail(batch, error))
 
-    def _settled(self, batch: Sequence[_Waiting], error: Exception) -> Sequence[Answer]:
-        """Return the answers to a batch that could not be applied or committed as a whole."""
+    def _retry_or_fail(self, batch: Sequence[_Queued], error: Exception) -> Sequence[Answer]:
+        """Retry a batch that failed as a whole, if the error allows it, and return the result of each command."""
         try:
-            if isinstance(error, MixedError):
+            if isinstance(error, SplitBatchError):
                 return self._transactor.run([(item.partition, item.command) for item in batch])
             if isinstance(error, apsw.FullError):
-                return self._after_full(batch)
-        except Exception as another:  # noqa: BLE001 - as above
-            error = another
+                return self._retry_deletes(batch)
+        except Exception as retry_error:  # noqa: BLE001 - as above
+            error = retry_error
         return self._fail(batch, error)
 
-    def _after_full(self, batch: Sequence[_Waiting]) -> Sequence[Answer]:
-        """Nothing of the batch is in the file. Try again with what makes room; the rest has to come back."""
+    def _retry_deletes(self, batch: Sequence[_Queued]) -> Sequence[Answer]:
+        """Roll back a batch that found the drive full. Retry its deletes, and fail the other commands with `StorageFull`."""
         self._transactor.abandon()
-        freed = self._free([item for item in batch if isinstance(item.command, FREEING)])
+        freed = self._commit_deletes([item for item in batch if isinstance(item.command, FREEING)])
         full = StorageFull("the catalog's drive is full")
         return [freed.get(item.command.op_id, full) for item in batch]
 
-    def _free(self, batch: Sequence[_Waiting]) -> dict[bytes, Answer]:
-        """Carry out deletes with the room that is found for them; none of them if even that is too little."""
+    def _commit_deletes(self, batch: Sequence[_Queued]) -> dict[bytes, Answer]:
+        """Commit deletes, reclaiming space as needed. Return the results by operation ID, or none if space is still short."""
         if not batch:
             return {}
         self._checkpointer.wait()
         self._wal.truncate()
         while True:
             try:
-                answers = self._transactor.run([(item.partition, item.command) for item in batch])
+                results = self._transactor.run([(item.partition, item.command) for item in batch])
             except apsw.FullError:
                 self._transactor.abandon()
                 if not self._wal.make_room():
                     return {}
             else:
                 op_ids = (item.command.op_id for item in batch)
-                return dict(zip(op_ids, answers, strict=True))
+                return dict(zip(op_ids, results, strict=True))
 
-    def _fail(self, batch: Sequence[_Waiting], error: Exception) -> Sequence[Answer]:
+    def _fail(self, batch: Sequence[_Queued], error: Exception) -> Sequence[Answer]:
         self._failure = error
         drive = str(self._path.parent)
         return [DriveUnavailable("the outcome is unknown", drive=drive) for _ in batch]
 
     def _checkpoint(self, work: Callable[[], None]) -> None:
         self._checkpointer.wait()
-        self._tend_wal(work)
-        self._call(self._begin_anew)
+        self._maintain_wal(work)
+        self._call_loop(self._resume)
 
     def _checkpoint_if_due(self) -> None:
-        self._wal.checkpoint_if_due(self._is_wanted)
+        self._wal.checkpoint_if_due(self._has_work)
 
-    def _give_back_room(self) -> None:
+    def _reclaim_space(self) -> None:
         self._wal.truncate()
-        self._wal.tidy(self._is_wanted)
+        self._wal.tidy(self._has_work)
 
-    def _is_wanted(self) -> bool:
-        """Tell whether somebody waits for the file."""
-        return bool(self._waiting) or self._is_closing
+    def _has_work(self) -> bool:
+        """Return whether maintenance should stop, because commands are queued or the writer is closing."""
+        return bool(self._queue) or self._is_closing
 
-    def _call(self, callback: Callable[..., None], *arguments: object) -> None:
+    def _call_loop(self, callback: Callable[..., None], *arguments: object) -> None:
         if self._loop is not None and not self._loop.is_closed():
             self._loop.call_soon_threadsafe(callback, *arguments)
 
-    def _tend_wal(self, work: Callable[[], None]) -> None:
-        """Checkpoint; a drive that fails meanwhile is out of service as after a failed commit."""
+    def _maintain_wal(self, work: Callable[[], None]) -> None:
+        """Run WAL maintenance. A drive error takes the writer out of service, as after a failed commit."""
         try:
             work()
         except apsw.Error as error:
@@ -393,4 +397,4 @@ class CatalogWriter:
 
 
 def _ignore(_failure: Exception) -> None:
-    """Stand in for `on_fatal` after its one call."""
+    """Replace `on_fatal` after its only call."""

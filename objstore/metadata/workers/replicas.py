@@ -1,7 +1,7 @@
 """The replicated catalog of a worker process: it reads the leader's file directly and sends commands to the main process.
 
-The shared page names that file; `serving_board` explains why one look before the read is enough. A file is opened on first use,
-and closed when it fails or serves no partition. `ReplicatedCatalog` waits while a partition has no leader.
+The shared page identifies that file, and `serving_board` explains why one check before the read is enough. A file is opened on
+first use, and closed when it fails or serves no partition. `ReplicatedCatalog` waits while a partition has no leader.
 """
 
 from __future__ import annotations
@@ -34,15 +34,15 @@ from objstore.model.names import PartitionId
 from objstore.rpc.framed_transport import FramedConnection
 from objstore.rpc.shared_page import Words
 
-__all__ = ["FollowedReplicas", "FollowedStore"]
+__all__ = ["FollowedReplicas", "WorkerStore"]
 
-LOOK_EVERY_S: Final = 0.02
-"""How often somebody who waits looks whether a partition is served."""
+POLL_S: Final = 0.02
+"""The poll interval while a request waits for a partition's leader."""
 
 
 @dataclass(frozen=True, slots=True)
-class FollowedStore:
-    """One file of the main process's, open for reading here."""
+class WorkerStore:
+    """A catalog file of the main process, opened for reading in a worker."""
 
     number: int
     reader: CatalogReader
@@ -50,19 +50,19 @@ class FollowedStore:
 
 
 class FollowedReplicas:
-    """Who serves which partition. Use from one event loop."""
+    """A worker's view of which file serves each partition. Use it from one event loop."""
 
     def __init__(self, page: Words, main: FramedConnection) -> None:
         self._page = page
         self._main = main
         self._writer = RemoteWriter(main)
-        self._open: dict[int, FollowedStore] = {}
-        self._hanging: dict[int, FollowedStore] = {}
-        """Files of which a read has not come back."""
+        self._open: dict[int, WorkerStore] = {}
+        self._hanging: dict[int, WorkerStore] = {}
+        """The files with a read that has not returned."""
         self._opening = asyncio.Lock()
 
     async def open(self) -> None:
-        """Open what may be read at the moment."""
+        """Open the files that the main process currently offers, and close the others."""
         async with self._opening:
             files = {file.number: file for file in await FILES.call(self._main, None)}
             for number in [number for number in self._open if number not in files]:
@@ -76,41 +76,38 @@ class FollowedReplicas:
         for number in list(self._open):
             self._drop(number)
 
-    def at(self, partition: PartitionId) -> FollowedStore:
-        """See `Stores`."""
+    def at(self, partition: PartitionId) -> WorkerStore:
         store = self._open.get(self._page[SERVING_WORD + partition])
         if store is None:
             raise DriveUnavailable("the partition currently has no leader", partition=partition)
         return store
 
     def is_serving(self, partition: PartitionId) -> bool:
-        """Tell whether `at` would answer."""
         return self._page[SERVING_WORD + partition] in self._open
 
     def refusal(self, partition: PartitionId) -> StorageFull | None:
-        """See `Replicas`."""
         is_stuck = is_full(self._page, partition)
         return StorageFull("the catalog's drives are full") if is_stuck else None
 
     def scans(self) -> Iterable[tuple[CatalogReader, PartitionId]]:
-        """See `Stores`: partitions that are served at the moment."""
+        """Yield the partitions that currently have a leader, each with the reader of its file."""
         for partition in map(PartitionId, range(PARTITIONS_COUNT)):
             if self.is_serving(partition):
                 yield self.at(partition).reader, partition
 
     async def wait_for_change(self, timeout_s: float) -> None:
-        """Open what is served by a file that is not open here; else wait a little."""
+        """Open any serving file that this worker has not opened yet, then sleep for one poll interval."""
         serving = {self._page[SERVING_WORD + number] for number in range(PARTITIONS_COUNT)}
         if serving - self._open.keys() - self._hanging.keys() - {0}:
             with suppress(TimeoutError, Unavailable):
                 async with asyncio.timeout(timeout_s):
                     await self.open()
-        await asyncio.sleep(min(timeout_s, LOOK_EVERY_S))
+        await asyncio.sleep(min(timeout_s, POLL_S))
 
     async def suspect(
         self, store: object, partitions: Sequence[PartitionId], error: Exception
     ) -> bool:
-        """See `Replicas`: the main process looks at it; what SQLite cannot read is opened anew if it goes on serving."""
+        """Report a failed read to the main process. After a SQLite error the file is closed, and reopened if it still serves."""
         number = next((number for number, known in self._open.items() if known is store), None)
         if number is None:
             return True
@@ -123,12 +120,11 @@ class FollowedReplicas:
             return True
 
     def hangs(self, store: Store) -> None:
-        """See `Replicas`: the file is read no more; the main process, whose drive it is, finds another leader."""
+        """Stop reading a file. The main process monitors the drive itself and assigns other leaders."""
         for number in [number for number, known in self._open.items() if known is store]:
             self._hanging[number] = self._open.pop(number)
 
     def goes_on(self, store: Store) -> None:
-        """See `Replicas`."""
         for number in [number for number, known in self._hanging.items() if known is store]:
             self._open[number] = self._hanging.pop(number)
 
@@ -136,15 +132,15 @@ class FollowedReplicas:
         try:
             reader = await asyncio.to_thread(_open, file)
         except (apsw.Error, ObjstoreError, OSError):
-            return  # whoever needs it asks again, until the main process knows that it is lost
-        self._open[file.number] = FollowedStore(file.number, reader, self._writer)
+            return  # the next request retries, until the main process detects that the file is lost
+        self._open[file.number] = WorkerStore(file.number, reader, self._writer)
 
     def _drop(self, number: int) -> None:
         self._open.pop(number).reader.close()
 
 
 def _open(file: ServedFile) -> CatalogReader:
-    """Open the very files that the main process has; raise `DriveUnavailable` where the name leads to others."""
+    """Open the same files that the main process has open. Raises `DriveUnavailable` if the path now leads to others."""
     path = Path(file.path)
     before = identity_of(path)
     reader = CatalogReader(path)

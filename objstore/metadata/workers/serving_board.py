@@ -1,16 +1,15 @@
-"""The serving board: tells worker processes which catalog file serves each partition.
+"""The serving board: a shared memory page that shows worker processes which catalog file serves each partition.
 
-Each partition has a word of the shared page: the number of the store that serves it, 0 while nobody does. A number belongs to
-one opened store for ever; a file that is opened again has another one.
+Each partition has one word of the page: the number of the store that serves it, or 0 if none does. Numbers are never reused, so a
+reopened file gets a new one. Further words mark the partitions whose drives are full, so that a worker rejects their writes
+instead of waiting for a leader.
 
-Further words mark the partitions whose drives are full, so that a worker rejects their writes instead of waiting for a leader.
-
-Why a process that looks at the word, and then reads that file, is right
-    * The coordinator takes a partition off the board before it names another leader, and puts it on again when the new leader has
-      applied all that was acknowledged before it. So whatever was acknowledged before the look is in that file at the look.
-    * A file only gains. What becomes of the leadership between the look and the read makes the answer older than others
-      that are being made, and never older than the request.
-    * A reader has the very files that the main process has: see `objstore.metadata.sqlite.file.identity_of`.
+A worker checks the word and then reads that file. This is linearizable for three reasons:
+    * The coordinator clears the word before it assigns another leader, and sets it again when the new leader has applied all
+      acknowledged writes. So the file contains every write that was acknowledged before the check.
+    * A file's state only advances. After a leader change between the check and the read, the result can miss concurrent writes,
+      but none that were acknowledged before the request.
+    * The worker has the same files open as the main process: see `objstore.metadata.sqlite.file.identity_of`.
 """
 
 from __future__ import annotations
@@ -43,24 +42,24 @@ __all__ = [
 Suspect: TypeAlias = Callable[[ReplicaStore, Sequence[PartitionId], Exception], Awaitable[bool]]
 
 SERVING_WORD: Final = 16
-"""Word of the page that speaks of partition 0."""
+"""The index of the word for partition 0 in the shared page."""
 _FULL_WORD: Final = SERVING_WORD + PARTITIONS_COUNT
 """The first of the words that have one bit for each partition whose drives are full."""
 _WORD_BITS: Final = 64
 
 
 class Suspicion(msgspec.Struct, frozen=True, array_like=True):
-    """What a look-up of a worker met."""
+    """A worker's report of a failed catalog read."""
 
     number: int
     partitions: tuple[int, ...]
     is_damage: bool
-    """The file is not what was written, or a part of it cannot be read; else it may be the worker's own trouble."""
+    """Whether the file is corrupt or unreadable. Otherwise the fault may be in the worker itself."""
     cause: str
 
 
 class ServedFile(msgspec.Struct, frozen=True, array_like=True):
-    """A store that serves partitions, or did a moment ago."""
+    """A catalog file that serves partitions, or did so recently."""
 
     number: int
     path: str
@@ -74,11 +73,9 @@ SUSPECT: Final = Method[Suspicion, bool]("replicas.suspect", 10.0)
 
 
 class WritableWords(Protocol):
-    """A shared page, as its main process sees it."""
+    """The main process's writable view of the shared page."""
 
-    def __setitem__(self, index: int, value: int) -> None:
-        """Write a word."""
-        ...
+    def __setitem__(self, index: int, value: int) -> None: ...
 
 
 def is_full(page: Words, partition: PartitionId) -> bool:
@@ -88,7 +85,7 @@ def is_full(page: Words, partition: PartitionId) -> bool:
 
 
 class ServingBoard:
-    """Follows the local coordinator. Use from its event loop."""
+    """Publishes the local coordinator's leader assignments to the workers. Use it from the coordinator's event loop."""
 
     def __init__(self, page: WritableWords, suspect: Suspect) -> None:
         self._page = page
@@ -101,7 +98,7 @@ class ServingBoard:
         router.register(SUSPECT, self._investigate)
 
     def show(self, partition: PartitionId, store: ReplicaStore | None) -> None:
-        """Say who serves a partition from now on."""
+        """Publish the store that now serves a partition, or None."""
         self._page[SERVING_WORD + partition] = 0 if store is None else self._number(store)
 
     def show_full(self, partitions: Collection[PartitionId]) -> None:
@@ -128,10 +125,10 @@ class ServingBoard:
 
     async def _investigate(self, suspicion: Suspicion) -> bool:
         kind = CorruptRecord if suspicion.is_damage else DriveUnavailable
-        is_worthwhile = True
+        can_retry = True
         for store in [
             store for store, number in self._numbers.items() if number == suspicion.number
         ]:
             partitions = [PartitionId(number) for number in suspicion.partitions]
-            is_worthwhile = await self._suspect(store, partitions, kind(suspicion.cause))
-        return is_worthwhile
+            can_retry = await self._suspect(store, partitions, kind(suspicion.cause))
+        return can_retry

@@ -54,7 +54,7 @@ class RemoteWriter:
         self._main = main
 
     def submit(self, partition: PartitionId, command: Command) -> asyncio.Future[CommandResult]:
-        """See `Writer`. Raises `SlowDown` if the main process is far behind, and `Unavailable` if it is gone."""
+        """Send a command. Raises `SlowDown` if the main process is far behind, and `Unavailable` if it has exited."""
         return self._main.submit(SUBMIT, _Proposal(partition, command))
 
 
@@ -66,19 +66,18 @@ class RemoteStore:
         self.reader = CatalogReader(path)
 
     def close(self) -> None:
-        """Close the reader."""
         self.reader.close()
 
 
 def register_writer(
     router: Router, submit: Callable[[PartitionId, Command], asyncio.Future[CommandResult]]
 ) -> None:
-    """Serve `RemoteWriter` with a `Writer.submit`."""
+    """Register the main process's handler for commands from workers."""
     router.register_deferred(SUBMIT, lambda request: submit(request.partition, request.command))
 
 
 def register_replica_writer(router: Router, host: ReplicaHost) -> None:
-    """Serve `RemoteWriter` with the current leader of each partition. The worker retries across leader changes."""
+    """Register a handler that passes workers' commands to the partition's leader. The worker retries after a leader change."""
     register_writer(
         router, lambda partition, command: host.at(partition).submit(partition, command)
     )

@@ -1,4 +1,4 @@
-"""A catalogue file with its writing connection and what keeps its WAL."""
+"""Fixtures for a catalog file, its write connection and its WAL limiter."""
 
 from __future__ import annotations
 

@@ -27,14 +27,14 @@ def after_commit(clock, answered, *, queued=0, took_s=0.001, commit=print):
 
 
 @pytest.mark.parametrize("clients", [1, 2])
-def test_one_or_two_clients_never_wait(clock, clients):
+def test_batching_with_one_or_two_clients_never_waits(clock, clients):
     policy = after_commit(clock, clients)
     assert policy.is_due(1)
     policy.note_started()
     assert policy.is_due(1)
 
 
-def test_a_batch_waits_for_most_clients_of_the_last_one(clock):
+def test_batch_waits_for_most_clients_of_the_previous_one(clock):
     policy = after_commit(clock, 14, queued=2)
     assert not policy.is_due(12)
     assert policy.is_due(13)
@@ -42,7 +42,7 @@ def test_a_batch_waits_for_most_clients_of_the_last_one(clock):
 
 
 @pytest.mark.parametrize(("took_s", "window_s"), [(0.001, 0.004), (1.0, WAIT_MAX_S)])
-def test_the_window_follows_the_commit_time_and_is_bounded(clock, took_s, window_s):
+def test_window_follows_the_commit_time_and_is_bounded(clock, took_s, window_s):
     policy = after_commit(clock, 16, took_s=took_s)
     clock.now += window_s * 0.9
     assert not policy.is_due(1)
@@ -50,7 +50,7 @@ def test_the_window_follows_the_commit_time_and_is_bounded(clock, took_s, window
     assert policy.is_due(1)
 
 
-def test_a_commit_that_hangs_delays_the_next_one_for_a_bounded_time(clock):
+def test_hung_commit_delays_the_next_one_for_a_bounded_time(clock):
     policy = after_commit(clock, 16)
     policy.note_started()
     assert not policy.is_due(1)
@@ -58,7 +58,7 @@ def test_a_commit_that_hangs_delays_the_next_one_for_a_bounded_time(clock):
     assert policy.is_due(1)
 
 
-def test_an_incomplete_batch_is_committed_when_the_window_ends(clock):
+def test_incomplete_batch_is_committed_when_the_window_ends(clock):
     async def scenario():
         committed = asyncio.Event()
         after_commit(clock, 16, commit=committed.set).schedule(1)
@@ -68,7 +68,7 @@ def test_an_incomplete_batch_is_committed_when_the_window_ends(clock):
     asyncio.run(scenario())
 
 
-def test_a_complete_batch_is_committed_once_without_waiting(clock, monkeypatch):
+def test_complete_batch_is_committed_once_without_waiting(clock, monkeypatch):
     monkeypatch.setattr(batching, "WAIT_MAX_S", 3600.0)
 
     async def scenario():

@@ -110,7 +110,7 @@ def test_spread_pages_equal_unspread_pages(path, name, delimiter):
     asyncio.run(story())
 
 
-def test_sources_are_asked_for_little_more_than_their_share(path):
+def test_page_requests_exceed_each_sources_share_only_slightly(path):
     async def story():
         rounds = []
         async with CatalogStore(path, on_fatal=lambda _error: None) as store:

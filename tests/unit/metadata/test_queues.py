@@ -1,4 +1,4 @@
-"""What waits is found in order of age, whatever it lies among, for what it costs to read as much."""
+"""Merging of per-partition queues: oldest first, with a bounded number of rows read."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ def _read(rows, entries, after, limit):
     return found
 
 
-def test_much_garbage_in_many_buckets_is_not_read_for_each_batch():
-    """200 buckets with 256 entries each were 51,200 rows for a batch of 256, and nobody was served meanwhile."""
+def test_merge_of_many_queues_reads_few_rows():
+    """Reading all 256 entries of 200 queues for one batch would take 51,200 rows and block the event loop."""
     random, rows = Random(1), []
     lengths = [300] * 200 + [0] * 55 + [1]
     everything = {
@@ -56,7 +56,7 @@ def test_much_garbage_in_many_buckets_is_not_read_for_each_batch():
         after |= {partition: entry.number for partition, entry in found}
 
 
-def test_one_long_queue_takes_few_looks():
+def test_merge_of_one_long_queue_needs_few_reads():
     """Most stores have one busy bucket."""
     rows = []
     entries = [Entry(0, number) for number in range(5_000)]

@@ -32,13 +32,13 @@ def observe(cluster, seconds=FAILOVER_S + 6):
 
 
 @pytest.mark.parametrize("lost", range(3))
-def test_an_ordinary_failover_never_affects_readiness(lost):
+def test_readiness_during_ordinary_failover_is_unchanged(lost):
     cluster = Cluster(Random(1), 3)
     cluster.nodes[lost].stop()
     assert {texts for tick in observe(cluster) for texts in tick} == {("", "")}
 
 
-def test_a_node_without_a_majority_is_unready_as_soon_as_it_notices():
+def test_readiness_without_majority_fails_on_detection():
     cluster = Cluster(Random(1), 3)
     alone, *others = cluster.nodes
     cluster.cuts = {frozenset((alone, other)) for other in others}
@@ -47,7 +47,7 @@ def test_a_node_without_a_majority_is_unready_as_soon_as_it_notices():
     assert [notice, *rest] == ["", ("", ""), ("", "")]
 
 
-def test_partitions_that_no_node_can_use_give_a_notice_and_leave_the_nodes_ready():
+def test_readiness_with_partitions_unavailable_everywhere_stays_and_gives_notice():
     cluster = Cluster(Random(1), 5)
     holders = cluster.committed[0].membership.voters[:2]
     for replica in holders:
@@ -58,7 +58,7 @@ def test_partitions_that_no_node_can_use_give_a_notice_and_leave_the_nodes_ready
     assert all(f"{lost} of 16 catalog partitions" in notice for _, notice in history[-1])
 
 
-def test_only_the_ends_of_a_cut_link_are_unready_if_leaders_cannot_move():
+def test_readiness_with_cut_link_and_fixed_leaders_fails_only_at_its_ends():
     cluster = Cluster(Random(1), 3)
     cluster.etcd.is_up = False
     cluster.cuts = {frozenset(cluster.nodes[:2])}
@@ -68,7 +68,7 @@ def test_only_the_ends_of_a_cut_link_are_unready_if_leaders_cannot_move():
     assert observe(cluster)[-1] == [("", "")] * 3
 
 
-def test_no_node_is_ready_after_a_cold_start_without_etcd():
+def test_readiness_after_cold_start_without_etcd_fails_on_all_nodes():
     cluster = Cluster(Random(1), 3)
     cluster.etcd.is_up = False
     for node in cluster.nodes:
@@ -76,7 +76,7 @@ def test_no_node_is_ready_after_a_cold_start_without_etcd():
     assert all("no catalog partition" in problem for problem, _ in observe(cluster)[-1])
 
 
-def test_an_older_node_is_assumed_to_serve_its_partitions():
+def test_availability_of_older_node_is_assumed():
     cluster = Cluster(Random(1), 3)
     older = cluster.nodes[2]
     older.router = Router()

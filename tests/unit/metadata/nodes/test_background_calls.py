@@ -1,4 +1,4 @@
-"""Calls that no caller awaits still have an owner."""
+"""Error logging and cancellation of background calls."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from objstore.metadata.nodes.background_calls import BackgroundCalls
 from objstore.model.errors import Unavailable
 
 
-def test_only_unexpected_errors_are_logged_and_closing_cancels_the_rest():
+def test_background_calls_log_only_unexpected_errors_and_are_cancelled_on_close():
     async def fail(error):
         raise error
 

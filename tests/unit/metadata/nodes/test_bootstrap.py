@@ -1,11 +1,11 @@
-"""Partitions begin once, when every node has its replicas."""
+"""Bootstrap of the metadata partitions, which happens only once."""
 
 from __future__ import annotations
 
 import asyncio
 
 from objstore.cluster.control.sqlite_store import SqliteControlStore
-from objstore.metadata.nodes.bootstrap import end_founding, found_replicas
+from objstore.metadata.nodes.bootstrap import bootstrap_replicas, complete_bootstrap
 from objstore.placement import Member, assign
 
 MEMBERS = tuple(Member(f"r{number}", f"n{number}", "zone") for number in range(3))
@@ -23,19 +23,19 @@ class Store:
         self.founded |= members
 
 
-def test_nobody_founds_when_it_is_over(tmp_path):
-    """A store that lost everything, and founded again, would have forgotten what it promised."""
+def test_bootstrap_after_completion_creates_no_replicas(tmp_path):
+    """An emptied store that bootstrapped again would vote without its earlier promises."""
 
     async def scenario():
         async with SqliteControlStore.open(tmp_path / "control.sqlite") as control:
             for number in range(3):
-                assert not await end_founding(control, RING)
+                assert not await complete_bootstrap(control, RING)
                 store = Store(f"r{number}")
-                await found_replicas(control, f"n{number}", RING, [store])
+                await bootstrap_replicas(control, f"n{number}", RING, [store])
                 assert store.founded.keys() == set(range(4))
-            assert await end_founding(control, RING)
+            assert await complete_bootstrap(control, RING)
             late = Store("r0")
-            await found_replicas(control, "n0", RING, [late])
+            await bootstrap_replicas(control, "n0", RING, [late])
             assert not late.founded
 
     asyncio.run(scenario())

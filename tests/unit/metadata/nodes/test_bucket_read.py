@@ -69,7 +69,9 @@ def test_listing_takes_one_call_per_node_and_no_separate_check(tmp_path, monkeyp
             partitions = partitions_of(bucket.bucket_id, bucket.spread)
             led = [partition for partition in partitions if node.host.is_serving(partition)]
             outdated = [Claim(partition, 0, node.replica) for partition in partitions]
-            _, votes = await catalog._led.gather("usage", led, {"bucket": bucket}, outdated)
+            _, votes = await catalog._local_partitions.gather(
+                "usage", led, {"bucket": bucket}, outdated
+            )
             assert votes == Votes({}, {node.replica: []})
 
     asyncio.run(story())

@@ -67,7 +67,7 @@ def run(tmp_path, monkeypatch):
     return lambda scenario: asyncio.run(play(scenario))
 
 
-def test_all_pages_show_the_state_at_the_first_request(run):
+def test_export_pages_show_the_snapshot_of_the_first_request(run):
     async def scenario(client, leader):
         first = await client.page(leader)
         await client.put(b"later")
@@ -77,7 +77,7 @@ def test_all_pages_show_the_state_at_the_first_request(run):
     run(scenario)
 
 
-def test_followers_and_an_isolated_leader_export_nothing(run):
+def test_export_from_follower_or_isolated_leader_fails(run):
     async def scenario(client, leader):
         with pytest.raises(Unavailable):
             await client.page(next(node for node in client.group.nodes if node is not leader))
@@ -88,7 +88,7 @@ def test_followers_and_an_isolated_leader_export_nothing(run):
     run(scenario)
 
 
-def test_an_abandoned_snapshot_is_closed(run, monkeypatch):
+def test_export_abandoned_by_client_is_closed(run, monkeypatch):
     monkeypatch.setattr(export, "IDLE_S", 0)
 
     async def scenario(client, leader):
@@ -100,7 +100,7 @@ def test_an_abandoned_snapshot_is_closed(run, monkeypatch):
     run(scenario)
 
 
-def test_a_damaged_row_is_not_exported_and_marks_the_replica(run):
+def test_export_of_damaged_row_fails_and_marks_the_replica(run):
     async def scenario(client, leader):
         with closing(apsw.Connection(str(leader.host.at(client.partition).path))) as connection:
             connection.set_busy_timeout(60_000)

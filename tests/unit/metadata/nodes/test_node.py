@@ -1,4 +1,4 @@
-"""The catalogue of three nodes: whoever is asked answers the same, and any one of them may be lost."""
+"""A catalog on three nodes: consistent results from every node, and the loss of any one."""
 
 from __future__ import annotations
 
@@ -35,8 +35,7 @@ def run(tmp_path, scenario, count=3):
     asyncio.run(play())
 
 
-def test_whoever_is_asked_finds_what_any_other_was_given(tmp_path):
-    """Clients talk to any node and see one store."""
+def test_write_through_any_node_is_visible_on_all_nodes(tmp_path):
 
     async def scenario(group, kit):
         first, second, third = (node.catalog for node in group.nodes)
@@ -71,8 +70,8 @@ def test_whoever_is_asked_finds_what_any_other_was_given(tmp_path):
     run(tmp_path, scenario)
 
 
-def test_any_node_may_end_and_comes_back_with_what_it_missed(tmp_path):
-    """Reboots are the common case: clients wait for a moment, and nothing is copied anew."""
+def test_restarted_node_catches_up_from_the_log(tmp_path):
+    """A reboot delays clients briefly and needs no snapshot."""
 
     async def scenario(group, kit):
         written = {}
@@ -107,8 +106,8 @@ def test_any_node_may_end_and_comes_back_with_what_it_missed(tmp_path):
     run(tmp_path, scenario)
 
 
-def test_a_leader_that_is_cut_off_answers_nobody(tmp_path):
-    """It believes that it leads, while others write: what it has is old."""
+def test_isolated_leader_serves_no_request(tmp_path):
+    """It still considers itself the leader, but its state is stale."""
 
     async def scenario(group, kit):
         partition = partitioning.partition_of(BUCKET.bucket_id, BUCKET.spread, b"key")
@@ -133,8 +132,8 @@ def test_a_leader_that_is_cut_off_answers_nobody(tmp_path):
     run(tmp_path, scenario)
 
 
-def test_another_node_takes_over_what_one_held(tmp_path):
-    """A ring is followed while everything runs: the new one gets copies, leaders that nobody wants give way."""
+def test_ring_change_moves_replicas_and_leaders_to_the_new_node(tmp_path):
+    """The cluster keeps running while the new node receives snapshots."""
 
     async def scenario(group, kit):
         catalog = group.nodes[1].catalog

@@ -1,4 +1,4 @@
-"""What a node makes of the names that it hears."""
+"""How the partition map applies leader assignments."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from objstore.metadata.nodes.partition_map import FollowedAssignments, Partition
 from objstore.metadata.replicas.leader_assignments import LeaderAssignments
 
 
-def test_a_call_ends_when_another_leader_is_named(tmp_path):
-    """Whoever was asked may be cut off, and never answer."""
+def test_call_in_flight_is_cancelled_by_new_leader_assignment(tmp_path):
+    """The old leader may be isolated and never respond."""
 
     async def scenario():
         async with SqliteControlStore.open(tmp_path / "control.sqlite") as control:
@@ -21,7 +21,7 @@ def test_a_call_ends_when_another_leader_is_named(tmp_path):
             await partitions.loaded()
             calls = [asyncio.get_running_loop().create_task(asyncio.sleep(600)) for _ in range(2)]
             for partition, call in enumerate(calls):
-                partitions.give_up_with([partition], call)
+                partitions.cancel_on_leader_change([partition], call)
             await LeaderAssignments(control).name({0: "r1"}, above={})
             with pytest.raises(asyncio.CancelledError):
                 await calls[0]
@@ -33,8 +33,8 @@ def test_a_call_ends_when_another_leader_is_named(tmp_path):
     asyncio.run(scenario())
 
 
-def test_an_older_name_is_no_news(tmp_path):
-    """A control store that was put back to an earlier state must not bring old leaders back."""
+def test_assignment_with_older_epoch_is_ignored(tmp_path):
+    """A control store that was rolled back must not reinstate old leaders."""
 
     async def scenario():
         async with SqliteControlStore.open(tmp_path / "control.sqlite") as control:

@@ -1,4 +1,4 @@
-"""Whom a leader asks before it answers a read, and how often."""
+"""The quorum read check: which voters a leader queries, and how often."""
 
 from __future__ import annotations
 
@@ -41,8 +41,8 @@ def proof_with(nodes, own=(5, "a")):
     return QuorumReadCheck(nodes.get, lambda voter: {3: own} if voter == "a" else None)
 
 
-def test_reads_of_a_moment_share_a_question_to_one_node():
-    """Each read would cost a call otherwise, and each call 100 us on both sides."""
+def test_concurrent_checks_share_one_call_to_one_node():
+    """A call costs 100 us on each side, which is too much for every read."""
 
     async def scenario():
         nodes = {"b": Node("b", (5, "a")), "c": Node("c", (5, "a"))}
@@ -53,8 +53,8 @@ def test_reads_of_a_moment_share_a_question_to_one_node():
     asyncio.run(scenario())
 
 
-def test_one_that_is_late_is_asked_last():
-    """A node that hangs must not hold up every read until somebody takes it for down."""
+def test_slow_node_is_queried_last():
+    """A hung node must not delay every read until the failure detector marks it down."""
 
     async def scenario():
         nodes = {"b": Node("b", (5, "a")), "c": Node("c", (5, "a"))}
@@ -67,8 +67,8 @@ def test_one_that_is_late_is_asked_last():
     asyncio.run(scenario())
 
 
-def test_a_promise_to_another_one_is_no_proof():
-    """Neither a later epoch nor the same one of somebody else says that this leader is still one."""
+def test_promise_to_another_leader_does_not_confirm():
+    """This applies to a later epoch, and to the same epoch with another leader."""
 
     async def scenario():
         for promise in ((6, "b"), (5, "b"), (4, "a")):
@@ -81,8 +81,8 @@ def test_a_promise_to_another_one_is_no_proof():
     asyncio.run(scenario())
 
 
-def test_an_answer_that_takes_long_counts_where_no_other_one_comes():
-    """A machine behind a full line could be heard, led on and never prove it: its keys could not be read for as long as that."""
+def test_late_response_counts_if_no_other_voter_confirms():
+    """Otherwise a leader behind a saturated link would keep its role but serve no reads."""
 
     async def scenario():
         nodes = {"b": Node("b", (5, "a")), "c": Node("c", (5, "a"))}
@@ -100,8 +100,8 @@ def test_an_answer_that_takes_long_counts_where_no_other_one_comes():
     asyncio.run(scenario())
 
 
-def test_nobody_waits_for_the_late_when_another_leader_was_named():
-    """Whoever asked has to go to that one at once."""
+def test_check_stops_waiting_when_another_leader_is_assigned():
+    """The caller must retry on the new leader immediately."""
 
     async def scenario():
         nodes = {"b": Node("b", (5, "a")), "c": Node("c", (5, "a"))}
@@ -112,8 +112,8 @@ def test_nobody_waits_for_the_late_when_another_leader_was_named():
     asyncio.run(scenario())
 
 
-def test_an_answer_counts_that_comes_when_others_are_to_be_asked(monkeypatch):
-    """Of two things at one moment the later one is the answer, or a leader that was confirmed would refuse a read."""
+def test_response_that_arrives_at_the_hedge_timeout_counts(monkeypatch):
+    """Otherwise a confirmed leader would reject a read."""
     monkeypatch.setattr(leader_proof, "HEDGE_S", 0.0)
 
     async def scenario(turns):
@@ -132,8 +132,8 @@ def test_an_answer_counts_that_comes_when_others_are_to_be_asked(monkeypatch):
         asyncio.run(scenario(turns))
 
 
-def test_a_response_of_the_wrong_length_confirms_nothing():
-    """The read must fail instead of waiting for ever."""
+def test_response_of_wrong_length_confirms_nothing():
+    """The read must fail instead of waiting forever."""
 
     class Garbled(Node):
         async def call(self, method, body, *, deadline_s):

@@ -1,4 +1,4 @@
-"""Whether a node may empty a drive of which it cannot see who else has what is on it."""
+"""Replication status: whether a cluster can spare a replica or a node."""
 
 from __future__ import annotations
 
@@ -26,8 +26,8 @@ VOTERS = ("a", "b", "c")
         ("abc", "ab", False),  # the third one is behind
     ],
 )
-def test_a_replica_is_spare_where_a_majority_of_others_has_everything(usable, complete, is_spare):
-    """Emptying it otherwise would leave one copy of what was acknowledged, or none."""
+def test_replica_can_be_spared_only_with_up_to_date_majority_of_others(usable, complete, is_spare):
+    """Emptying it otherwise would leave one copy of acknowledged writes, or none."""
     told = [
         ReplicationStatus(tuple(usable), {0: Holders(VOTERS, tuple(complete))}),
         ReplicationStatus((), {}),
@@ -44,8 +44,8 @@ def test_a_replica_is_spare_where_a_majority_of_others_has_everything(usable, co
         ("ab", "abc", False),  # its drive failed, and nothing was written since
     ],
 )
-def test_a_machine_can_be_lost_where_all_others_have_everything(usable, complete, survives):
-    """People switch one off when they are told so: a voter that cannot vote does not count."""
+def test_node_can_be_lost_only_if_all_others_are_up_to_date(usable, complete, survives):
+    """Operators shut nodes down on this advice, so an unusable voter must not count."""
     leader = {"a": ReplicationStatus(("a",), {0: Holders(VOTERS, tuple(complete))})}
     on_one_node = leader | {"b": ReplicationStatus(tuple(usable[1:]), {})}
     assert not surviving(on_one_node, "ab")
@@ -53,7 +53,7 @@ def test_a_machine_can_be_lost_where_all_others_have_everything(usable, complete
     assert bool(surviving(spread, "abc")) is survives
 
 
-def test_no_node_can_be_lost_if_the_election_or_a_cut_link_depends_on_it():
+def test_node_cannot_be_lost_if_election_or_cut_link_depends_on_it():
     statuses = {node: ReplicationStatus((node,), {}) for node in "bc"}
     statuses["a"] = ReplicationStatus(("a",), {0: Holders(VOTERS, VOTERS)})
     assert surviving(statuses, "abc") == {0}
@@ -62,13 +62,13 @@ def test_no_node_can_be_lost_if_the_election_or_a_cut_link_depends_on_it():
     assert not surviving(statuses, "abc")
 
 
-def test_a_partition_that_nobody_leads_may_need_every_replica():
-    """Its leader is away, and with him everybody who knows."""
+def test_leaderless_partition_lets_no_replica_be_spared():
+    """Only the leader knows which replicas are up to date."""
     assert not can_spare("a", 2, [ReplicationStatus(VOTERS, {0: Holders(VOTERS, VOTERS)})])
 
 
-def test_nodes_tell_each_other_who_has_what(tmp_path, monkeypatch):
-    """Leaders are spread over the nodes, and none of them sees more than its own."""
+def test_status_is_collected_from_all_leader_nodes(tmp_path, monkeypatch):
+    """Each node knows only the partitions that it leads."""
     make_small(monkeypatch)
 
     async def scenario():

@@ -1,4 +1,4 @@
-"""What crosses from the logs of one node to those of another."""
+"""Transport of consensus messages and snapshots between nodes."""
 
 from __future__ import annotations
 
@@ -30,8 +30,8 @@ class Store:
         self._loop.call_soon_threadsafe(self.events.put_nowait, event)
 
 
-def test_entries_arrive_as_they_were_and_large_ones_beside_heartbeats():
-    """A batch of large objects on the talk connection would make its node look dead."""
+def test_entries_arrive_intact_and_large_batches_use_the_bulk_connection():
+    """A large batch on the RPC connection would delay heartbeats, and its node would appear down."""
 
     async def scenario():
         remote, store = NodeTransport(lambda _: None), Store()
@@ -51,8 +51,8 @@ def test_entries_arrive_as_they_were_and_large_ones_beside_heartbeats():
     asyncio.run(scenario())
 
 
-def test_a_slice_is_kept_by_the_store_it_is_for(monkeypatch):
-    """The copying thread goes on only when the slice is in the file of the other node."""
+def test_snapshot_slice_is_stored_by_its_target(monkeypatch):
+    """The sender continues only when the slice is in the remote node's file."""
     monkeypatch.setattr(copies.STAGE, "timeout_s", 300.0)
     monkeypatch.setattr(copy_target, "STAGE_S", 300.0)
 

@@ -1,4 +1,4 @@
-"""The catalogue as a worker of a node has it: no node of its own, and one store with all of them."""
+"""The cluster catalog of a worker process."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ from tests.kit.fakes.followed import following
 BUCKET = bucket_record(spread=PARTITIONS)
 
 
-def test_a_worker_knows_what_nodes_are_told_and_they_what_it_is_told(tmp_path, monkeypatch):
-    """Also what its own node leads, and after that node has lost the leadership: the next leader is asked instead."""
+def test_worker_and_nodes_see_each_others_writes(tmp_path, monkeypatch):
+    """This includes partitions that the worker's own node leads, before and after a leader change."""
     for module in (partitioning, leader_names):
         monkeypatch.setattr(module, "PARTITIONS_COUNT", PARTITIONS)
 

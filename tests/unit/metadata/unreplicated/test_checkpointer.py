@@ -1,4 +1,4 @@
-"""Checkpoints beside a writer that goes on."""
+"""Background WAL checkpoints during commits."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from contextlib import closing
 import apsw
 
 from objstore.metadata.sqlite.file import open_catalog_reader
-from objstore.metadata.unreplicated.checkpointer import REST_PAGES, Checkpointer
+from objstore.metadata.unreplicated.checkpointer import REMAINDER_PAGES, Checkpointer
 from objstore.observability.catalog_stats import CatalogStats
 from tests.kit.waiting import until
 
@@ -37,14 +37,14 @@ def play(path, wal, scenario):
     return failures
 
 
-def test_all_but_a_rest_comes_in_while_somebody_writes(path, connection, wal):
-    """Commits must not wait a tenth of a second for megabytes; the WAL must become short all the same."""
+def test_checkpoint_during_writes_leaves_only_a_small_remainder(path, connection, wal):
+    """Commits must not wait 0.1 s for a whole checkpoint, but the WAL must still restart."""
 
     async def scenario(checkpointer):
-        write(connection, 0, 8 * REST_PAGES)
+        write(connection, 0, 8 * REMAINDER_PAGES)
         checkpointer.start()
         number = 0
-        while not checkpointer.is_at_rest:
+        while not checkpointer.is_finished:
             number += 1
             write(connection, number, 1)
             await asyncio.sleep(0.001)
@@ -52,40 +52,40 @@ def test_all_but_a_rest_comes_in_while_somebody_writes(path, connection, wal):
         assert pages == in_file
         assert number > 0
         write(connection, number + 1, 1)
-        assert wal.pages_count < REST_PAGES, "it began anew"
+        assert wal.pages_count < REMAINDER_PAGES, "it began anew"
 
     assert play(path, wal, scenario) == []
 
 
-def test_a_reader_in_the_way_ends_it(path, connection, wal):
-    """Trying again and again would keep the drive busy for as long as somebody reads."""
+def test_checkpoint_blocked_by_reader_stops(path, connection, wal):
+    """Retrying would keep the drive busy for as long as the reader is open."""
 
     async def scenario(checkpointer):
         with closing(open_catalog_reader(path)) as reader:
             reader.execute("BEGIN")
             reader.execute("SELECT * FROM inline").fetchall()
-            write(connection, 0, 8 * REST_PAGES)
+            write(connection, 0, 8 * REMAINDER_PAGES)
             checkpointer.start()
-            await until(lambda: checkpointer.is_at_rest)
+            await until(lambda: checkpointer.is_finished)
         assert not checkpointer.is_running
-        checkpointer.start_over()
-        assert not checkpointer.is_at_rest
+        checkpointer.reset()
+        assert not checkpointer.is_finished
 
     assert play(path, wal, scenario) == []
 
 
-def test_without_a_connection_the_writer_has_to_do_it(path, wal):
-    """Thousands of clients may have taken all descriptors: no reason to end the server."""
+def test_checkpoint_without_connection_is_left_to_the_writer(path, wal):
+    """Clients may have used all file descriptors, which must not stop the server."""
 
     async def scenario(checkpointer):
         checkpointer.start()
-        await until(lambda: checkpointer.is_at_rest)
+        await until(lambda: checkpointer.is_finished)
 
     assert play(path / "nowhere", wal, scenario) == []
 
 
-def test_a_drive_that_fails_is_reported(path, wal):
-    """Nobody waits for this work, so nobody else would learn of it."""
+def test_checkpoint_drive_error_is_reported(path, wal):
+    """No caller awaits the checkpoint, so the error would otherwise be lost."""
 
     class Broken:
         system_errno = errno.EIO

@@ -1,4 +1,4 @@
-"""The writer: group commit, bounds, faults of single commands, the WAL."""
+"""The unreplicated writer: group commit, queue limits, failing commands and the WAL."""
 
 from __future__ import annotations
 
@@ -54,8 +54,8 @@ def run(tmp_path, scenario, **options):
     return asyncio.run(inside())
 
 
-def test_what_waits_shares_a_commit(tmp_path):
-    """One fsync for all that waits is what makes small writes fast; a lone command does not wait for others."""
+def test_queued_commands_share_a_commit(tmp_path):
+    """Sharing an fsync makes small writes fast. A single command does not wait for others."""
 
     async def scenario(writer, kit):
         before = writer.stats.batches
@@ -69,8 +69,8 @@ def test_what_waits_shares_a_commit(tmp_path):
     assert run(tmp_path, scenario) == []
 
 
-def test_a_refusal_in_a_batch_is_its_own(tmp_path):
-    """A failed condition must neither fail its neighbours nor leave anything behind (s3 rule 4.5.4)."""
+def test_rejected_command_does_not_affect_its_batch(tmp_path):
+    """A failed precondition must not fail other commands or store anything (s3 rule 4.5.4)."""
 
     async def scenario(writer, kit):
         pending = [
@@ -88,8 +88,7 @@ def test_a_refusal_in_a_batch_is_its_own(tmp_path):
 
 
 @pytest.mark.parametrize("is_dedicated", [False, True])
-def test_a_command_with_a_bug_does_not_poison_its_batch(tmp_path, is_dedicated):
-    """One impossible command must cost its caller an error, and nobody else anything."""
+def test_invalid_command_does_not_fail_its_batch(tmp_path, is_dedicated):
 
     async def scenario(writer, kit):
         broken = kit.make(OpenShard, at="not a time", bucket_id=object())
@@ -107,8 +106,8 @@ def test_a_command_with_a_bug_does_not_poison_its_batch(tmp_path, is_dedicated):
 
 
 @pytest.mark.parametrize("is_dedicated", [False, True])
-def test_a_row_that_cannot_be_written_does_not_poison_its_batch(tmp_path, is_dedicated):
-    """Rows are written together; the others of the batch must not pay for the one that SQLite refuses."""
+def test_unwritable_row_does_not_fail_its_batch(tmp_path, is_dedicated):
+    """Rows share statements, so the writer must isolate the one that SQLite rejects."""
 
     async def scenario(writer, kit):
         broken = kit.put(b"x")
@@ -127,8 +126,8 @@ def test_a_row_that_cannot_be_written_does_not_poison_its_batch(tmp_path, is_ded
     assert run(tmp_path, scenario, is_dedicated=is_dedicated) == []
 
 
-def test_a_damaged_row_fails_only_who_needs_it(tmp_path):
-    """The key with the damaged record is refused as corrupt, never treated as absent."""
+def test_damaged_row_fails_only_commands_that_read_it(tmp_path):
+    """A damaged record is reported as corrupt, never treated as absent."""
 
     async def scenario(writer, kit):
         await writer.submit(PARTITION, kit.put_extent(b"damaged", 5))
@@ -146,8 +145,8 @@ def test_a_damaged_row_fails_only_who_needs_it(tmp_path):
     assert run(tmp_path, scenario) == []
 
 
-def test_a_full_queue_turns_away(tmp_path, monkeypatch):
-    """Without a bound a slow drive would end as an out-of-memory kill (trap T17)."""
+def test_full_queue_raises_slow_down(tmp_path, monkeypatch):
+    """Without a limit, a slow drive would exhaust the memory (trap T17)."""
     monkeypatch.setattr(log_driver, "QUEUE_COMMANDS_MAX", 3)
 
     async def scenario(writer, kit):
@@ -161,8 +160,7 @@ def test_a_full_queue_turns_away(tmp_path, monkeypatch):
     assert run(tmp_path, scenario) == []
 
 
-def test_close_commits_what_was_taken(tmp_path):
-    """A clean stop answers everybody whom it let in, and nobody after."""
+def test_close_commits_queued_commands_and_rejects_later_ones(tmp_path):
 
     async def scenario(writer, kit):
         pending = [writer.submit(PARTITION, kit.put(b"%d" % number)) for number in range(20)]
@@ -174,7 +172,7 @@ def test_close_commits_what_was_taken(tmp_path):
     assert run(tmp_path, scenario) == []
 
 
-def test_a_replay_in_the_same_batch_is_answered_once(tmp_path):
+def test_replay_in_the_same_batch_gets_the_original_result(tmp_path):
     """A retry may catch up with its original in the queue (trap T7)."""
 
     async def scenario(writer, kit):
@@ -186,8 +184,8 @@ def test_a_replay_in_the_same_batch_is_answered_once(tmp_path):
     assert run(tmp_path, scenario) == []
 
 
-def test_the_wal_stays_bounded(tmp_path, monkeypatch):
-    """A WAL that only grows fills the drive and slows every read: it begins anew while writes go on."""
+def test_wal_under_continuous_writes_stays_bounded(tmp_path, monkeypatch):
+    """An unbounded WAL fills the drive and slows every read."""
     monkeypatch.setattr(wal_keeper, "CHECKPOINT_BYTES", 256 * 1024)
 
     async def scenario(writer, kit):
@@ -201,8 +199,8 @@ def test_the_wal_stays_bounded(tmp_path, monkeypatch):
     assert not (tmp_path / "catalog.sqlite-wal").exists()
 
 
-def test_a_reader_that_stays_holds_no_write_up(tmp_path, monkeypatch):
-    """Nothing can be truncated while somebody reads an old state; the WAL grows then, and writes go on."""
+def test_open_read_transaction_does_not_block_writes(tmp_path, monkeypatch):
+    """The WAL cannot be truncated while a reader holds an old snapshot, so it grows."""
     monkeypatch.setattr(wal_keeper, "CHECKPOINT_BYTES", 64 * 1024)
     monkeypatch.setattr(wal_keeper, "TRUNCATE_BYTES", 256 * 1024)
 
@@ -220,8 +218,8 @@ def test_a_reader_that_stays_holds_no_write_up(tmp_path, monkeypatch):
     assert run(tmp_path, scenario) == []
 
 
-def test_the_reserve_is_for_deletes(tmp_path):
-    """Small objects lie in the catalogue: filled to the last byte it could not even record that one is deleted."""
+def test_free_space_reserve_rejects_puts_and_allows_deletes(tmp_path):
+    """Small objects are stored in the catalog. On a completely full drive it could not record a delete."""
 
     async def scenario(writer, kit):
         await writer.submit(PARTITION, kit.put(b"k"))
@@ -234,8 +232,8 @@ def test_the_reserve_is_for_deletes(tmp_path):
 
 
 @pytest.mark.parametrize("is_dedicated", [False, True])
-def test_a_full_drive_refuses_writes_and_lets_deletes_through(tmp_path, is_dedicated):
-    """A full store that refused deletes could never be emptied; and it must go on once there is room."""
+def test_full_drive_rejects_puts_and_allows_deletes(tmp_path, is_dedicated):
+    """Otherwise a full store could never be emptied. Puts must work again once there is space."""
 
     async def scenario(writer, kit):
         for number in range(20):
@@ -254,8 +252,8 @@ def test_a_full_drive_refuses_writes_and_lets_deletes_through(tmp_path, is_dedic
     assert run(tmp_path, scenario, is_dedicated=is_dedicated) == []
 
 
-def test_the_wal_is_brought_in_when_nobody_writes(tmp_path, monkeypatch):
-    """Readers and backups are quicker without a WAL; and who writes just then is answered like anybody else."""
+def test_idle_writer_checkpoints_the_wal(tmp_path, monkeypatch):
+    """Reads and backups are faster without a WAL. Writes that arrive during the checkpoint still succeed."""
     monkeypatch.setattr(log_driver, "IDLE_S", 0.05)
 
     async def scenario(writer, kit):
@@ -380,8 +378,8 @@ def test_failed_sync_fails_all_callers_and_stays_invisible(tmp_path, monkeypatch
     assert isinstance(failure, apsw.IOError)
 
 
-def test_the_end_of_a_long_upload_holds_nobody_up(tmp_path, monkeypatch):
-    """With 10,000 parts the event loop would answer no other client for a tenth of a second."""
+def test_completion_of_large_upload_runs_on_the_thread(tmp_path, monkeypatch):
+    """With 10,000 parts it would block the event loop for 0.1 s."""
     monkeypatch.setattr(log_driver, "LOOP_PARTS_MAX", 1)
     threads = set()
     apply = Transactor.apply
@@ -407,8 +405,8 @@ def test_the_end_of_a_long_upload_holds_nobody_up(tmp_path, monkeypatch):
     assert run(tmp_path, scenario) == []
 
 
-def test_after_a_failure_beside_the_writer_nothing_is_committed(tmp_path, monkeypatch):
-    """A checkpoint may find out that the drive is gone while a write is about to begin."""
+def test_background_checkpoint_failure_stops_commits(tmp_path, monkeypatch):
+    """A checkpoint can detect a drive failure just before a batch starts."""
 
     async def scenario(writer, kit, read, _vfs):
         late = writer.submit(PARTITION, kit.put(b"k", b"late"))
@@ -421,8 +419,8 @@ def test_after_a_failure_beside_the_writer_nothing_is_committed(tmp_path, monkey
     assert failure.errno == errno.EIO
 
 
-def test_nobody_waits_for_a_whole_wal(tmp_path, monkeypatch):
-    """It is brought in beside the writes each time, not every second time only."""
+def test_checkpoints_with_pauses_between_writes_never_block_the_writer(tmp_path, monkeypatch):
+    """Every checkpoint runs in the background, not only every second one."""
     monkeypatch.setattr(wal_keeper, "CHECKPOINT_BYTES", 256 * 1024)
 
     async def scenario(writer, kit):

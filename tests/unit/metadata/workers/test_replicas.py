@@ -1,4 +1,4 @@
-"""Reading the leaders' files from another process: the page decides, and no file is taken for another."""
+"""Reads of the leaders' catalog files from a worker process, guided by the serving board."""
 
 from __future__ import annotations
 
@@ -71,8 +71,8 @@ async def found(side):
     return state.version.body.data
 
 
-def test_nothing_is_read_while_nobody_serves(tmp_path) -> None:
-    """Between two leaders an old file may lack what the new one acknowledges next: the reader has to wait."""
+def test_read_without_leader_waits(tmp_path) -> None:
+    """During a leader change, the old file may lack writes that the new leader acknowledges."""
 
     async def scenario():
         async with opened(tmp_path) as side:
@@ -93,8 +93,8 @@ def test_nothing_is_read_while_nobody_serves(tmp_path) -> None:
     asyncio.run(scenario())
 
 
-def test_a_write_does_not_wait_for_a_leader_that_full_drives_prevent(tmp_path, monkeypatch) -> None:
-    """The leader is lost, and the control store has no room to record another one."""
+def test_write_without_leader_on_full_drives_fails_fast(tmp_path, monkeypatch) -> None:
+    """The leader is lost, and the control store has no space to record another one."""
 
     async def put(*_, **__):
         raise StorageFull("full")
@@ -117,8 +117,8 @@ def test_a_write_does_not_wait_for_a_leader_that_full_drives_prevent(tmp_path, m
     asyncio.run(scenario())
 
 
-def test_the_reader_follows_the_leader(tmp_path) -> None:
-    """A write acknowledged by the next leader is not in the file of the last one."""
+def test_read_after_leader_change_uses_the_new_file(tmp_path) -> None:
+    """A write that the new leader acknowledged is not in the old leader's file."""
 
     async def scenario():
         async with opened(tmp_path) as side:
@@ -140,8 +140,8 @@ def test_the_reader_follows_the_leader(tmp_path) -> None:
     asyncio.run(scenario())
 
 
-def test_a_name_that_leads_to_another_file_is_not_opened(tmp_path) -> None:
-    """After a wipe the name may lead to a new file, or to one without its WAL: both lack what was acknowledged."""
+def test_replaced_file_is_not_opened(tmp_path) -> None:
+    """After a wipe the path may lead to a new file, or to one without its WAL. Both lack acknowledged writes."""
 
     async def scenario():
         async with opened(tmp_path) as side:
@@ -163,8 +163,8 @@ def test_a_name_that_leads_to_another_file_is_not_opened(tmp_path) -> None:
     asyncio.run(scenario())
 
 
-def test_a_file_that_fails_here_is_looked_at_by_the_owner_and_opened_anew(tmp_path) -> None:
-    """A reader's failure may be the drive's: the owner decides, and a drive that is well goes on serving."""
+def test_failed_read_is_reported_and_the_file_reopened(tmp_path) -> None:
+    """The main process checks the drive, and a healthy drive keeps serving."""
 
     async def scenario():
         async with opened(tmp_path) as side:
@@ -200,8 +200,8 @@ def damage(path):
     connection.close()
 
 
-def test_a_damaged_row_makes_another_replica_lead(tmp_path) -> None:
-    """Whoever finds it, owner or worker: the same look-up is answered by the next leader; the replica is known as damaged."""
+def test_damaged_row_moves_the_leadership(tmp_path) -> None:
+    """The next leader serves the lookup and the replica is marked as damaged, whichever process found the row."""
 
     async def scenario():
         async with opened(tmp_path) as side:
@@ -222,8 +222,8 @@ def test_a_damaged_row_makes_another_replica_lead(tmp_path) -> None:
     asyncio.run(scenario())
 
 
-def test_a_row_that_is_damaged_everywhere_is_told_as_such(tmp_path) -> None:
-    """After each replica was asked once; nobody waits, and no replica is held to be worse than the others."""
+def test_row_damaged_on_all_replicas_is_reported_as_corrupt(tmp_path) -> None:
+    """Each replica is tried once, without waiting, and none is ranked below the others."""
 
     async def scenario():
         async with opened(tmp_path) as side:

@@ -1,4 +1,4 @@
-"""Commands on their way to the owner: none is forgotten, and each arrives as it was."""
+"""Commands that a worker sends to the main process."""
 
 from __future__ import annotations
 
@@ -51,16 +51,16 @@ async def linked(directory, writer):
 PUT = CommandKit(BucketId(bytes(16))).put(b"k")
 
 
-def test_every_command_may_travel() -> None:
-    """A command that is missing here works in one process and fails in another."""
+def test_every_command_type_can_be_sent() -> None:
+    """A command that is missing from the union would work only without workers."""
     assert set(typing.get_args(AnyCommand)) == {
         *Command.__subclasses__(),
         *PutVersion.__subclasses__(),
     }
 
 
-def test_commands_and_results_arrive_as_they_were(tmp_path) -> None:
-    """Inline bodies, conditions and ids: whatever the gateway put in is what is applied."""
+def test_commands_and_results_arrive_unchanged(tmp_path) -> None:
+    """This includes inline bodies, conditions and IDs."""
 
     async def scenario():
         kit = CommandKit(bucket_record().bucket_id)
@@ -105,7 +105,7 @@ def test_each_command_has_its_own_outcome_and_needs_no_task(tmp_path) -> None:
     asyncio.run(scenario())
 
 
-def test_a_full_queue_is_reported_as_slow_down(tmp_path) -> None:
+def test_full_queue_is_reported_as_slow_down(tmp_path) -> None:
     async def scenario():
         async with linked(tmp_path, Recording(SlowDown())) as (remote, _):
             with pytest.raises(SlowDown):
