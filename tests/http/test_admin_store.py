@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 import shutil
 
 import pytest
 
 from tests.kit.clients.browser import Browser
+from tests.kit.waiting import until
 
 
 def test_an_object_is_followed_to_its_shards(run):
@@ -71,12 +71,14 @@ def test_capacity_counts_a_shared_filesystem_once(run, directories):
         browser = Browser(web)
         await browser.sign_in()
         await browser.ask("PUT", "/s3/box/k", body=bytes(1000))
-        async with asyncio.timeout(60):  # Drive usage is polled in the background.
-            while True:
-                drives = (await browser.api("GET", "cluster"))[1]["drives"]
-                if all(drive["size_bytes"] for drive in drives):
-                    break
-                await asyncio.sleep(0.05)
+
+        async def list_drives():
+            return (await browser.api("GET", "cluster"))[1]["drives"]
+
+        # Drive usage is polled in the background.
+        drives = await until(
+            list_drives, accept=lambda rows: all(row["size_bytes"] for row in rows)
+        )
         capacity = (await browser.api("GET", "capacity"))[1]
         size = shutil.disk_usage(drives[0]["directory"]).total
         assert capacity["size_bytes"] == pytest.approx(size, rel=0.25)

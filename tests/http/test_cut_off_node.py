@@ -15,6 +15,7 @@ from objstore.server.gateway.build import GatewayParts, open_gateway
 from objstore.service.ports import Ids
 from tests.http.conftest import Clock, Web, settings_for
 from tests.kit.catalogues.node_group import make_small, open_nodes
+from tests.kit.waiting import until
 
 DEADLINE_S = 300.0
 ETAG = '"900150983cd24fb0d6963f7d28e17f72"'  # of "abc"
@@ -66,8 +67,7 @@ def test_a_node_that_is_cut_off_says_503_and_never_404(tmp_path, monkeypatch):
                 await webs[0].ask("PUT", "/box")
                 await webs[0].ask("PUT", "/box/kept", body=b"abc")
                 for node in group.nodes:
-                    while not await node.control.list("buckets/"):  # noqa: ASYNC110 - nobody tells of it
-                        await asyncio.sleep(0.01)
+                    await until(lambda node=node: node.control.list("buckets/"))
                 group.etcd.go()
                 for node, web in zip(group.nodes, webs, strict=True):
                     assert (await web.ask("GET", "/box")).status == 200

@@ -69,12 +69,11 @@ async def add(web, url, *, name="hook", kind="webhook", **options):
 
 
 async def failure(web, text):
-    async with asyncio.timeout(60):
-        while True:
-            (status,) = (await api(web, "GET", "buckets/box/change-feed"))[1]["consumers"]
-            if text in status["error"]:
-                return
-            await asyncio.sleep(0.02)
+    async def error():
+        (status,) = (await api(web, "GET", "buckets/box/change-feed"))[1]["consumers"]
+        return status["error"]
+
+    await until(error, accept=lambda message: text in message)
 
 
 def rule(*events, arn=ARN, element="Queue", more="", **filters):
@@ -338,9 +337,7 @@ def test_bucket_deletion_is_no_delivery_failure(run, receiver, monkeypatch):
         await web.ask("DELETE", "/box/a")
         with capture_logs() as logs:
             assert (await web.ask("DELETE", "/box")).status == 204
-            async with asyncio.timeout(60):
-                while await job.status():  # noqa: ASYNC110 - the job has no event for it
-                    await asyncio.sleep(0.01)
+            await until(job.status, accept=lambda status: not status)
         assert "change_delivery_failed" not in [one["event"] for one in logs]
         assert len(receiver.records) == 1
 

@@ -8,6 +8,7 @@ import json
 import os
 from base64 import b64encode
 from datetime import datetime
+from functools import partial
 from random import Random
 
 import anyio
@@ -22,6 +23,7 @@ from objstore.service.pitr.writer import RestoreWriter
 from tests.http.conftest import scope_of
 from tests.kit.clients.restore import HOUR_S, RestoreClient, counts, time_text
 from tests.kit.s3_twin.arena import quick_directory
+from tests.kit.waiting import until
 
 LARGE = Random(1).randbytes(200_000)
 PARTS = [bytes(5 * 1024 * 1024), b"tail"]
@@ -240,9 +242,8 @@ def test_an_outage_is_shown_and_a_restart_continues_an_upload(play, before):
         for key in old:
             await client.ok("DELETE", key)
         run = await client.start(at)
-        while not run["error"]:
-            await asyncio.sleep(0.002)
-            run = await client.api("GET", f"restores/{run['id']}")
+        poll = partial(client.api, "GET", f"restores/{run['id']}")
+        run = await until(poll, accept=lambda run: run["error"])
         assert (run["state"], run["position"], run["restored"]) == ("running", "a", 1)
         assert (await client.start(at, prefix="p"))["code"] == "RestoreInProgress"
         assert (await client.job("restore").status()).done == 1
@@ -289,8 +290,7 @@ def test_a_restore_ends_early(play, before, monkeypatch, cause):
         run = await client.start(at)
         if cause == "policy":
             await denied.wait()
-            while await client.job("restore").status():  # noqa: ASYNC110 - the job has no event
-                await asyncio.sleep(0.002)
+            await until(client.job("restore").status, accept=lambda status: not status)
             await client.ok("DELETE", policy="")
         run = await client.finish(run)
         assert run["state"] == ("cancelled" if cause == "cancel" else "failed")
@@ -298,8 +298,7 @@ def test_a_restore_ends_early(play, before, monkeypatch, cause):
             "error"
         ]
         assert "d" not in await client.contents()
-        while await client.job("restore").status():  # noqa: ASYNC110
-            await asyncio.sleep(0.002)
+        await until(client.job("restore").status, accept=lambda status: not status)
         assert b"<Upload>" not in (await client.ok("GET", uploads="")).body
 
     play(story)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import re
 import shutil
@@ -28,6 +27,7 @@ from tests.kit.clients.restore import HOUR_S, RestoreClient, counts
 from tests.kit.clients.scrub import ScrubClient
 from tests.kit.machines.corruptions import catalog_rows, shard_files
 from tests.kit.s3_twin.arena import quick_directory
+from tests.kit.waiting import until
 
 LARGE = Random(1).randbytes(600_000)
 OLD = {"inline": b"small", "extent": LARGE, "parts": LARGE[1:], "empty": b""}
@@ -217,17 +217,14 @@ def test_a_rebalance_moves_retired_data(store, monkeypatch, when):
     clients, move = [], Rebalancer._try
 
     async def retire_first(self, *arguments):
-        while not clients:  # noqa: ASYNC110 - the story has no event
-            await asyncio.sleep(0.002)
+        await until(lambda: clients)
         for key in OLD:
             await clients[0].ok("DELETE", key)
         return await move(self, *arguments)
 
     async def rebalance(client):
         clients.append(client)
-        async with asyncio.timeout(60):
-            while not client.job("mover").is_done:  # noqa: ASYNC110
-                await asyncio.sleep(0.01)
+        await until(lambda: client.job("mover").is_done)
         await client.advance(600)
         await collect_garbage(client)
         assert len(shard_files(directories[1:2])) == 2
@@ -255,9 +252,7 @@ def test_retired_data_survives_the_replacement_of_every_drive(store):
         return is_rebuilt and re.search(rb"(?m)^objstore_data_in_place 1", metrics)
 
     async def settle(client):
-        async with asyncio.timeout(60):
-            while not await is_settled(client):  # noqa: ASYNC110 - there is no event
-                await asyncio.sleep(0.05)
+        await until(lambda: is_settled(client), every_s=0.05)
         await ScrubClient(client.web).replicated(directories[:3])
 
     async def write(client):
@@ -288,10 +283,11 @@ def test_key_rotation_rewraps_retired_versions(store, monkeypatch):
         at = await retire_old(client, {"x-amz-server-side-encryption": "AES256"})
         path = "/_/api/v1/master-keys"
         assert (await client.web.ask("POST", f"{path}/objstore-default/rotate")).status == 200
-        run = {"ended": None}
-        while not run["ended"]:
-            await asyncio.sleep(0.01)
-            run = json.loads((await client.web.ask("GET", path)).body)["rewrap"]
+
+        async def rewrap():
+            return json.loads((await client.web.ask("GET", path)).body)["rewrap"]
+
+        run = await until(rewrap, accept=lambda run: run["ended"])
         assert (run["rewrapped"], run["failed"]) == (4, 0)
         await client.restore(at)
         assert await client.contents() == OLD
