@@ -5,7 +5,8 @@ PYTHON ?= python3
 KEPT := $(if $(filter file,$(origin PYTHON)),,--this-python)
 BIN := .venv/bin
 # tests/tidy is one of the gates.
-PYTEST = $(BIN)/python -m pytest $(TEST_ARGS) --ignore tests/tidy
+PYTEST = $(BIN)/python -m pytest $(TEST_ARGS) --ignore tests/tidy --file-times=results/times/$@.tsv
+IN_MEMORY = TMPDIR="$$($(PYTHON) -I tools/temporary_directory.py)"
 DATA ?= ./data
 ARGS ?=
 SEED ?= 1
@@ -14,7 +15,6 @@ SECONDS ?= 60
 # Three workers for two cores, because tests often wait for I/O and timers.
 TEST_ARGS ?= -n 3 --dist worksteal
 COVERAGE ?=
-EXTENDED ?=
 
 .DEFAULT_GOAL := help
 # Each step depends on the previous ones and already uses all cores.
@@ -23,7 +23,7 @@ EXTENDED ?=
 unexport PYTHONHOME PYTHONPATH PYTHONSAFEPATH PYTHONSTARTUP PYTHONOPTIMIZE PYTHONWARNINGS CDPATH
 # Without cached bytecode, every pytest worker rewrites the assertions of all test modules on every run.
 unexport PYTHONDONTWRITEBYTECODE
-.PHONY: always help run cluster test test-system setup check fmt lint format-check contracts types tidy gates needs build image deb chart smoke bench bench-scale sim sim-campaign sim-exhaustive fuzz conformance conformance-keycloak docs pictures vendor clients client-programs clients-all etcd fresh-machines clean
+.PHONY: always help run cluster test test-fast test-system test-extended setup check fmt lint format-check contracts types tidy gates needs needs-check build image deb chart smoke bench bench-scale sim sim-campaign sim-exhaustive fuzz conformance conformance-keycloak docs pictures vendor clients client-programs clients-all etcd fresh-machines clean
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 22
@@ -36,22 +36,27 @@ run: setup ## Serve S3 on http://127.0.0.1:9000 with data under ./data (DATA=DIR
 cluster: setup etcd ## Start a three-node trial cluster on this machine (as root, each node gets a network namespace)
 	@$(BIN)/python -m tests.kit.machines.trial_cluster
 
-test: announce-test setup gates ## Run the static checks and the fast tests (COVERAGE=1 also enforces the coverage threshold)
-	$(if $(COVERAGE),$(BIN)/coverage erase)
-	$(if $(COVERAGE),COVERAGE_PROCESS_START=pyproject.toml) $(PYTEST) -m "not system"
-	$(if $(COVERAGE),$(BIN)/coverage combine --quiet && printf 'Line coverage in percent: ' && $(BIN)/coverage report --format=total)
+test: announce-test gates test-fast ## Run the static checks and the fast tests
 	@echo 'make test: passed. Cluster, fault, client and browser tests were not run: use `make test-system`.'
 
-test-system: announce-test-system setup clients etcd ## Run the long tests: clusters, faults, clients, deployments, the web console (EXTENDED=1 adds slower variants)
-	$(PYTEST) -m "system$(if $(EXTENDED),, and not extended)"
-	$(if $(EXTENDED),,@echo 'make test-system: passed. The extended tests were not run: use `make test-system EXTENDED=1`.')
+test-fast: setup ## Run only the fast tests (COVERAGE=1 also enforces the coverage threshold)
+	$(if $(COVERAGE),$(BIN)/coverage erase)
+	$(IN_MEMORY) $(if $(COVERAGE),COVERAGE_PROCESS_START=pyproject.toml) $(PYTEST) -m "not system"
+	$(if $(COVERAGE),$(BIN)/coverage combine --quiet && printf 'Line coverage in percent: ' && $(BIN)/coverage report --format=total)
+
+test-system: announce-test-system setup clients etcd ## Run the long tests: clusters, faults, clients, deployments, the web console
+	$(PYTEST) -m "system and not extended"
+	@echo 'make test-system: passed. The extended tests were not run: use `make test-extended`.'
+
+test-extended: setup clients etcd ## Run the slower variants of the cluster, drive and protocol tests, which CI runs on a schedule
+	$(PYTEST) -m extended
 
 check: ## Run the CI pipeline: wheel smoke test, `make run` on fresh machines, both test tiers
 	.ci/run
 
 # Runs every time. A stamp file in each environment records whether it is up to date.
 BOOTSTRAP = @command -v "$(PYTHON)" > /dev/null || { echo "setup: $(PYTHON) not found; on Debian and Ubuntu: apt install python3-venv" >&2; exit 1; }; \
-	"$(PYTHON)" -EsS tools/bootstrap.py $(KEPT)
+	PYTHONDONTWRITEBYTECODE="$(PYTHONDONTWRITEBYTECODE)" "$(PYTHON)" -EsS tools/bootstrap.py $(KEPT)
 
 setup: ## Create .venv/ from the lock file
 	$(BOOTSTRAP) dev
@@ -94,6 +99,9 @@ tidy: setup ## Check the project's conventions (tests/tidy)
 
 needs: announce-test announce-test-system ## Show how long each test tier takes and what it will skip on this machine
 
+needs-check: setup ## Fail unless this machine has every prerequisite that CI requires
+	@$(BIN)/python -m tests.needs --check
+
 # Runs before setup, with the system Python. If that is too old, setup reports it.
 announce-%: always
 	@! "$(PYTHON)" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2> /dev/null || "$(PYTHON)" -E -s -m tests.needs $*
@@ -123,7 +131,7 @@ chart: ## Package the Helm chart into dist/ (needs helm)
 	helm package deploy/helm/objstore --destination dist
 
 smoke: build ## Install and test the wheel on the oldest and newest Python (PYTHONS="3.12 /opt/bin/python3.14")
-	$(BIN)/python tools/smoke.py $(PYTHONS)
+	$(IN_MEMORY) $(BIN)/python tools/smoke.py $(PYTHONS)
 
 bench: setup ## Run the end-to-end benchmarks and write to results/ (ARGS="--rounds 3")
 	$(BIN)/python benchmarks/e2e_bench.py $(ARGS)
@@ -166,7 +174,7 @@ vendor: ## Regenerate the web console's vendored libraries from npm (ARGS=--chec
 	@$(PYTHON) tools/vendor.py $(ARGS)
 
 fresh-machines: ## Test `make run` on fresh Debian 12 and 13 systems; needs root (ARGS="--release 13 --user root run test")
-	@$(PYTHON) tools/fresh_machines.py $(ARGS)
+	@$(IN_MEMORY) $(PYTHON) tools/fresh_machines.py $(ARGS)
 
 clean: ## Remove build output and caches; keep environments and data
 	rm -rf dist build .contracts.log .mypy_cache .ruff_cache .pytest_cache .import_linter_cache .coverage .coverage.*

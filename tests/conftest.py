@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import gc
 import hashlib
 import os
 import socket
 import subprocess
+import tempfile
 import uuid
 from dataclasses import dataclass
 from pathlib import Path
@@ -24,13 +26,15 @@ from tests.kit.machines.etcd_members import EtcdMembers
 from tests.kit.machines.etcd_process import EtcdProcess, find_etcd
 from tests.kit.machines.loop_drives import LoopDrives
 from tests.kit.s3_twin.arena import quick_directory
-from tests.needs import CLIENTS_CACHE, CLIENTS_FOLDERS, require
+from tests.needs import CLIENTS_CACHE, CLIENTS_FOLDERS, TMPFS, require
 
-pytest_plugins = ["tests.tiers"]
+pytest_plugins = ["tests.tiers", "tests.reporting"]
 
 os.environ["AWS_EC2_METADATA_DISABLED"] = (
     "true"  # a client without keys would ask the machine's network for some
 )
+# A test process holds millions of objects. With the default thresholds it spends much of its time in full collections.
+gc.set_threshold(50_000)
 # How long an example takes says nothing on a busy machine.
 settings.register_profile(
     "unhurried", settings(), deadline=None, suppress_health_check=[HealthCheck.too_slow]
@@ -42,6 +46,20 @@ settings.load_profile("unhurried")
 def _untraced_subprocesses():
     """Limit coverage measurement to the pytest processes. Tracing would change the timing of the servers that tests start."""
     os.environ.pop("COVERAGE_PROCESS_START", None)
+
+
+DISK_TESTS = ("tests/unit/storage/", "tests/unit/sqlite/", "tests/conformance/test_drive_contract")
+"""Tests of direct I/O, the page cache and syncing. A filesystem in memory would make them take other code paths."""
+
+
+@pytest.fixture
+def tmp_path(tmp_path, request):
+    """pytest's temporary directory, except that `DISK_TESTS` get one on a disk when `make test` puts the others in memory."""
+    if request.node.nodeid.startswith(DISK_TESTS) and tmp_path.is_relative_to(TMPFS):
+        with tempfile.TemporaryDirectory(prefix="objstore-test-", dir="/var/tmp") as directory:
+            yield Path(directory)
+    else:
+        yield tmp_path
 
 
 @pytest.fixture(scope="session")

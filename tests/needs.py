@@ -1,8 +1,10 @@
 """Test prerequisites that a machine may lack, and the reports about them.
 
     python3 -m tests.needs [test] [test-system]     prints each tier's duration and what it will skip on this machine
+    .venv/bin/python -m tests.needs --check         fails unless this machine has everything that CI requires
 
 A test calls `require` with the name of a prerequisite and is skipped if it is missing. Nothing else in tests/ may skip.
+In CI a skip is a failure (see tests/tiers.py), unless its prerequisite is in `OPTIONAL_IN_CI`.
 This module runs before the environment exists, so it uses only the standard library.
 """
 
@@ -32,10 +34,7 @@ CLIENTS_BIN = ROOT / ".venv-clients" / "bin"
 CLIENTS_CACHE = (
     Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "objstore-clients"
 )
-CLIENTS_FOLDERS = (
-    CLIENTS_BIN,
-    *(CLIENTS_CACHE / folder for folder in ("bin", "s5cmd", "conda/bin")),
-)
+CLIENTS_FOLDERS = (CLIENTS_BIN, CLIENTS_CACHE / "bin", CLIENTS_CACHE / "conda/bin")
 """Directories with third-party programs, searched before PATH."""
 
 BROWSERS = ("chromium", "chromium-browser", "google-chrome")
@@ -62,8 +61,6 @@ class Need:
     remedy: str
     fetched_with: str = ""
     """The program that `make test-system` uses to fetch it."""
-    must_in_ci: bool = False
-    """Whether its absence is an error in CI."""
     tiers: tuple[str, ...] = (SYSTEM,)
     """The tiers whose tests may require it."""
 
@@ -84,11 +81,14 @@ def programs(*names: str) -> Callable[[], str]:
     return why_not
 
 
-def built(language: str, *names: str) -> Callable[[], str]:
-    """Return a check that the test clients for a language are built and their runtimes are installed."""
+def built(language: str, product: str, *names: str) -> Callable[[], str]:
+    """Return a check that the test clients for a language are built and their runtimes are installed.
+
+    `product` is a file or directory that the build creates.
+    """
 
     def why_not() -> str:
-        is_built = (CLIENTS_CACHE / language / "built").is_file()
+        is_built = all((CLIENTS_CACHE / language / name).exists() for name in ("built", product))
         return programs(*names)() or ("" if is_built else "not built")
 
     return why_not
@@ -163,7 +163,7 @@ def _why_no_mc() -> str:
 
 
 def _why_no_containers() -> str:
-    missing = programs("buildah", "podman", "runc", "mmdebstrap")()
+    missing = programs("buildah", "podman", "runc", "mmdebstrap", "bwrap")()
     return missing or ("" if os.geteuid() == 0 else "not running as root")
 
 
@@ -183,14 +183,12 @@ NEEDS = {
         programs("aws", "s3cmd"),
         "run `make clients`",
         fetched_with="make",
-        must_in_ci=True,
     ),
     "etcd": Need(
         "clusters and their control store",
         _why_no_etcd,
         "put etcd on PATH, or run `make etcd` (needs apt-get)",
         fetched_with="apt-get",
-        must_in_ci=True,
     ),
     "release": Need(
         "upgrades from the previous release",
@@ -201,7 +199,6 @@ NEEDS = {
         "filesystem faults",
         _why_no_drives,
         "run the tests as root on a machine with loop devices",
-        must_in_ci=True,
     ),
     "machines": Need(
         "network partitions",
@@ -226,7 +223,6 @@ NEEDS = {
         _why_no_playwright,
         "run `make clients`",
         fetched_with="make",
-        must_in_ci=True,
     ),
     "curl": Need("curl as a client", programs("curl"), "install curl"),
     "rclone": Need("rclone as a client", programs("rclone"), f"{GET} as root"),
@@ -237,16 +233,16 @@ NEEDS = {
     "docker-registry": Need(
         "the Docker registry as a client", programs("docker-registry", "curl"), f"{GET} as root"
     ),
-    "s5cmd": Need("s5cmd as a client", programs("s5cmd"), f"{GET} (needs Go)"),
-    "go": Need("the SDK for Go", built("go"), f"{GET} (needs Go)"),
+    "s5cmd": Need("s5cmd as a client", programs("s5cmd"), GET_CONDA),
+    "go": Need("the SDK for Go", built("go", "client"), f"{GET} (needs Go)"),
     "java": Need(
         "the SDK for Java",
-        built("java", "java", "keytool"),
+        built("java", "classes", "java", "keytool"),
         f"{GET} (needs Maven and a JDK)",
     ),
     "javascript": Need(
         "the SDKs for JavaScript, and the web console's types and vendored libraries",
-        built("javascript", "node"),
+        built("javascript", "node_modules", "node"),
         f"{GET} (needs npm)",
     ),
     "ruby": Need("the SDK for Ruby", _why_no_ruby, f"{GET} as root"),
@@ -265,7 +261,7 @@ NEEDS = {
     ),
     "opentofu": Need(
         "OpenTofu with the AWS provider",
-        built("opentofu"),
+        built("opentofu", "bin"),
         "run `make clients-all` (needs micromamba)",
     ),
     "mc": Need("the MinIO client", _why_no_mc, GET_CONDA),
@@ -274,7 +270,7 @@ NEEDS = {
     "redis": Need("notifications to Redis", programs("redis-server"), f"{GET} as root"),
     "mqtt": Need("notifications over MQTT", programs("mosquitto"), f"{GET} as root"),
     "amqp": Need("notifications over AMQP", programs(RABBITMQ, "epmd"), f"{GET} as root"),
-    "kafka": Need("notifications to Kafka", built("kafka", "java"), f"{GET} (needs Maven)"),
+    "kafka": Need("notifications to Kafka", built("kafka", "jars", "java"), f"{GET} (needs Maven)"),
     "vault": Need("master keys in Vault", programs("vault"), GET_CONDA),
     "helm": Need("the Helm chart", programs("helm"), GET_CONDA),
     "kube-apiserver": Need(
@@ -294,6 +290,12 @@ NEEDS = {
         "the container image and the Debian package", _why_no_containers, f"{GET} as root"
     ),
 }
+OPTIONAL_IN_CI = {
+    "more-clients": "four more environments with large packages",
+    "litestream": "takes many minutes to compile",
+    "opentofu": "its AWS provider takes 1.3 GB",
+}
+"""The only prerequisites that CI may lack, each with the reason. The scheduled run installs them with `make clients-all`."""
 
 
 @cache
@@ -305,16 +307,26 @@ def why_not(name: str) -> str:
 
 
 def require(name: str) -> None:
-    """Skip the test if a prerequisite is missing. Fail instead if this is CI and CI must have it."""
+    """Skip the test if a prerequisite is missing."""
     import pytest
 
     if current_tier not in NEEDS[name].tiers:
         pytest.fail(f"`make {current_tier}` must not need {name}: add @pytest.mark.system")
-    if not (cause := why_not(name)):
-        return
-    if NEEDS[name].must_in_ci and os.environ.get("CI"):
-        pytest.fail(SKIPPED + cause)
-    pytest.skip(SKIPPED + cause)
+    if cause := why_not(name):
+        pytest.skip(SKIPPED + cause)
+
+
+def is_allowed_in_ci(skip_reason: str) -> bool:
+    """Return whether a test was skipped for a prerequisite that CI may lack."""
+    return any(f"{SKIPPED}{NEEDS[name].untested}: " in skip_reason for name in OPTIONAL_IN_CI)
+
+
+def check() -> None:
+    """Exit with the list of missing prerequisites, unless this machine has all that CI requires."""
+    required = [name for name in NEEDS if name not in OPTIONAL_IN_CI]
+    if missing := [f"\n    {cause}" for name in required if (cause := why_not(name))]:
+        sys.exit(f"needs: CI requires prerequisites that this machine lacks:{''.join(missing)}")
+    print(f"needs: all {len(required)} prerequisites that CI requires are present")
 
 
 def closing_lines(reasons: Iterable[str]) -> list[str]:
@@ -341,5 +353,8 @@ def announce(tier: str) -> None:
 
 
 if __name__ == "__main__":
-    for chosen in sys.argv[1:] or MINUTES:
-        announce(chosen)
+    if sys.argv[1:] == ["--check"]:
+        check()
+    else:
+        for chosen in sys.argv[1:] or MINUTES:
+            announce(chosen)

@@ -3,10 +3,13 @@
 `make test-system` runs the tests with the marker `system`, and `make test` runs all others. Every test under
 `SYSTEM_DIRECTORIES` gets the marker. Mark any other test that takes more than about 5 seconds, or that needs etcd, root or a
 program outside `.venv`.
+
+In CI, a skipped or expected-to-fail test counts as a failure, unless `needs.OPTIONAL_IN_CI` lists its prerequisite.
 """
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -57,6 +60,26 @@ def pytest_runtest_setup(item):
     needs.current_tier = needs.SYSTEM if item.get_closest_marker("system") else needs.FAST
 
 
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_makereport():
+    return fail_skip_in_ci((yield))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report():
+    return fail_skip_in_ci((yield))
+
+
+def fail_skip_in_ci(report):
+    """Turn the report of a skipped test or module into a failure if this is CI."""
+    if report.skipped and os.environ.get("CI"):
+        reason = report.longrepr[2] if isinstance(report.longrepr, tuple) else str(report.longrepr)
+        if not needs.is_allowed_in_ci(reason):
+            report.outcome, report.longrepr = "failed", f"CI does not allow this skip. {reason}"
+            vars(report).pop("wasxfail", None)  # pytest would not count the failure
+    return report
+
+
 def pytest_terminal_summary(terminalreporter):
     """Report what each tier did not test on this machine, and the remedy."""
     skipped = terminalreporter.stats.get("skipped", [])
@@ -64,7 +87,7 @@ def pytest_terminal_summary(terminalreporter):
         lines = needs.closing_lines(
             report.longrepr[2]
             for report in skipped
-            if ("system" in report.keywords) == (tier == needs.SYSTEM)
+            if ("system" in getattr(report, "keywords", ())) == (tier == needs.SYSTEM)
         )
         if lines:
             terminalreporter.section(f"not tested by `make {tier}`", red=True, bold=True)

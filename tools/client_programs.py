@@ -8,12 +8,13 @@ It installs Debian packages (as root), conda-forge packages (with micromamba), K
 of tests/clients, in parallel and with a time limit for each. All but the Debian packages go to `~/.cache/objstore-clients/`
 (or below `$XDG_CACHE_HOME`) and are rebuilt only when their sources change.
 
-A program that cannot be installed is reported and skipped. The test report then lists what was not tested.
+If a program cannot be installed, the others still are, and the exit code is 1.
 """
 
 from __future__ import annotations
 
 import hashlib
+import inspect
 import os
 import shutil
 import subprocess
@@ -21,6 +22,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
@@ -29,7 +31,8 @@ ROOT = Path(__file__).resolve().parent.parent
 SOURCES = ROOT / "tests" / "clients"
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "objstore-clients"
 STAMP = "built"
-BUILD_S = 240
+BUILD_S = 900
+"""Only catches hangs: the installations share the machine with each other and with other CI steps."""
 PACKAGES = {
     "rclone": "rclone",
     "restic": "restic",
@@ -46,6 +49,7 @@ PACKAGES = {
     "podman": "podman",
     "runc": "/usr/sbin/runc",
     "mmdebstrap": "mmdebstrap",
+    "bubblewrap": "bwrap",
     "systemd-container": "systemd-nspawn",
     "nats-server": "/usr/sbin/nats-server",
     "redis-server": "redis-server",
@@ -60,6 +64,7 @@ CONDA_PACKAGES = (
     "kubernetes-server",
     "minio-client",
     "minio-server",
+    "s5cmd",
     "traefik",
     "vault",
 )
@@ -83,38 +88,29 @@ class CannotGetError(Exception):
 
 
 def main(arguments: list[str]) -> int:
-    """Get everything side by side; always ends well, because the tests report what is missing."""
+    """Install everything concurrently. Return 1 if anything failed."""
     if arguments not in ([], ["all"]):
         print("usage: python3 tools/client_programs.py [all]", file=sys.stderr)
         return 1
     jobs: dict[str, Callable[[], str]] = {
         "packages": lambda: install_packages(PACKAGES),
-        "conda": lambda: build("conda", partial(install_conda, CONDA_PACKAGES)),
+        "conda": lambda: install_conda("conda", CONDA_PACKAGES),
         "javascript": lambda: build("javascript", build_javascript),
         "go": lambda: build("go", build_go),
         "java": lambda: build("java", build_java),
         "kafka": lambda: build("kafka", fetch_jars),
-        "s5cmd": lambda: build("s5cmd", build_s5cmd),
     }
-    threads = [threading.Thread(target=_report, args=job) for job in jobs.items()]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
+    with ThreadPoolExecutor(len(jobs)) as pool:
+        results = list(pool.map(_report, jobs, jobs.values()))
     if arguments:
-        _report("opentofu", lambda: build("opentofu", partial(install_conda, OPENTOFU_PACKAGES)))
-        for name in GO_COMMANDS:
-            _report(name, partial(compile_command, name))
-    return 0
+        results.append(_report("opentofu", lambda: install_conda("opentofu", OPENTOFU_PACKAGES)))
+        results += [_report(name, partial(compile_command, name)) for name in GO_COMMANDS]
+    return 0 if all(results) else 1
 
 
 def install_packages(packages: dict[str, str]) -> str:
     """Install the packages of the distribution whose programs are not here."""
-    missing = [
-        package
-        for package, sign in packages.items()
-        if not shutil.which(sign) and not Path(sign).exists()
-    ]
+    missing = _missing(packages)
     if not missing:
         return "there already"
     if shutil.which("apt-get") is None or os.geteuid() != 0:
@@ -125,7 +121,17 @@ def install_packages(packages: dict[str, str]) -> str:
     install = ["apt-get", *waiting, "install", "-y", "--no-install-recommends", *missing]
     with _no_service_starts():
         _run(install, ROOT, quiet)
+    if damaged := _missing(packages):
+        raise CannotGetError(f"files are missing: run apt-get reinstall {' '.join(damaged)}")
     return f"installed {' '.join(missing)}"
+
+
+def _missing(packages: dict[str, str]) -> list[str]:
+    return [
+        package
+        for package, sign in packages.items()
+        if not shutil.which(sign) and not (Path(sign).is_absolute() and Path(sign).exists())
+    ]
 
 
 @contextmanager
@@ -142,10 +148,10 @@ def _no_service_starts() -> Iterator[None]:
         SERVICE_POLICY.unlink()
 
 
-def build(language: str, builder: Callable[[Path, Path], None]) -> str:
-    """Build the clients of a language in a fresh folder of the cache, unless that was done from the same sources."""
+def build(language: str, builder: Callable[[Path, Path], None], inputs: str = "") -> str:
+    """Build the clients of a language in the cache, unless the builder, its sources and its other `inputs` are unchanged."""
     sources, folder = SOURCES / language, CACHE / language
-    digest = hashlib.sha256(Path(__file__).read_bytes())
+    digest = hashlib.sha256((inspect.getsource(builder) + inputs).encode())
     for file in sorted(path for path in sources.rglob("*") if path.is_file()):
         digest.update(file.read_bytes())
     stamp = folder / STAMP
@@ -158,12 +164,16 @@ def build(language: str, builder: Callable[[Path, Path], None]) -> str:
     return "built"
 
 
-def install_conda(packages: tuple[str, ...], _sources: Path, folder: Path) -> None:
-    """Create a conda environment with packages from conda-forge."""
-    _need("micromamba")
-    folder.rmdir()
-    create = ["micromamba", "create", "--quiet", "--yes", "--prefix", str(folder)]
-    _run([*create, "--override-channels", "--channel", "conda-forge", *packages], CACHE)
+def install_conda(name: str, packages: tuple[str, ...]) -> str:
+    """Create a conda environment in the cache with packages from conda-forge."""
+
+    def create(_sources: Path, folder: Path) -> None:
+        _need("micromamba")
+        folder.rmdir()
+        command = ["micromamba", "create", "--quiet", "--yes", "--prefix", str(folder)]
+        _run([*command, "--override-channels", "--channel", "conda-forge", *packages], CACHE)
+
+    return build(name, create, " ".join(packages))
 
 
 def build_javascript(sources: Path, folder: Path) -> None:
@@ -179,15 +189,6 @@ def build_go(sources: Path, folder: Path) -> None:
     _need("go")
     settings = {"GOTOOLCHAIN": "local", "GOWORK": "off", "CGO_ENABLED": "0"}
     command = ["go", "build", "-mod=readonly", "-buildvcs=false", "-o", str(folder / "client"), "."]
-    _run(command, sources, settings)
-
-
-def build_s5cmd(sources: Path, folder: Path) -> None:
-    """Compile the program of others that go.mod requires; `go install` asks for lists of versions, which not every proxy has."""
-    _need("go")
-    settings = {"GOTOOLCHAIN": "local", "GOWORK": "off", "CGO_ENABLED": "0"}
-    module = "github.com/peak/s5cmd/v2"
-    command = ["go", "build", "-mod=readonly", "-buildvcs=false", "-o", str(folder), module]
     _run(command, sources, settings)
 
 
@@ -251,13 +252,15 @@ def _run(
         raise CannotGetError(f"{' '.join(command[:2])} failed: {' | '.join(said)}")
 
 
-def _report(name: str, job: Callable[[], str]) -> None:
+def _report(name: str, job: Callable[[], str]) -> bool:
+    """Run an installation, print its outcome, and return whether it succeeded."""
     started = time.monotonic()
     try:
-        outcome = job()
+        outcome, succeeded = job(), True
     except (CannotGetError, OSError) as error:
-        outcome = f"left out, {error}"
+        outcome, succeeded = f"FAILED: {error}", False
     print(f"clients: {name}: {outcome} ({time.monotonic() - started:.0f} s)", flush=True)
+    return succeeded
 
 
 if __name__ == "__main__":

@@ -81,7 +81,10 @@ def build(uv: Uv, folder: Path, profile: str, interpreter: str) -> None:
     uv.run(failed, "venv", "--relocatable", "--python", interpreter, folder)
     python = folder / "bin" / "python"
     lock = ROOT / "requirements" / f"{profile}.lock"
-    options = ["--require-hashes", "--compile-bytecode", "--python", str(python)]
+    options = ["--require-hashes", "--python", str(python)]
+    if os.environ.get("PYTHONDONTWRITEBYTECODE"):
+        # Otherwise Python compiles and caches only the modules that are imported, which is much less work.
+        options.append("--compile-bytecode")
     uv.run(failed, "pip", "sync", *options, lock)
     if profile != "dev":
         return

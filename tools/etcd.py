@@ -5,7 +5,7 @@
 The program comes from the distribution's package `etcd-server`, checked by apt as always, and is unpacked into `.tools/bin/`:
 nothing is installed, no service is started and no rights are needed. An etcd on PATH is taken as it is, unless its version is
 one that the store refuses. Where there is no apt, or it gets nothing, this says so and ends well: the report of the tests
-will say what was not tested, and CI will not pass.
+will say what was not tested, and `make needs-check` will fail CI.
 """
 
 from __future__ import annotations

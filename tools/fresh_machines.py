@@ -182,7 +182,10 @@ def make_tarballs(releases: list[str]) -> None:
     CACHE.mkdir(parents=True, exist_ok=True)
     _run("apt-get", "-qq", "update")
     with tempfile.TemporaryDirectory(dir=CACHE) as folder, ExitStack() as stack:
-        host = ["--dev-bind", "/", "/", "--proc", "/proc", "--setenv", "TMPDIR", folder, "--"]
+        # The system is installed in memory, because dpkg syncs thousands of files.
+        memory = f"{folder}/memory"
+        host = ["--dev-bind", "/", "/", "--proc", "/proc", "--tmpfs", memory]
+        host += ["--setenv", "TMPDIR", memory, "--"]
         settings = Path(folder, "apt.conf")
         settings.write_text(_run("apt-config", "dump", "--no-empty", *APT_SETTINGS))
         made = {release: Path(folder, f"{release}.tar") for release in missing}

@@ -34,19 +34,15 @@ def test_every_need_is_one_of_a_test(sources) -> None:
 
 
 def test_the_end_of_a_report_counts_what_was_left_out(monkeypatch) -> None:
-    """One line for each thing that is missing, however many tests wanted it; in CI some may not be missing."""
+    """One line for each thing that is missing, however many tests wanted it."""
     name = "clock"
-    absent = Need("clocks", lambda: "no clock", "buy one", must_in_ci=True, tiers=(FAST,))
+    absent = Need("clocks", lambda: "no clock", "buy one", tiers=(FAST,))
     monkeypatch.setitem(NEEDS, name, absent)
-    monkeypatch.delenv("CI", raising=False)
     with pytest.raises(pytest.skip.Exception) as skipped:
         require(name)
     assert closing_lines(["other", *[str(skipped.value)] * 2]) == [
         "clocks: no clock; buy one (2 tests)"
     ]
-    monkeypatch.setenv("CI", "true")
-    with pytest.raises(pytest.fail.Exception, match="no clock"):
-        require(name)
 
 
 def test_a_fast_test_may_not_require_what_only_the_system_tier_fetches() -> None:

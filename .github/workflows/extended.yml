@@ -1,0 +1,47 @@
+# The weekly run of the tests that are too slow for every change. `.ci/run extended` does the same on any Debian 12 machine.
+name: extended
+
+on:
+  schedule:
+    - cron: "17 2 * * 0"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  extended:
+    runs-on: ubuntu-latest
+    timeout-minutes: 180
+    container:
+      # The tests use Debian's packages, and need root for loop devices, network namespaces and containers.
+      image: buildpack-deps:bookworm
+      options: --privileged --init --volume /dev:/dev --volume /cache --volume /tmp
+    env:
+      XDG_CACHE_HOME: /cache
+    steps:
+      - name: Install the build tools
+        run: |
+          apt-get update
+          apt-get install -y --no-install-recommends default-jdk-headless e2fsprogs iproute2 maven python3-venv
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # the upgrade tests run earlier releases
+      - uses: actions/setup-go@v5
+        with:
+          go-version: stable
+          cache: false
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 20
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+      - run: .ci/run extended
+      - uses: actions/upload-artifact@v4
+        if: always()
+        with:
+          name: test-times
+          path: results/times/
