@@ -11,13 +11,12 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable
-from pathlib import Path
 
 import pytest
 
 from tests import needs
 
-SYSTEM_DIRECTORIES = [Path(__file__).parent / name for name in ("clients", "console", "crash")]
+SYSTEM_DIRECTORIES = ("tests/clients/", "tests/console/", "tests/crash/")
 
 
 def system_rows(rows: Iterable[str], *system: str) -> list[object]:
@@ -26,7 +25,7 @@ def system_rows(rows: Iterable[str], *system: str) -> list[object]:
 
 
 def pytest_itemcollected(item):
-    if any(directory in item.path.parents for directory in SYSTEM_DIRECTORIES):
+    if item.nodeid.startswith(SYSTEM_DIRECTORIES):
         item.add_marker("system")
 
 

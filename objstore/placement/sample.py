@@ -41,7 +41,7 @@ def first_rows(
     """Return rows of member indices that obey every cap, with every load a rounded share."""
     quotas = _quotas(members, domains, shares, partitions_count=partitions_count, width=width)
     if len(domains.drives) == 1:
-        return [list(domains.drives) for _ in range(partitions_count)]
+        return [list(domains.drives)] * partitions_count
     lines = [_line(members, domains, seed) for seed in range(_LINES_COUNT)]
     lengths_along = [itemgetter(*line) for line in lines]
     remaining = list(quotas)
